@@ -5,13 +5,14 @@
 
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rustbalance_runtime::driver::{Driver, Io};
 use rustbalance_runtime::net::{ReadHalf, Stream, WriteHalf, connect_tcp};
 use rustbalance_runtime::{ring, sleep, spawn};
+use rustbalance_types::clock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Connections at the same time; each has two descriptors here.
@@ -193,12 +194,12 @@ fn soak(io: Io) {
 
 /// Descriptors, once there are `wanted` and nothing is in flight, or after a while.
 async fn settled(wanted: Option<usize>) -> usize {
-    let deadline = Instant::now() + Duration::from_secs(5);
+    let deadline = clock::now() + Duration::from_secs(5);
     loop {
         sleep(Duration::from_millis(20)).await;
         // What stays in flight is the accept.
         let idle = ring::in_flight() <= 1 && wanted.is_none_or(|wanted| wanted == descriptors());
-        if idle || Instant::now() > deadline {
+        if idle || clock::now() > deadline {
             assert!(ring::in_flight() <= 1, "{} operations are in flight", ring::in_flight());
             return descriptors();
         }

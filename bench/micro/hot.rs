@@ -7,7 +7,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rustbalance_onion::publish::descriptor;
@@ -15,6 +15,7 @@ use rustbalance_onion::publish::period::PeriodKeys;
 use rustbalance_proxy::Plane;
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 use rustbalance_runtime::{self as runtime, Driver, Mailbox};
+use rustbalance_types::clock;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use rustbalance_vault::MasterKey;
@@ -58,12 +59,12 @@ fn there_and_back(turns: u64) -> Duration {
         });
     });
     let elapsed = on_a_core(async move {
-        let started = Instant::now();
+        let started = clock::now();
         for turn in 0..turns {
             there.push(turn).expect("there is room");
             back.recv().await;
         }
-        started.elapsed()
+        clock::since(started)
     });
     other.join().expect("the other core ends");
     elapsed
@@ -75,13 +76,13 @@ fn tasks(criterion: &mut Criterion) {
         bencher.iter_custom(|turns| {
             on_a_core(async move {
                 let done = Mailbox::new(4);
-                let started = Instant::now();
+                let started = clock::now();
                 for _ in 0..turns {
                     let tell = done.clone();
                     runtime::spawn(async move { drop(tell.push(())) });
                     done.recv().await;
                 }
-                started.elapsed()
+                clock::since(started)
             })
         });
     });
@@ -112,7 +113,7 @@ fn descriptors(criterion: &mut Criterion) {
         bencher.iter(|| PeriodKeys::derive(&master, period).expect("any key can be blinded"));
     });
     let keys = PeriodKeys::derive(&master, period).expect("any key can be blinded");
-    let (params, now) = (NetParameters::default(), SystemTime::now());
+    let (params, now) = (NetParameters::default(), clock::wall());
     let offer = descriptor::Offer { congestion_control: Some(31) };
     for count in [3, 16, 20] {
         let points: Vec<_> = (0..count).map(|at| (usize::from(at) / 3, point(at))).collect();
@@ -214,11 +215,11 @@ fn relay(criterion: &mut Criterion) {
             let plane = Arc::clone(&plane);
             on_a_core(async move {
                 let counters = Arc::new(InstanceCounters::default());
-                let started = Instant::now();
+                let started = clock::now();
                 for _ in 0..turns {
                     Arc::clone(&plane).serve(Asking, &counters, 0).await;
                 }
-                let elapsed = started.elapsed();
+                let elapsed = clock::since(started);
                 assert_eq!(counters.bytes_out_total(), turns * BODY_BYTES as u64);
                 elapsed
             })

@@ -9,7 +9,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use criterion::{BenchmarkGroup, Criterion, Throughput, criterion_group, criterion_main};
 use futures::StreamExt as _;
@@ -17,6 +17,7 @@ use futures::channel::{mpsc, oneshot};
 use rustbalance_runtime::driver::Io;
 use rustbalance_runtime::net::{Stream, connect_tcp};
 use rustbalance_runtime::{self as runtime, Driver, ring};
+use rustbalance_types::clock;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// The measurements of a benchmark group.
@@ -147,7 +148,7 @@ fn echo(kind: Kind, connections: usize, requests: u64, bytes: usize) -> (Duratio
     }
     kind.block_on(async move {
         let pairs = pairs(kind, connections).await;
-        let (cpu, started) = (thread_cpu(), Instant::now());
+        let (cpu, started) = (thread_cpu(), clock::now());
         let clients = pairs.into_iter().map(|(mut read, mut write)| async move {
             let (sent, mut received) = (vec![7; bytes], vec![0; bytes]);
             for _ in 0..requests {
@@ -156,7 +157,7 @@ fn echo(kind: Kind, connections: usize, requests: u64, bytes: usize) -> (Duratio
             }
         });
         futures::future::join_all(clients).await;
-        (started.elapsed(), thread_cpu() - cpu)
+        (clock::since(started), thread_cpu() - cpu)
     })
 }
 
@@ -189,7 +190,7 @@ async fn echo_monoio(connections: usize, requests: u64, bytes: usize) -> (Durati
         });
         clients.push(near);
     }
-    let (cpu, started) = (thread_cpu(), Instant::now());
+    let (cpu, started) = (thread_cpu(), clock::now());
     let clients = clients.into_iter().map(|mut near| async move {
         let (mut sent, mut received) = (vec![7; bytes], vec![0; bytes]);
         for _ in 0..requests {
@@ -202,7 +203,7 @@ async fn echo_monoio(connections: usize, requests: u64, bytes: usize) -> (Durati
         }
     });
     futures::future::join_all(clients).await;
-    (started.elapsed(), thread_cpu() - cpu)
+    (clock::since(started), thread_cpu() - cpu)
 }
 
 /// Run a benchmark for each runtime.
@@ -243,12 +244,12 @@ fn wake(criterion: &mut Criterion) {
                 }
             });
         });
-        let started = Instant::now();
+        let started = clock::now();
         for _ in 0..count {
             there.try_send(()).expect("the core runs");
             answers.recv().expect("the core answers");
         }
-        let elapsed = started.elapsed();
+        let elapsed = clock::since(started);
         drop(there);
         core.join().expect("it does not panic");
         elapsed
@@ -267,12 +268,12 @@ fn timers(criterion: &mut Criterion) {
                     for other in &mut others {
                         let _ = futures::poll!(other);
                     }
-                    let started = Instant::now();
+                    let started = clock::now();
                     for _ in 0..count {
                         let mut sleep = std::pin::pin!($sleep(LONG));
                         let _ = futures::poll!(&mut sleep);
                     }
-                    started.elapsed()
+                    clock::since(started)
                 }};
             }
             match kind {
@@ -291,7 +292,7 @@ fn spawn(criterion: &mut Criterion) {
     each(&mut group, |kind, count| {
         kind.block_on(async move {
             let batches = count.div_ceil(BATCH);
-            let started = Instant::now();
+            let started = clock::now();
             for _ in 0..batches {
                 let (done, wait) = oneshot::channel();
                 let (left, done) = (Arc::new(AtomicUsize::new(BATCH as usize)), Some(done));
@@ -307,7 +308,7 @@ fn spawn(criterion: &mut Criterion) {
                 }
                 wait.await.expect("all of them run");
             }
-            started.elapsed().mul_f64(count as f64 / (batches * BATCH) as f64)
+            clock::since(started).mul_f64(count as f64 / (batches * BATCH) as f64)
         })
     });
 }

@@ -1,6 +1,7 @@
 //! Any messages of a client, with right digests, into an engine whose caller does anything.
 //! The relay and the client are the engine's own layers with the directions' keys exchanged.
 
+#![expect(clippy::disallowed_methods, reason = "the simulated clock needs an origin")]
 #![no_main]
 
 use std::collections::VecDeque;

@@ -1,6 +1,7 @@
 //! Any bytes of a relay and of arti, and any cells of engines, into a link's multiplexer. A twin
 //! gets the same bytes cut in another way, and has to do the same.
 
+#![expect(clippy::disallowed_methods, reason = "the simulated clock needs an origin")]
 #![no_main]
 
 use std::collections::BTreeSet;

@@ -2,7 +2,8 @@
 //! `A as B`, `A` is the current name and `B` the released one.
 
 pub mod clock {
-    pub use rustbalance_cluster::clock::{now, until_next};
+    pub use rustbalance_cluster::ticks::until_next;
+    pub use rustbalance_types::clock::boot_time as now;
 }
 
 pub mod command {

@@ -81,6 +81,6 @@ pub mod testing {
 
 pub mod time {
     pub use rustbalance_runtime::time::{
-        Elapsed, Sleep, Timeout, now, sleep, sleep_until, timeout, uptime,
+        Elapsed, Sleep, Timeout, cached_now as now, sleep, sleep_until, timeout, uptime,
     };
 }

@@ -4,12 +4,13 @@ use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, Lab, wait_until};
+use rustbalance_types::clock;
 use support::nodes::{Node, agreed};
 
 use crate::service::{Service, Spec, echo, reaches, state_dir};
@@ -51,10 +52,10 @@ pub fn wait_until_cut(service: &Service, client: &Client, stream: &mut Stream) {
     stream.set_timeout(Duration::from_secs(10)).expect("the timeout is not zero");
     // The client builds circuits until this value is dropped.
     let mut _stirring = None;
-    let mut last_echo = Instant::now();
+    let mut last_echo = clock::now();
     let is_cut = || {
         match stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0])) {
-            Ok(()) => last_echo = Instant::now(),
+            Ok(()) => last_echo = clock::now(),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 _stirring = Some(client.stirring(crate::lab().0.relays()).expect("tor answers"));
             }
@@ -63,7 +64,7 @@ pub fn wait_until_cut(service: &Service, client: &Client, stream: &mut Stream) {
         None
     };
     wait_until("the circuit closes", 60, is_cut).unwrap_or_else(|error| {
-        panic!("{error}; no echo for {:?}\n{}", last_echo.elapsed(), service.log())
+        panic!("{error}; no echo for {:?}\n{}", clock::since(last_echo), service.log())
     });
 }
 
@@ -140,9 +141,9 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     wait_until("the new form has published", 90, is_replaced).expect("the reload is applied");
     open.write_all(b"x").and_then(|()| open.read_exact(&mut [0])).expect("a reload cuts nothing");
     run(&service, &["client", "remove", "bob", "--disconnect"]);
-    let removed = Instant::now();
+    let removed = clock::now();
     wait_until_cut(&service, &bob, &mut open);
-    println!("its circuit has closed after {:?}", removed.elapsed());
+    println!("its circuit has closed after {:?}", clock::since(removed));
     assert!(!reaches(&bob, onion), "its descriptor still works");
     is_served(&alice);
     assert!(!run(&service, &["client", "list", "--json"]).contains("bob"));

@@ -2,10 +2,11 @@
 //! and it comes back by itself.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::wait_until;
+use rustbalance_types::clock;
 use serde_json::Value;
 
 use crate::introducer::{Introducer, Meeting};
@@ -35,13 +36,13 @@ fn nodes_serve_one_address_and_one_of_them_publishes_whichever_dies() {
 
     let first = publisher_of(&nodes, 9);
     nodes[first].service.signal(Signal::SIGKILL);
-    let killed = Instant::now();
+    let killed = clock::now();
     let dead = nodes.remove(first);
     let before: Vec<_> = nodes.iter().map(taken).collect();
     agreed(&nodes, "another one has published", || {
         nodes.iter().zip(&before).any(|(node, before)| taken(node) > *before).then_some(())
     });
-    println!("an HSDir has another node's descriptor {:?} after the kill", killed.elapsed());
+    println!("an HSDir has another node's descriptor {:?} after the kill", clock::since(killed));
     publisher_of(&nodes, 6);
     let newcomer = lab.client("after-a-death").expect("a client starts");
     (0..5).for_each(|_| fetch(&newcomer, &nodes));
@@ -86,13 +87,13 @@ fn of_two_nodes_the_one_that_is_left_publishes_without_the_other() {
     let (mut nodes, _kept) = cluster(lab, 2, Keys::Copied);
     let first = publisher_of(&nodes, 6);
     nodes[first].service.signal(Signal::SIGKILL);
-    let killed = Instant::now();
+    let killed = clock::now();
     let _dead = nodes.remove(first);
     let before = taken(&nodes[0]);
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
     wait_until("it publishes alone", 150, || (taken(&nodes[0]) > before).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", nodes[0].service.log()));
-    println!("the one that is left has published alone {:?} after the kill", killed.elapsed());
+    println!("the one that is left has published alone {:?} after the kill", clock::since(killed));
     // The command waits for descriptors with the new instance.
     crate::instances::order(&nodes[0].service, &["set", "2"]);
     let newcomer = lab.client("of-two").expect("a client starts");
@@ -219,22 +220,22 @@ fn a_node_without_a_backend_has_another_one_serve_its_clients() {
     let onion = &nodes[0].service.onion;
     let fetch = || client.fetch_fresh(onion, 80, "/page");
     let local = (0..5).map(|_| {
-        let begun = Instant::now();
+        let begun = clock::now();
         fetch().expect("it is served");
-        begun.elapsed()
+        clock::since(begun)
     });
     let local: Vec<Duration> = local.collect();
     kill(process(u64::from(servers[0].pid)), Signal::SIGKILL).expect("it runs");
     let backend = || nodes[0].service.service_status()["backends"][0]["state"].clone();
     agreed(&nodes, "its backend is down", || (backend() != "up").then_some(()));
-    let down = Instant::now();
+    let down = clock::now();
     let handed = || {
         let main = nodes[0].service.service_status();
         main["instances"][0]["handed_to_nodes_total"].as_u64().expect("it counts them")
     };
     // The client knows the points of both nodes, and takes any of them.
     let enough = agreed(&nodes, "some come through its points", || {
-        let began = down.elapsed();
+        let began = clock::since(down);
         match fetch() {
             Ok(page) => assert_eq!(page.body, b"Hello"),
             Err(_) if began < Duration::from_secs(2) => {}
@@ -244,9 +245,9 @@ fn a_node_without_a_backend_has_another_one_serve_its_clients() {
     });
     let (mut by_it, mut without) = (Vec::new(), Vec::new());
     for _ in 0..10 {
-        let (begun, before) = (Instant::now(), handed());
+        let (begun, before) = (clock::now(), handed());
         fetch().expect("it is served");
-        if handed() > before { &mut by_it } else { &mut without }.push(begun.elapsed());
+        if handed() > before { &mut by_it } else { &mut without }.push(clock::since(begun));
     }
     println!(
         "{enough} clients were handed to the other node; requests took {local:?} before, then \
@@ -299,7 +300,7 @@ fn some_nodes_stand_by_and_others_are_drawn() {
     let early = lab.client("before-the-swap").expect("a client starts");
     let _stirring = early.stirring(lab.relays()).expect("tor answers");
     fetch(&early, &nodes);
-    let (before, begun) = (uploads(), Instant::now());
+    let (before, begun) = (uploads(), clock::now());
     nodes[0].order(&["swap", NAMES[first[0]]]);
     // Clients ask six HSDirs of each time period: half of them have the new descriptors by now.
     let uploads = uploads() - before;
@@ -307,7 +308,7 @@ fn some_nodes_stand_by_and_others_are_drawn() {
     for (what, points) in [("its published points close", 0), ("its fresh points are up", 3)] {
         let now = || replaced.service.service_status()["instances"][0]["intro_points"].clone();
         agreed(&nodes, what, || (now() == points).then_some(()));
-        println!("{what} {:.1?} after the order", begun.elapsed());
+        println!("{what} {:.1?} after the order", clock::since(begun));
     }
     let before = introductions(replaced);
     (0..10).for_each(|_| fetch(&early, &nodes));
@@ -341,28 +342,31 @@ fn a_flooded_node_is_replaced_while_clients_come() {
     let (nodes, _kept) = cluster_with(lab, &vec![Vec::new(); 3], Keys::Copied, &more);
     let before = named(&nodes, 2);
     publisher_of(&nodes, 6);
-    let quiet = Instant::now();
+    let quiet = clock::now();
     (0..20).for_each(|_| fetch(client, &nodes));
-    let quiet = quiet.elapsed() / 20;
+    let quiet = clock::since(quiet) / 20;
 
     let onion = &nodes[0].service.onion;
-    let begun = Instant::now();
+    let begun = clock::now();
     let ((), fetched) = Fetched::during(client, onion, || {
         let pace = Duration::from_millis(300);
         let flood = Introducer::start(lab, client, onion, Meeting::Nonsense, pace);
-        let first = wait_until("the flood begins", 60, || (flood.sent() > 0).then(Instant::now));
+        let first = wait_until("the flood begins", 60, || (flood.sent() > 0).then(clock::now));
         let first = first.unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
         let now = agreed(&nodes, "another node is named", || {
             let now = named(&nodes, 2);
             (now != before).then_some(now)
         });
-        println!("a flooded node was replaced {:?} after the first introduction", first.elapsed());
+        println!(
+            "a flooded node was replaced {:?} after the first introduction",
+            clock::since(first)
+        );
         let flooded = (0..nodes.len()).max_by_key(|at| introductions(&nodes[*at]));
         assert!(!now.contains(&flooded.expect("there are nodes")), "{before:?} {now:?}");
         wait_until("the flood goes on", 90, || (flood.sent() >= 500).then_some(()))
             .unwrap_or_else(|error| panic!("{error}: {} {}", flood.sent(), flood.failure()));
     });
-    let each = begun.elapsed() / u32::try_from(fetched.count).expect("there are few").max(1);
+    let each = clock::since(begun) / u32::try_from(fetched.count).expect("there are few").max(1);
     println!("a request took {quiet:?} before, and {each:?} in the flood: {fetched:?}");
     assert!(fetched.failed.len() <= 1 + fetched.count / 20, "{fetched:?}");
 }

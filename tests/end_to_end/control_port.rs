@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, free_port, wait_until};
+use rustbalance_types::clock;
 use support::controller::{Controller, LOGIN, cookie_login, hashed_password};
 
 use crate::clients::{try_run, wait_until_cut};
@@ -174,9 +175,9 @@ fn a_stream_outlives_its_service_whose_files_do_not_show_the_address() {
 
     assert_eq!(controller.ask(&format!("DEL_ONION {id}")), "250 OK\r\n");
     assert!(open().is_none(), "the open circuit takes no new stream");
-    let removed_at = Instant::now();
+    let removed_at = clock::now();
     // Four times `drain_s`.
-    while removed_at.elapsed() < Duration::from_secs(4) {
+    while clock::since(removed_at) < Duration::from_secs(4) {
         assert!(echoes(&mut stream, 5000), "{}", service.log());
     }
     drop(stream);

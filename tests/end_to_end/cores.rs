@@ -2,12 +2,12 @@
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustbalance_lab::client::{Client, fresh_user};
 use rustbalance_lab::{measure, wait_until};
+use rustbalance_types::clock;
 use support::spread::{counts, user_of_each_instance};
 
 use crate::service::{Service, Spec, echo};
@@ -120,7 +120,7 @@ fn a_core_that_dies_is_started_again() {
     // The panic's own text, before anything is cleaned up.
     let dies = || service.log().contains("a fault that a test has asked for").then_some(());
     wait_until("the fault", 30, dies).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    let died = Instant::now();
+    let died = clock::now();
     // Changes are collected for a second, so these still name its points; newer ones do not.
     let named = service.service_status()["descriptors"].clone();
     wait_until("descriptors without it", 60, || {
@@ -136,7 +136,10 @@ fn a_core_that_dies_is_started_again() {
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     // Promised: 5 s. Printed, since a loaded machine decides nothing.
-    eprintln!("every HSDir has descriptors without the dead instance after {:.1?}", died.elapsed());
+    eprintln!(
+        "every HSDir has descriptors without the dead instance after {:.1?}",
+        clock::since(died)
+    );
     assert!(service.log().contains("the core died"), "{}", service.log());
     // Its links ended with it, and with them circuits of the other instance: these are made again,
     // and until then a client may get no answer.

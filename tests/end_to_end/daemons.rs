@@ -2,12 +2,12 @@
 //! daemon that is killed.
 
 use std::path::Path;
-use std::time::Instant;
 
 use arti_client::IsolationToken;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustbalance_lab::{Lab, wait_until};
+use rustbalance_types::clock;
 
 use crate::arti_client::ArtiClient;
 use crate::backends::{haproxy_that_says, rustbalance};
@@ -97,10 +97,10 @@ fn daemons_and_instances_share_an_address_and_a_daemon_that_is_killed_leaves_and
     let place = directory(&service, 1);
     let first = process(&place).expect("it runs");
     kill(first, Signal::SIGKILL).expect("it runs");
-    let killed = Instant::now();
+    let killed = clock::now();
     wait_for_descriptor_without(&service, &place);
     // 10 s are promised; a loaded machine may take longer, and the number is for the log.
-    println!("{:?} from the kill to a descriptor without it", killed.elapsed());
+    println!("{:?} from the kill to a descriptor without it", clock::since(killed));
     all_serve(&service, 4);
     let second = process(&place).expect("it runs");
     assert_ne!(first, second);

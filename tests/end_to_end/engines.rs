@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::client::{fresh_user, sha256};
 use rustbalance_lab::wait_until;
+use rustbalance_types::clock;
 
 use crate::arti_client::ArtiClient;
 use crate::service::{Service, Spec, echo};
@@ -122,12 +123,12 @@ fn a_c_tor_client_that_reads_late_is_stopped_and_loses_nothing() {
     {
         sent += length;
     }
-    let mut moved = (taken(), Instant::now());
+    let mut moved = (taken(), clock::now());
     let taken = wait_until("the upload stands still", 120, || {
         if taken() > moved.0 + 50_000 {
-            moved = (taken(), Instant::now());
+            moved = (taken(), clock::now());
         }
-        (moved.1.elapsed() > Duration::from_secs(1)).then(|| taken() - before)
+        (clock::since(moved.1) > Duration::from_secs(1)).then(|| taken() - before)
     });
     let taken = taken.unwrap_or_else(|error| panic!("{error}\n{:#}", service.status()));
     println!("the service has taken {taken} of {sent} bytes");

@@ -4,11 +4,12 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::{fresh_user, random_file};
 use rustbalance_lab::{backend, wait_until};
+use rustbalance_types::clock;
 
 use crate::service::{Service, Spec, echo, sum_of_instances};
 
@@ -48,9 +49,9 @@ fn a_refused_backend_ends_the_stream_at_once() {
         listener.local_addr().expect("it is bound").to_string()
     };
     let service = Service::start(lab, &Spec { backends: vec![nobody], ..Spec::default() });
-    let started = Instant::now();
+    let started = clock::now();
     let error = client.stream(&service.onion, 80, &fresh_user()).expect_err("nobody is there");
-    assert!(started.elapsed() < Duration::from_secs(30), "{error:#}");
+    assert!(clock::since(started) < Duration::from_secs(30), "{error:#}");
     let status = service.service_status();
     assert_eq!(status["backends"][0]["state"], "down", "{status:#}");
     assert!(status["backends"][0]["failed_total"].as_u64() >= Some(1), "{status:#}");

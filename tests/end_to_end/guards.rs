@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::random_file;
@@ -14,6 +14,7 @@ use rustbalance_lab::measure::connections_to_relays;
 use rustbalance_lab::{
     Client, Far, Lab, LabOptions, Latency, NetworkPath, Relay, backend, skipped, wait_until,
 };
+use rustbalance_types::clock;
 use support::recovery::outage;
 use support::service::{Service, Spec, state_dir, sum_of_instances};
 
@@ -46,8 +47,8 @@ fn fetch(client: &Client, service: &Service, clients: usize, at_once: usize) -> 
 
 /// Let time pass: the length of a disturbance, not a wait for something.
 fn last(span: Duration) {
-    let end = Instant::now() + span;
-    wait_until("time passes", span.as_secs() + 2, || (Instant::now() >= end).then_some(()))
+    let end = clock::now() + span;
+    wait_until("time passes", span.as_secs() + 2, || (clock::now() >= end).then_some(()))
         .expect("it does");
 }
 

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, wait_until};
 use rustbalance_onion::external::point_text;
+use rustbalance_types::clock;
 use serde_json::Value;
 
 use crate::introducer::{Introducer, Meeting};
@@ -101,10 +102,10 @@ fn swap_at_an_order(service: &Service) {
     let (named, standby) = (with_role(service, "named"), with_role(service, "standby"));
     assert_eq!((held(service), standby.len()), (named.clone(), 1));
     let (gone, open) = stream_at_one_of(service, &named);
-    let begun = Instant::now();
+    let begun = clock::now();
     let output = swap(service, &gone.to_string());
     assert!(output.status.success(), "{output:?}\n{}", service.log());
-    println!("swapped after {:.1} s", begun.elapsed().as_secs_f64());
+    println!("swapped after {:.1} s", clock::since(begun).as_secs_f64());
     let now = with_role(service, "named");
     assert!(!now.contains(&gone) && now.is_superset(&standby), "{now:?}");
     assert_eq!(held(service), now, "HSDirs hold no other descriptors");
@@ -112,7 +113,7 @@ fn swap_at_an_order(service: &Service) {
     // It was not flooded, so it has fresh points at once.
     wait_for_standby(service);
     assert_eq!(with_role(service, "standby"), BTreeSet::from([gone]));
-    println!("stands by again after {:.1} s", begun.elapsed().as_secs_f64());
+    println!("stands by again after {:.1} s", clock::since(begun).as_secs_f64());
     for mut stream in open {
         let mut answer = String::new();
         stream.write_all(b"\r\n").expect("it is open");
@@ -141,7 +142,7 @@ fn stream_at_one_of(service: &Service, wanted: &BTreeSet<u64>) -> (u64, Vec<Stre
 /// One of its introduction points is flooded, and its instance is replaced.
 fn swap_in_a_flood(service: &Service, lab: &Lab, client: &Client) {
     let flood = Introducer::start(lab, client, &service.onion, Meeting::Nonsense, Duration::ZERO);
-    let first = wait_until("the flood begins", 60, || (flood.sent() > 0).then(Instant::now));
+    let first = wait_until("the flood begins", 60, || (flood.sent() > 0).then(clock::now));
     let first = first.unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
     wait_until("a flooded instance has left the descriptors", 60, || {
         let now = hydra(service);
@@ -151,7 +152,7 @@ fn swap_in_a_flood(service: &Service, lab: &Lab, client: &Client) {
         let (sent, failure) = (flood.sent(), flood.failure());
         panic!("{error}: {sent} ({failure}) {:#}\n{}", service.status(), service.log())
     });
-    let (seconds, sent) = (first.elapsed().as_secs_f64(), flood.sent());
+    let (seconds, sent) = (clock::since(first).as_secs_f64(), flood.sent());
     println!("replaced {seconds:.1} s after the first of {sent} introductions");
     let out = with_role(service, "out");
     assert_eq!(out.len(), 1, "{:#}", service.status());

@@ -1,10 +1,11 @@
 //! A node that has credentials for some time periods, and no master key: HSDirs take its
 //! descriptors, clients of tor and of arti read them, and other credentials come at SIGHUP.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::wait_until;
+use rustbalance_types::clock;
 use serde_json::Value;
 
 use crate::arti_client::{ArtiClient, new_user};
@@ -21,7 +22,7 @@ fn revision(status: &Value) -> u64 {
 fn a_node_with_credentials_alone_is_found_by_both_clients() {
     let (lab, client) = crate::lab();
     let master = Master::new();
-    let derived = master.derive("main.periods", MANY, SystemTime::now());
+    let derived = master.derive("main.periods", MANY, clock::wall());
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("main.periods");
     put(&derived, &file);
@@ -46,7 +47,7 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
     assert!(all.clone().count() == 2 && all.clone().all(|one| one["hsdirs_ok"] != 0), "{status:#}");
 
     // Credentials that have ended: the service is as it was for who has its descriptor.
-    let hour_ago = SystemTime::now() - Duration::from_secs(3600);
+    let hour_ago = clock::wall() - Duration::from_secs(3600);
     put(&master.derive("ended.periods", "2", hour_ago), &file);
     service.signal(Signal::SIGHUP);
     let ended = wait_until("the end is told", 10, || {
@@ -65,7 +66,7 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
     wait_until("it is refused", 10, || service.log().contains("is cut off").then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     let stranger = Master::new();
-    put(&stranger.derive("main.periods", MANY, SystemTime::now()), &file);
+    put(&stranger.derive("main.periods", MANY, clock::wall()), &file);
     service.signal(Signal::SIGHUP);
     wait_until("it is refused", 10, || {
         service.log().contains("another onion address").then_some(())
@@ -75,14 +76,14 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
 
     // New ones are published at once.
     let before = revision(&service.service_status());
-    put(&master.derive("next.periods", MANY, SystemTime::now()), &file);
-    let renewed = Instant::now();
+    put(&master.derive("next.periods", MANY, clock::wall()), &file);
+    let renewed = clock::now();
     service.signal(Signal::SIGHUP);
     wait_until("the new credentials are published", 5, || {
         let status = service.service_status();
         (status["state"] == "ready" && revision(&status) > before).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.service_status(), service.log()));
-    println!("published {:?} after the reload", renewed.elapsed());
+    println!("published {:?} after the reload", clock::since(renewed));
     client.fetch_fresh(&service.onion, 80, "/").expect("it is served");
 }

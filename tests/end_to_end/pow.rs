@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::wait_until;
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::renewal::{RENEWAL, wait_for_renewal};
 
@@ -47,8 +48,8 @@ fn revisions(service: &Service) -> BTreeMap<u64, bool> {
 /// How many requests succeed; prints their times.
 fn served(who: &str, request: impl Fn() -> bool) -> u64 {
     let timed = |_| {
-        let begun = Instant::now();
-        request().then(|| begun.elapsed().as_millis())
+        let begun = clock::now();
+        request().then(|| clock::since(begun).as_millis())
     };
     let times: Vec<u128> = (0..REQUESTS).filter_map(timed).collect();
     println!("{who}: {} of {REQUESTS} served, in {times:?} ms", times.len());
@@ -75,7 +76,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     let (tor, arti) = (lab.client_with("pow", "").expect("it starts"), ArtiClient::start(lab));
     let flood = Introducer::following(lab, client, onion, Meeting::Nowhere(nowhere), PACE);
     wait_for(&service, "queue", |queue| queue > 5);
-    let (begun, before) = (Instant::now(), revisions(&service));
+    let (begun, before) = (clock::now(), revisions(&service));
     wait_for(&service, "suggested_effort", |effort| effort > 0);
     wait_until("HSDirs have the effort", 60, || {
         let is_new = |(revision, is_taken)| is_taken && !before.contains_key(&revision);
@@ -83,7 +84,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     wait_for_renewal(&service, 1);
-    println!("HSDirs have the effort {:?} after the queue began", begun.elapsed());
+    println!("HSDirs have the effort {:?} after the queue began", clock::since(begun));
     // Both have no descriptor yet. A lab may lose a request of each.
     assert!(served("C tor", || reaches(&tor, onion)) >= REQUESTS - 1, "{}", service.log());
     let of_tor = pow(&service, "verified_total");
@@ -91,7 +92,12 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     assert!(served("arti", || arti.echo(onion, b"hello").is_ok()) >= REQUESTS - 1);
     assert!(pow(&service, "verified_total") >= of_tor + REQUESTS - 1);
     wait_for(&service, "expired_total", |expired| expired > 0);
-    println!("{} sent in {:?}: {}", flood.sent(), begun.elapsed(), service.service_status()["pow"]);
+    println!(
+        "{} sent in {:?}: {}",
+        flood.sent(),
+        clock::since(begun),
+        service.service_status()["pow"]
+    );
     assert_eq!(pow(&service, "invalid_total"), 0);
     drop(flood);
     wait_for(&service, "suggested_effort", |effort| effort == 0);

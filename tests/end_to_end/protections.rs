@@ -1,10 +1,11 @@
 //! Nodes that differ in proof of work, authorization or single onion mode, as C tor sees them.
 
 use std::cell::Cell;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Client, Lab};
+use rustbalance_types::clock;
 use support::nodes::{Keys, Node, aggregated, agreed, cluster_by, fetch, publisher_of};
 use support::service::Spec;
 use tor_checkable::Timebound as _;
@@ -42,7 +43,7 @@ fn fetch_from(publisher: &Node, client: &Client) -> Option<HsDesc> {
 /// Decrypt a descriptor as a client without a key.
 fn read_publicly(text: &str, onion: &str) -> Option<HsDesc> {
     let key = HsIdKey::try_from(onion.parse::<HsId>().ok()?).ok()?;
-    let now = TimePeriod::new(PERIOD, SystemTime::now(), PERIOD / 2).ok()?;
+    let now = TimePeriod::new(PERIOD, clock::wall(), PERIOD / 2).ok()?;
     [now.prev(), Some(now), now.next()].into_iter().flatten().find_map(|period| {
         let (blinded, subcredential) = key.compute_blinded_key(period).ok()?;
         let read = HsDesc::parse_decrypt_validate(text, &blinded.id(), &subcredential, None);

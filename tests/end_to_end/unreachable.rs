@@ -2,12 +2,12 @@
 //! can: a Tor stack, a node with one dead port, a stopping node. The last node serves on.
 
 use std::process::Command;
-use std::time::Instant;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
 use rustbalance_lab::{Latency, skipped, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::manual::recipe;
 use support::nodes::{Keys, Node, agreed, cluster_with, publisher_of};
@@ -28,13 +28,13 @@ fn run(service: &Service, line: &str) -> (Option<i32>, String) {
 fn wait_for_step(service: &Service, step: Option<&str>) {
     let command = recipe("unreachable.md", "1. Ask the process", &[]);
     let expected = step.map_or("ready\n".to_owned(), |step| format!("main: not ready ({step}: "));
-    let begun = Instant::now();
+    let begun = clock::now();
     wait_until(&expected, 90, || {
         let (code, printed) = run(service, &command);
         (code == Some(step.is_some().into()) && printed.starts_with(&expected)).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
-    println!("{step:?} after {:.1?}", begun.elapsed());
+    println!("{step:?} after {:.1?}", clock::since(begun));
 }
 
 #[test]
@@ -201,9 +201,9 @@ fn the_survivor_of_two_nodes_publishes_the_removal_of_a_client_and_serves_the_ot
     let revision = || nodes[0].uploaded()?[0]["revision"].as_u64();
     let before = agreed(&nodes, "its descriptors are uploaded", revision);
     clients::run(&nodes[0].service, &["client", "remove", "bob"]);
-    let removed = Instant::now();
+    let removed = clock::now();
     agreed(&nodes, "the removal is published", || revision().filter(|now| *now > before));
-    println!("published {:.1?} after the removal", removed.elapsed());
+    println!("published {:.1?} after the removal", clock::since(removed));
     let (client, _keys) = clients::client(lab, "of-the-survivor", &alice);
     let load = OpenLoop::start(&[client], &nodes[0].service.onion, 2);
     wait_until("clients come", 60, || (load.offered() >= 10).then_some(())).expect("they do");

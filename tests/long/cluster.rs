@@ -5,13 +5,14 @@ mod lost_tor;
 mod partition;
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 use partition::{between, cut, one_side_publishes, uploads};
 use rustbalance_lab::open_loop::OpenLoop;
 use rustbalance_lab::{Lab, LabOptions, Size, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::disk::SmallDisk;
 use support::far::far;
@@ -60,12 +61,12 @@ fn start_again(lab: &Lab, nodes: &mut Vec<Node>, dead: Vec<Node>) {
 
 /// How long it takes until an HSDir has a descriptor of one of these nodes that it has not now.
 fn published(nodes: &[Node]) -> Duration {
-    let (begun, before) = (Instant::now(), nodes.iter().map(taken).collect::<Vec<_>>());
+    let (begun, before) = (clock::now(), nodes.iter().map(taken).collect::<Vec<_>>());
     let more = || nodes.iter().zip(&before).any(|(node, before)| taken(node) > *before);
     let published = wait_until("one of them publishes", 60, || more().then_some(()));
     let logs = || nodes.iter().map(|node| node.service.log()).collect::<String>();
     published.unwrap_or_else(|error| panic!("{error}\n{}", logs()));
-    begun.elapsed()
+    clock::since(begun)
 }
 
 /// Do something while a C tor client fetches pages. No request may fail but those that the client
@@ -123,10 +124,10 @@ fn for_twenty_minutes_publishers_and_leaders_die_and_clients_notice_nothing() {
     });
     publisher_of(&nodes, 3);
     let onion = nodes[0].service.onion.clone();
-    let (begun, mut deaths) = (Instant::now(), 0_u64);
+    let (begun, mut deaths) = (clock::now(), 0_u64);
     loses_no_request(&lab, "deaths", &onion, || {
-        while begun.elapsed() < Duration::from_secs(DEATHS_SECONDS) {
-            let turn = Instant::now();
+        while clock::since(begun) < Duration::from_secs(DEATHS_SECONDS) {
+            let turn = clock::now();
             let may_die = |node: &Node| node.cluster().is_some_and(|one| one["node"] != named);
             let (publisher, leader) = agreed(&nodes, "they have their parts", || {
                 let at = |is_meant: fn(&Node) -> bool| nodes.iter().position(is_meant);
@@ -140,7 +141,7 @@ fn for_twenty_minutes_publishers_and_leaders_die_and_clients_notice_nothing() {
             one_cluster(&nodes);
             deaths += 1;
             let each = Duration::from_secs(DEATH_EACH_SECONDS);
-            wait_until("the next one", 60, || (turn.elapsed() >= each).then_some(()))
+            wait_until("the next one", 60, || (clock::since(turn) >= each).then_some(()))
                 .expect("time passes");
         }
     });
@@ -244,12 +245,12 @@ fn a_full_disk_and_a_wrong_clock_leave_publishing_to_others() {
         nodes.insert(0, preferred(node, None, Some(off)));
         one_cluster(&nodes);
         // It may be drawn before relays have told it the time, and is replaced then.
-        let mut since = Instant::now();
+        let mut since = clock::now();
         agreed(&nodes, "another one publishes, and goes on", || {
             if !nodes[1..].iter().any(Node::publishes) {
-                since = Instant::now();
+                since = clock::now();
             }
-            (since.elapsed() > Duration::from_secs(5)).then_some(())
+            (clock::since(since) > Duration::from_secs(5)).then_some(())
         });
         let dead = kill(&mut nodes, Node::publishes);
         let took = published(&nodes[1..]);
@@ -390,9 +391,9 @@ fn old_points_answer_for_the_grace_and_then_close() {
         answered += usize::from(comes_to(old));
         agreed(&nodes, "the grace ends", || (told(old, "role") != "grace").then_some(()));
         // The client keeps its descriptor for as long as one point in it answers.
-        let ended = Instant::now();
+        let ended = clock::now();
         agreed(&nodes, "the points have had time to close", || {
-            (ended.elapsed() > Duration::from_secs(12)).then_some(())
+            (clock::since(ended) > Duration::from_secs(12)).then_some(())
         });
         assert!(!comes_to(old), "an old point answers\n{}", nodes[old].service.log());
         assert_eq!(told(old, "intro_points"), 3, "fresh ones are up");
@@ -421,7 +422,7 @@ fn an_epoch_is_put_off_for_a_node_without_points() {
     let first = told(&nodes[0], "epoch");
     wait_until("the next epoch", 150, || (told(&nodes[0], "epoch") != first).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", nodes[0].service.log()));
-    let (begun, epoch, drawn) = (Instant::now(), told(&nodes[0], "epoch"), named(&nodes, 2));
+    let (begun, epoch, drawn) = (clock::now(), told(&nodes[0], "epoch"), named(&nodes, 2));
     let next = (0..nodes.len()).find(|at| !drawn.contains(at)).expect("two are not named");
     let dead = nodes.remove(next);
     dead.service.signal(Signal::SIGKILL);
@@ -429,7 +430,7 @@ fn an_epoch_is_put_off_for_a_node_without_points() {
     let all_say = |state: &str| {
         let is_said = || nodes.iter().all(|node| told(node, "state") == state).then_some(());
         wait_until(state, 120, is_said).unwrap_or_else(|error| panic!("{error}\n{}", logs()));
-        begun.elapsed()
+        clock::since(begun)
     };
     let put_off = all_say("put_off");
     assert_eq!(told(&nodes[0], "epoch"), epoch);
@@ -458,8 +459,8 @@ fn nodes_that_are_far_from_each_other_are_one_cluster() {
             seen.flat_map(|one| ["takeovers_total", "islands_total"].map(|what| one[what].clone()));
         counts.filter_map(|count| count.as_u64()).sum()
     };
-    let (before, begun) = (deaths(), Instant::now());
-    wait_until("a quiet minute", 90, || (begun.elapsed().as_secs() >= 60).then_some(()))
+    let (before, begun) = (deaths(), clock::now());
+    wait_until("a quiet minute", 90, || (clock::since(begun).as_secs() >= 60).then_some(()))
         .expect("time passes");
     assert_eq!(deaths(), before, "one was taken for dead that lives");
     let dead = kill(&mut nodes, Node::publishes);
@@ -471,7 +472,7 @@ fn nodes_that_are_far_from_each_other_are_one_cluster() {
 
 /// Wait until all nodes are one cluster, of which one publishes; how long that takes.
 fn one_cluster(nodes: &[Node]) -> Duration {
-    let begun = Instant::now();
+    let begun = clock::now();
     agreed(nodes, "they are one cluster", || {
         let all: Option<Vec<_>> = nodes.iter().map(Node::cluster).collect();
         let all = all?;
@@ -479,7 +480,7 @@ fn one_cluster(nodes: &[Node]) -> Duration {
         let publishers = nodes.iter().filter(|node| node.publishes()).count();
         (all.iter().all(agree) && publishers == 1).then_some(())
     });
-    let took = begun.elapsed();
+    let took = clock::since(begun);
     assert!(took < Duration::from_secs(30), "{took:?}");
     took
 }
@@ -501,8 +502,8 @@ fn parted_nodes_do_not_publish_against_each_other() {
     let (nodes, _kept) = cluster(&lab, 5, Keys::Copied);
     one_cluster(&nodes);
     let serve_for = |seconds: u64| {
-        let begun = Instant::now();
-        while begun.elapsed() < Duration::from_secs(seconds) {
+        let begun = clock::now();
+        while clock::since(begun) < Duration::from_secs(seconds) {
             fetch(&client, &nodes);
         }
     };
@@ -557,10 +558,10 @@ fn two_swaps_follow_each_other_with_one_standby() {
     let first = named(&nodes, 2);
     publisher_of(&nodes, 6);
     fetch(&client, &nodes);
-    let begun = Instant::now();
+    let begun = clock::now();
     for gone in &first {
         nodes[0].order(&["swap", nodes::NAMES[*gone]]);
-        println!("a swap has ended after {:.1?}", begun.elapsed());
+        println!("a swap has ended after {:.1?}", clock::since(begun));
     }
     let back = nodes[first[0]].service.service_status()["instances"][0].clone();
     assert!(back["role"] == "named" && back["intro_points"] == 3, "{back:#}");

@@ -6,11 +6,12 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, Lab, OnionService, OnionServiceSpec, Size, backend, wait_until};
+use rustbalance_types::clock;
 use rustbalance_types::stream::CircuitId;
 use support::arti_client::ArtiClient;
 use support::service::{Service, Spec, ctor_table};
@@ -64,12 +65,12 @@ fn hang(service: &Service, number: u16) -> Duration {
     let place = daemon::directory(service, number);
     let process = daemon::process(&place).expect("it runs");
     kill(process, Signal::SIGSTOP).expect("it runs");
-    let stopped = Instant::now();
+    let stopped = clock::now();
     wait_until("descriptors without it", HUNG_SECONDS_MAX, || {
         (daemon::published(service) == Some(4)).then_some(())
     })
     .unwrap_or_else(|error| daemon::give_up(service, error));
-    let took = stopped.elapsed();
+    let took = clock::since(stopped);
     wait_until("it is ended", 30, || (daemon::process(&place) != Some(process)).then_some(()))
         .expect("SIGKILL ends what is stopped");
     took

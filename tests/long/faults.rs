@@ -3,10 +3,11 @@
 //! recovers without a restart.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Client, Lab, Size, wait_until};
+use rustbalance_types::clock;
 use support::disk::SmallDisk;
 use support::recovery::{Fetched, degraded_for, served_again, whole_again};
 use support::service::{Service, Spec};
@@ -23,9 +24,9 @@ fn a_process_that_stood_still_serves_again() {
     let (lab, client) = lab("stopped");
     let service = Service::start(&lab, &Spec::default());
     service.signal(Signal::SIGSTOP);
-    let stopped = Instant::now();
+    let stopped = clock::now();
     // Clients get no answer meanwhile.
-    while stopped.elapsed() < Duration::from_secs(90) {
+    while clock::since(stopped) < Duration::from_secs(90) {
         let impatient = client.clone().with_timeout(Duration::from_secs(10));
         assert!(impatient.fetch_fresh(&service.onion, 80, "/").is_err(), "it stands still");
     }

@@ -4,15 +4,16 @@
 //! refused and no client fails. The control shows that the test can fail: with a second link from
 //! the same address, the guard refuses CREATEs. So would an upgrade whose links cannot pass.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::{Client, Lab, LabOptions, Size, measure, wait_until};
+use rustbalance_types::clock;
 use support::service::{self, Service, Spec};
 use support::upgrading;
 
 /// Fetch from fresh circuits at `rate` a second for `seconds`: how many came, and what failed.
 fn load(clients: &[Client], onions: &[&str], rate: u32, seconds: u64) -> (usize, Vec<String>) {
-    let started = Instant::now();
+    let started = clock::now();
     let total = u64::from(rate) * seconds;
     let workers = 12;
     let results: Vec<_> = std::thread::scope(|scope| {
@@ -22,7 +23,7 @@ fn load(clients: &[Client], onions: &[&str], rate: u32, seconds: u64) -> (usize,
                 // An open loop: each request has its intended start.
                 for turn in (worker..total).step_by(workers) {
                     let due = Duration::from_secs_f64(turn as f64 / f64::from(rate));
-                    let wait = due.saturating_sub(started.elapsed());
+                    let wait = due.saturating_sub(clock::since(started));
                     let (_bell, waiting) = std::sync::mpsc::sync_channel::<()>(1);
                     let _ = waiting.recv_timeout(wait);
                     let client = &clients[turn as usize % clients.len()];

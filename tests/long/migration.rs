@@ -7,12 +7,13 @@ use std::path::Path;
 use rustbalance_lab::client::random_file;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, Lab, OnionServiceSpec, Size, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::service::{Service, Spec, state_dir};
 
 /// Counters as the earlier RustBalance made them: the clock's seconds times three.
 fn unix_times_three() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    let since = clock::wall().duration_since(std::time::UNIX_EPOCH);
     since.expect("the clock is set").as_secs() * 3
 }
 

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustbalance_admin::SwapRequest;
 use rustbalance_admin::client::{AskError, swap};
 use rustbalance_lab::{Client, Lab, LabOptions, Size, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::arti_client::{ArtiClient, new_user};
 use support::introducer::{Introducer, Meeting};
@@ -66,14 +67,14 @@ impl Requests {
     /// Fetch from each of these addresses in turns, until `over`; `pace` is between the beginnings
     /// of two requests.
     fn until(over: &AtomicBool, onions: &[String], pace: Duration, fetch: Fetch<'_>) -> Requests {
-        let (begun, mut all) = (Instant::now(), Requests::default());
+        let (begun, mut all) = (clock::now(), Requests::default());
         for onion in onions.iter().cycle() {
             if over.load(Ordering::Relaxed) {
                 break;
             }
-            let started = Instant::now();
+            let started = clock::now();
             match fetch(onion) {
-                Ok(()) => all.took.push(started.elapsed()),
+                Ok(()) => all.took.push(clock::since(started)),
                 Err(error) => all.failed.push((started.duration_since(begun), error)),
             }
             wait_for("the next request", started, pace);
@@ -103,7 +104,7 @@ impl Requests {
 
 /// Wait until so much time has passed since `begun`.
 fn wait_for(what: &str, begun: Instant, time: Duration) {
-    wait_until(what, time.as_secs() + 60, || (begun.elapsed() >= time).then_some(()))
+    wait_until(what, time.as_secs() + 60, || (clock::since(begun) >= time).then_some(()))
         .expect("time passes");
 }
 
@@ -185,7 +186,7 @@ fn move_under_requests(lab: &Lab, plan: &MovePlan) -> usize {
     let clients: [Fetch<'_>; 2] = [&by_tor(&tor.client), &by_arti(&arti)];
     let [by_tor, by_arti] = while_asked(&onions, PACE, clients, || {
         for _ in 0..MOVES / plan.services {
-            let begun = Instant::now();
+            let begun = clock::now();
             move_all(&service);
             wait_for("the next move", begun, plan.between);
         }
@@ -268,11 +269,11 @@ fn in_a_flood(
     let onions = [onion.to_owned()];
     let mut replaced = None;
     let mut ask = || {
-        let begun = Instant::now();
+        let begun = clock::now();
         let clients: [Fetch<'_>; 2] = [&by_tor(tor), &by_arti(arti)];
         while_asked(&onions, PACE_IN_FLOOD, clients, || {
             let named = wait_until("another one is named", FLOOD.as_secs(), || {
-                is_replaced().then(|| begun.elapsed())
+                is_replaced().then(|| clock::since(begun))
             });
             replaced = named.ok();
             wait_for("a minute", begun, FLOOD);

@@ -3,10 +3,11 @@
 //! at once with new credentials.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Lab, Size, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::arti_client::{ArtiClient, new_user};
 use support::offline::{Master, put};
@@ -28,7 +29,7 @@ fn a_window_of_three_periods_is_served_to_its_end_and_renewed() {
     let master = Master::new();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("main.periods");
-    put(&master.derive("main.periods", "3", SystemTime::now()), &file);
+    put(&master.derive("main.periods", "3", clock::wall()), &file);
     let spec = Spec { service_lines: format!("credentials = {file:?}"), ..Spec::default() };
     let service = Service::start_in(&lab, &spec, dir);
     let arti = ArtiClient::start(&lab);
@@ -37,13 +38,13 @@ fn a_window_of_three_periods_is_served_to_its_end_and_renewed() {
     let until = humantime::parse_rfc3339(until).expect("it is a time");
 
     let (mut seen, mut fetched, mut failed) = (BTreeSet::new(), 0, Vec::new());
-    while SystemTime::now() + MARGIN < until {
+    while clock::wall() + MARGIN < until {
         fetched += 1;
         if let Err(error) = client.fetch_fresh(&service.onion, 80, "/") {
-            failed.push(format!("tor, {:?}: {error:#}", SystemTime::now()));
+            failed.push(format!("tor, {:?}: {error:#}", clock::wall()));
         }
         if let Err(error) = arti.fetch(&service.onion, "/", new_user()) {
-            failed.push(format!("arti, {:?}: {error}", SystemTime::now()));
+            failed.push(format!("arti, {:?}: {error}", clock::wall()));
         }
         seen.extend(periods(&service.service_status()));
     }
@@ -57,13 +58,13 @@ fn a_window_of_three_periods_is_served_to_its_end_and_renewed() {
     });
     let ended = ended.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert_eq!(ended["state"], "degraded", "{ended:#}");
-    put(&master.derive("next.periods", "30", SystemTime::now()), &file);
-    let renewed = Instant::now();
+    put(&master.derive("next.periods", "30", clock::wall()), &file);
+    let renewed = clock::now();
     service.signal(Signal::SIGHUP);
     wait_until("every period is published", 5, || {
         (periods(&service.service_status()).count() == 2).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    println!("published {:?} after the reload", renewed.elapsed());
+    println!("published {:?} after the reload", clock::since(renewed));
     client.fetch_fresh(&service.onion, 80, "/").expect("it is served again");
 }

@@ -14,6 +14,7 @@ use nix::sys::signal::Signal;
 use rustbalance_admin::status::{HeldStatus, VerifiedStatus};
 use rustbalance_lab::client::{random_file, sha256};
 use rustbalance_lab::{Client, Frontend, Lab, LabOptions, OnionService, Size, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::drop_in::{DropIn, told};
 
@@ -95,18 +96,18 @@ impl Site {
         std::thread::scope(|scope| {
             for client in clients {
                 scope.spawn(|| {
-                    let mut forgot = Instant::now();
+                    let mut forgot = clock::now();
                     let _ = wait_until("a client is answered", SECONDS_MAX, || {
                         if is_over() {
                             return Some(());
                         }
-                        if between == Clients::Forget && forgot.elapsed() >= FORGET_INTERVAL {
+                        if between == Clients::Forget && clock::since(forgot) >= FORGET_INTERVAL {
                             client.control().and_then(|mut tor| tor.new_identity()).ok()?;
-                            forgot = Instant::now();
+                            forgot = clock::now();
                         }
                         self.answers(client, hostname).then(|| {
                             let mut answered = answered.lock().expect("nobody panics with it");
-                            answered.get_or_insert(started.elapsed());
+                            answered.get_or_insert(clock::since(started));
                         })
                     });
                 });
@@ -121,7 +122,7 @@ impl Site {
     fn restart_instances(&mut self, hostname: &str, log: &(dyn Fn() -> String + Sync)) -> Duration {
         let clients = self.clients();
         let before = self.instances.clone();
-        let started = Instant::now();
+        let started = clock::now();
         for (instance, before) in self.instances.iter_mut().zip(&before) {
             *instance = self.lab.restart_onion_service(before).expect("it starts again");
         }
@@ -220,7 +221,7 @@ fn it_is_reachable_sooner_than_onionbalance() {
     for pair in frontends.chunks_exact(2) {
         let [theirs, ours] = pair else { panic!("pairs") };
         let clients = site.clients();
-        let started = Instant::now();
+        let started = clock::now();
         let balance = site.lab.start_onionbalance(theirs, &tor, "warning");
         let balance = balance.expect("OnionBalance starts");
         let they =
@@ -230,7 +231,7 @@ fn it_is_reachable_sooner_than_onionbalance() {
         balance.stop().expect("it ends");
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let clients = site.clients();
-        let started = Instant::now();
+        let started = clock::now();
         let drop_in = DropIn::start(&site.lab, ours, dir.path());
         let we = site
             .answered_after(started, &ours.hostname, (&clients, Clients::Keep), &|| drop_in.log());
@@ -272,9 +273,9 @@ fn take_over(
     std::thread::scope(|scope| {
         let requests = scope.spawn(|| {
             let (mut answered, mut failed) = (0_u32, Vec::new());
-            let begun = Instant::now();
+            let begun = clock::now();
             while !over.load(Ordering::Relaxed) {
-                let at = begun.elapsed();
+                let at = clock::since(begun);
                 match client.fetch_fresh(&frontend.hostname, 80, "/page") {
                     Ok(_) => answered += 1,
                     Err(error) => failed.push(format!("from {at:.1?} on: {error:#}")),
@@ -309,7 +310,7 @@ fn it_takes_over_with_the_same_files_and_clients_go_on() {
     let balance = balance.expect("OnionBalance starts");
     let log = || log_of(&frontend);
     let clients = (&site.clients()[..], Clients::Keep);
-    site.answered_after(Instant::now(), &frontend.hostname, clients, &log);
+    site.answered_after(clock::now(), &frontend.hostname, clients, &log);
     // The time that OnionBalance needs after a restart of its instances: the measure for ours.
     let they = site.restart_instances(&frontend.hostname, &log);
     let theirs = told(&frontend.status_socket).expect("it tells");

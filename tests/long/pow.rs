@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_lab::client::IMPATIENT;
 use rustbalance_lab::{Client, Lab, OnionServiceSpec, Size, wait_until};
+use rustbalance_types::clock;
 use support::arti_client::ArtiClient;
 use support::introducer::{Introducer, Meeting};
 use support::renewal::{RENEWAL, wait_for_renewal};
@@ -60,15 +61,15 @@ fn wait_for(service: &Service, what: &str, is_so: impl Fn(&serde_json::Value) ->
 
 /// C tor shows its effort only inside its descriptor, so the test goes by C tor's timer.
 fn wait_for_time(at: Instant) {
-    wait_until("it is time", 400, || (Instant::now() >= at).then_some(())).expect("time passes");
+    wait_until("it is time", 400, || (clock::now() >= at).then_some(())).expect("time passes");
 }
 
 /// Make the requests for up to two minutes, and print how they fared; returns how many succeeded.
 fn served(who: &str, request: impl Fn() -> bool) -> usize {
-    let until = Instant::now() + Duration::from_secs(120);
+    let until = clock::now() + Duration::from_secs(120);
     let timed = |_| {
-        let begun = Instant::now();
-        (begun < until).then(|| request().then(|| begun.elapsed().as_millis()))
+        let begun = clock::now();
+        (begun < until).then(|| request().then(|| clock::since(begun).as_millis()))
     };
     let tried: Vec<Option<u128>> = (0..REQUESTS).map_while(timed).collect();
     let mut times: Vec<u128> = tried.iter().flatten().copied().collect();
@@ -85,7 +86,7 @@ fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
     let peer =
         OnionServiceSpec { ports: vec![(80, echo())], vanguards_lite: true, extra: extra.into() };
     let peer = site.lab.onion_service(&peer).expect("C tor starts").hostname;
-    let reacts_at = Instant::now() + C_TOR_REACTS;
+    let reacts_at = clock::now() + C_TOR_REACTS;
     let ours = Service::start(&site.lab, &Spec { vanguards: Some("lite"), ..spec("") });
     wait_until("C tor has published", 200, || reaches(&site.client, &peer).then_some(()))
         .expect("it serves");
@@ -93,7 +94,7 @@ fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
     let _of_peer = site.flood(&peer);
     let _of_ours = site.flood(&ours.onion);
     wait_for(&ours, "the effort rises", |status| status["pow"]["suggested_effort"] != 0);
-    wait_for_time(reacts_at.max(Instant::now() + Duration::from_secs(25)));
+    wait_for_time(reacts_at.max(clock::now() + Duration::from_secs(25)));
 
     let tor = site.lab.client("honest").expect("a client starts");
     let (tor, arti) = (tor.with_timeout(Duration::from_secs(30)), ArtiClient::start(&site.lab));
@@ -173,7 +174,7 @@ fn a_returning_client_is_moved_to_the_puzzle_in_each_flood_and_an_upgrade_keeps_
     let relays_before = relays();
     for round in 1..=2 {
         wait_for(&ours, "no puzzle is needed", |status| status["pow"]["suggested_effort"] == 0);
-        wait_for_time(Instant::now() + Duration::from_secs(10));
+        wait_for_time(clock::now() + Duration::from_secs(10));
         let holder =
             site.lab.client_with(&format!("holder-{round}"), IMPATIENT).expect("it starts");
         assert!(reaches(&holder, &ours.onion), "{}", ours.log());
@@ -181,12 +182,12 @@ fn a_returning_client_is_moved_to_the_puzzle_in_each_flood_and_an_upgrade_keeps_
         let flood =
             Introducer::following(&site.lab, &site.client, &ours.onion, site.nowhere(), 2 * PACE);
         wait_until("the flood begins", 120, || (flood.sent() > 0).then_some(())).expect("it does");
-        let begun = Instant::now();
+        let begun = clock::now();
         wait_until("the client has solved a puzzle", 200, || {
             (reaches(&holder, &ours.onion) && pow("verified_total") > verified).then_some(())
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", ours.log()));
-        println!("flood {round}: served with the puzzle after {:.1?}", begun.elapsed());
+        println!("flood {round}: served with the puzzle after {:.1?}", clock::since(begun));
         assert_eq!(served("the holder", || reaches(&holder, &ours.onion)), REQUESTS);
         assert_eq!((ours.log().matches(RENEWAL).count(), &relays()), (round, &relays_before));
     }

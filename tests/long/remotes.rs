@@ -3,10 +3,11 @@
 //! look at its points, and one that comes back with other points is found within another.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, Size, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::arti_client::{self, ArtiClient};
 use support::named::named;
@@ -47,12 +48,12 @@ fn of_name<'a>(status: &'a Value, name: &str) -> &'a Value {
 /// Wait until what is published has points of so many instances, and is on every HSDir; how long
 /// that took.
 fn published(service: &Service, instances: usize, seconds: u64) -> Duration {
-    let began = Instant::now();
+    let began = clock::now();
     wait_until("the descriptors are out", seconds, || {
         (named(&state_dir(service).join("admin.sock")) == Some(instances)).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{:#}\n{}", service.service_status(), service.log()));
-    began.elapsed()
+    clock::since(began)
 }
 
 /// Fetch as a client that has no descriptor yet until each of `texts` was served; every answer has

@@ -8,10 +8,11 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Lab, OnionServiceSpec, Size};
+use rustbalance_types::clock;
 use support::daemon;
 use support::service::{Service, Spec, ctor_table};
 
@@ -60,22 +61,22 @@ fn two_rotations_of_period_and_shared_random_value_without_a_failed_request() {
     let root = tempfile::tempdir().expect("a temporary directory can be made");
     let mixed = with_ctor(&lab, root.path());
     let mut mixed_failed = Vec::new();
-    let started = Instant::now();
+    let started = clock::now();
     let (mut periods, mut revisions) = (BTreeSet::new(), BTreeSet::new());
     let (mut fetched, mut failed) = (0_usize, Vec::new());
     let mut randoms: Vec<String> = Vec::new();
     let (least, most) = (Duration::from_secs(SECONDS), Duration::from_secs(SECONDS_MAX));
-    let goes_on = |randoms: &[String]| match started.elapsed() {
+    let goes_on = |randoms: &[String]| match clock::since(started) {
         elapsed if elapsed < least => true,
         elapsed => randoms.len() < SHARED_RANDOMS && elapsed < most,
     };
     while goes_on(&randoms) {
         fetched += 1;
         if let Err(error) = client.fetch_fresh(&service.onion, 80, "/") {
-            failed.push(format!("after {} s: {error:#}", started.elapsed().as_secs()));
+            failed.push(format!("after {} s: {error:#}", clock::since(started).as_secs()));
         }
         if let Err(error) = client.fetch_fresh(&mixed.onion, 80, "/") {
-            mixed_failed.push(format!("after {} s: {error:#}", started.elapsed().as_secs()));
+            mixed_failed.push(format!("after {} s: {error:#}", clock::since(started).as_secs()));
         }
         let status = service.service_status();
         for one in status["descriptors"].as_array().expect("a list") {
@@ -85,7 +86,7 @@ fn two_rotations_of_period_and_shared_random_value_without_a_failed_request() {
         let consensus = lab.consensus().expect("a directory answers");
         let current = shared_random(&consensus, "shared-rand-current-value ");
         if let Some(current) = current.filter(|current| randoms.last() != Some(current)) {
-            println!("after {} s: a shared random value", started.elapsed().as_secs());
+            println!("after {} s: a shared random value", clock::since(started).as_secs());
             if let Some(last) = randoms.last() {
                 let previous = shared_random(&consensus, "shared-rand-previous-value ");
                 assert_eq!(previous.as_ref(), Some(last), "one follows another");

@@ -2,11 +2,11 @@
 //! answered. A relay that was killed refuses at once, and shows none of this.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::measure::connections_to_relays;
 use rustbalance_lab::{Lab, LabOptions, Latency, Relay, Size, wait_until};
+use rustbalance_types::clock;
 use support::recovery::{served_again, whole_again};
 use support::service::{Service, Spec, state_dir};
 
@@ -42,14 +42,14 @@ fn silent_vanguards_do_not_starve_the_stems() {
         |log: &str| log.lines().any(|line| is_full(line) && !line.contains(r#""late":0"#));
     let mut rounds = 0;
     while rounds < 3 || !has_late(&service.log()) {
-        let (before, begun) = (service.log().len(), Instant::now());
+        let (before, begun) = (service.log().len(), clock::now());
         dialled.iter().for_each(|relay| far.reset(relay));
         wait_until("every core has its two stems", 45, || {
             let full = service.log()[before..].lines().filter(|line| is_full(line)).count();
             (full >= usize::from(CORES)).then_some(())
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-        println!("{} silent relays: all stems after {:?}", silent.len(), begun.elapsed());
+        println!("{} silent relays: all stems after {:?}", silent.len(), clock::since(begun));
         rounds += 1;
         assert!(rounds < 20, "no stem was late\n{}", service.log());
     }
@@ -86,13 +86,13 @@ fn a_silent_guard_is_replaced_when_no_link_to_it_opens() {
     served_again(&client, &service, 60);
 
     guard.signal(Signal::SIGSTOP).expect("the relay runs");
-    let begun = Instant::now();
+    let begun = clock::now();
     wait_until("the guard is replaced", 240, || {
         let _ = hasty.fetch_fresh(&service.onion, 80, "/");
         (guards() > 2).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    println!("a silent guard was replaced after {:?}", begun.elapsed());
+    println!("a silent guard was replaced after {:?}", clock::since(begun));
     assert!(service.log().contains("a guard has sent nothing"), "{}", service.log());
     guard.signal(Signal::SIGCONT).expect("the relay runs");
     whole_again(&service);

@@ -1,9 +1,10 @@
 //! Single onion mode without any client, for longer than relays keep an idle circuit of one hop.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::{Lab, LabOptions, Size, wait_until};
+use rustbalance_types::clock;
 use support::service::{Service, Spec, echo, reaches, sum_of_instances};
 
 /// Five times as long as a relay waits, and longer than arti keeps a link without a circuit.
@@ -49,16 +50,16 @@ fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
     let relays_before = relays().expect("the status counts the relays of points");
 
     let (_never, clock) = std::sync::mpsc::sync_channel::<()>(1);
-    let begun = Instant::now();
+    let begun = clock::now();
     let mut samples = 0;
     let mut silent_samples: BTreeMap<String, u32> = BTreeMap::new();
-    while begun.elapsed() < IDLE {
+    while clock::since(begun) < IDLE {
         samples += 1;
         for (link, ms) in silences(&lab, &service) {
             *silent_samples.entry(link).or_default() += u32::from(ms > UNPADDED_MS);
         }
         let log = service.log();
-        assert!(!log.contains("has lost its circuit"), "after {:?}\n{log}", begun.elapsed());
+        assert!(!log.contains("has lost its circuit"), "after {:?}\n{log}", clock::since(begun));
         let _ = clock.recv_timeout(Duration::from_secs(2));
     }
     let status = service.status();

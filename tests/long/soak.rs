@@ -6,10 +6,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Client, Lab, Latency, Relay, Size, backend, measure, wait_until};
+use rustbalance_types::clock;
 use support::over::OverAtLast;
 use support::service::{Service, Spec, sum_of_instances};
 
@@ -155,9 +156,9 @@ fn fetch(client: &Client, onion: &str, path: &str, user: &str, hash: &str) -> Re
 fn repeat(over: &AtomicBool, pause: Duration, mut turn: impl FnMut()) {
     let (_never, wait) = std::sync::mpsc::sync_channel::<()>(1);
     while !over.load(Ordering::Relaxed) {
-        let due = Instant::now() + pause;
+        let due = clock::now() + pause;
         turn();
-        let _ = wait.recv_timeout(due.saturating_duration_since(Instant::now()));
+        let _ = wait.recv_timeout(due.saturating_duration_since(clock::now()));
     }
 }
 
@@ -227,7 +228,7 @@ fn memory_descriptors_and_tasks_stay_as_they_are_under_mixed_load() {
     std::thread::scope(|scope| {
         let _over = OverAtLast(&over);
         load(scope, (&client, &service.onion), (&page, &body), (&counts, &over));
-        let until = Instant::now() + Duration::from_secs(minutes * 60);
+        let until = clock::now() + Duration::from_secs(minutes * 60);
         let ended = AtomicBool::new(false);
         repeat(&ended, Duration::from_secs(SAMPLE_SECONDS), || {
             let sample = Sample::take(&service);
@@ -236,7 +237,7 @@ fn memory_descriptors_and_tasks_stay_as_they_are_under_mixed_load() {
             if samples.len() % 20 == 1 {
                 println!("{} min: {sample:?}, {requests} requests", samples.len() / 4);
             }
-            ended.store(Instant::now() >= until, Ordering::Relaxed);
+            ended.store(clock::now() >= until, Ordering::Relaxed);
         });
     });
     let (requests, failed) = (counts.requests.into_inner(), counts.failed.into_inner());

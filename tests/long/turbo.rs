@@ -1,11 +1,12 @@
 //! The number of instances changes again and again under load: no request fails for it, nothing is
 //! cut, and nothing of what has gone is left.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::{random_file, sha256};
 use rustbalance_lab::{Lab, Size, measure, wait_until};
+use rustbalance_types::clock;
 use support::instances::{data_threads, order, serves_with, turbo};
 use support::recovery::Fetched;
 use support::service::{Service, Spec, sum_of_instances};
@@ -35,22 +36,22 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     let tor = LoggedClient::start(&lab, "turbo", SHORT_CIRCUITS);
     let service = Service::start(&lab, &Spec { instances: 1, ..Spec::default() });
     let ((), quiet) = Fetched::during(&tor.client, &service.onion, || {
-        let over = Instant::now() + QUIET;
-        let passed = || (Instant::now() >= over).then_some(());
+        let over = clock::now() + QUIET;
+        let passed = || (clock::now() >= over).then_some(());
         wait_until("a while without a change", QUIET.as_secs() + 60, passed).expect("time passes");
     });
     let mut held = vec![memory_and_circuits(&service)];
     eprintln!("without changes: {} requests, {:#?}", quiet.count, quiet.failed);
     let given_up_before = tor.count(GIVEN_UP);
     let (took, fetched) = Fetched::during(&tor.client, &service.onion, || {
-        let begun = Instant::now();
+        let begun = clock::now();
         for change in 0..CHANGES {
             let instances = if change % 2 == 0 { 4 } else { 1 };
             order(&service, &["set", &instances.to_string()]);
             serves_with(&service, instances);
             held.push(memory_and_circuits(&service));
         }
-        begun.elapsed()
+        clock::since(begun)
     });
     let count = fetched.count;
     eprintln!("{CHANGES} changes in {took:.0?}, {count} requests; bytes and circuits: {held:?}");

@@ -1,11 +1,12 @@
 //! New processes take over while a client fetches on fresh circuits: no request fails.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::{IMPATIENT, fresh_user};
 use rustbalance_lab::{Lab, Size, wait_until};
+use rustbalance_types::clock;
 use support::introducer::{Introducer, Meeting};
 use support::service::{Service, Spec, echo, reaches, sum_of_instances};
 use support::upgrading;
@@ -60,12 +61,12 @@ fn the_circuits_of_an_upgrade_go_to_clients_that_still_wait() {
     logged("the old process takes no new clients").expect("it was told to drain");
     let client = |name| lab.client_with(name, IMPATIENT).expect("a client starts");
     let clients = ["a", "b", "c"].map(client).map(|one| one.with_timeout(Duration::from_secs(30)));
-    let (served, begun) = (AtomicU64::new(0), Instant::now());
+    let (served, begun) = (AtomicU64::new(0), clock::now());
     let count = |name| sum_of_instances(&service.service_status(), name);
     let (built, served) = std::thread::scope(|scope| {
         for (turn, client) in (0..125).zip(clients.iter().cycle()) {
             let due = begun + Duration::from_millis(200) * turn;
-            wait_until("its time", 1, || (Instant::now() >= due).then_some(())).expect("it comes");
+            wait_until("its time", 1, || (clock::now() >= due).then_some(())).expect("it comes");
             scope.spawn(|| served.fetch_add(reaches(client, onion).into(), Ordering::Relaxed));
         }
         // Before the first client gives up for good.

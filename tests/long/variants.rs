@@ -3,9 +3,9 @@
 //! reach all twelve.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use rustbalance_lab::{Client, Lab, Size, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::instances::aggregates;
 use support::service::{Service, Spec, state_dir};
@@ -46,13 +46,13 @@ fn connect(client: &Client, onion: &str) -> Vec<String> {
     let mut control = client.control().expect("it has a control port");
     let mut failed = Vec::new();
     for _ in 0..CONNECTIONS {
-        let begun = Instant::now();
+        let begun = clock::now();
         control.new_identity().expect("tor obeys");
         if let Err(error) = client.fetch_fresh(onion, 80, "/") {
             failed.push(format!("{error:#}"));
         }
         wait_until("the next signal counts", 60, || {
-            (begun.elapsed().as_secs() >= NEW_IDENTITY_SECONDS).then_some(())
+            (clock::since(begun).as_secs() >= NEW_IDENTITY_SECONDS).then_some(())
         })
         .expect("time passes");
     }

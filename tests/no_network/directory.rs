@@ -1,10 +1,11 @@
 //! The real binary on a generated directory in its cache. Every relay is a closed port of loopback.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use arti_client::config::dir::NetworkConfig;
 use rustbalance_tor::ArtiSettings;
+use rustbalance_types::clock;
 use support::cpu_time;
 use support::directory::{Directory, PROTOCOLS, database, folder_of_2019};
 use support::program::Place;
@@ -26,19 +27,19 @@ fn place(directory: &Directory, stacks: u16) -> Place {
 /// three seconds would be as quiet.
 #[test]
 fn several_stacks_come_to_rest_on_ten_thousand_relays() {
-    let place = place(&Directory::generate(10_000, SystemTime::now(), PROTOCOLS), 2);
+    let place = place(&Directory::generate(10_000, clock::wall(), PROTOCOLS), 2);
     let process =
         Process::begin(&place, &mut place.command(&["run", "--config", "rustbalance.toml"]));
-    let since = Cell::new((Instant::now(), Duration::ZERO));
+    let since = Cell::new((clock::now(), Duration::ZERO));
     let rested = rustbalance_lab::wait_until("it rests", 180, || {
         let (began, before) = since.get();
         let has_stacks = place.path("state/arti/state-1").exists();
         if !has_stacks || cpu_time(process.child.id()) - before > Duration::from_millis(150) {
-            since.set((Instant::now(), cpu_time(process.child.id())));
+            since.set((clock::now(), cpu_time(process.child.id())));
             return None;
         }
         // It answers, so it is not merely kept waiting.
-        (began.elapsed() >= Duration::from_secs(3)).then(|| process.status()).flatten()
+        (clock::since(began) >= Duration::from_secs(3)).then(|| process.status()).flatten()
     });
     assert!(rested.is_ok(), "{}", process.read("err"));
     assert!(!process.read("err").contains("subprotocols"), "{}", process.read("err"));
@@ -47,7 +48,7 @@ fn several_stacks_come_to_rest_on_ten_thousand_relays() {
 #[test]
 fn a_required_subprotocol_that_is_missing_ends_the_process_and_its_next_start() {
     let protocols = PROTOCOLS.replace("Link=4 ", "Link=4,60 ");
-    let place = place(&Directory::generate(100, SystemTime::now(), &protocols), 1);
+    let place = place(&Directory::generate(100, clock::wall(), &protocols), 1);
     for _ in 0..2 {
         let answer = place.rustbalance(&["run", "--config", "rustbalance.toml"]);
         assert_eq!(answer.code, 1, "{answer:?}");
@@ -63,7 +64,7 @@ fn a_damaged_cache_is_thrown_away_and_a_whole_one_is_not() {
         (|bytes| bytes.truncate(bytes.len() / 2), true),
         (|bytes| bytes[..100].fill(b'x'), true),
     ];
-    let directory = Directory::generate(100, SystemTime::now(), PROTOCOLS);
+    let directory = Directory::generate(100, clock::wall(), PROTOCOLS);
     for (damage, is_thrown_away) in damages {
         let place = place(&directory, 1);
         let file = place.path("state/arti/cache/dir.sqlite3");
@@ -90,7 +91,7 @@ fn a_cache_that_arti_cannot_open_or_load_is_thrown_away() {
         |place| execute(place, "DROP TABLE Microdescs"),
         |place| execute(place, "UPDATE Microdescs SET contents = CAST(x'ff' AS TEXT)"),
     ];
-    let directory = Directory::generate(100, SystemTime::now(), PROTOCOLS);
+    let directory = Directory::generate(100, clock::wall(), PROTOCOLS);
     for spoil in spoils {
         let place = place(&directory, 1);
         spoil(&place);
@@ -109,7 +110,7 @@ fn a_cache_that_arti_cannot_open_or_load_is_thrown_away() {
 #[test]
 fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
     let protocols = PROTOCOLS.replace("Link=4-5 ", "Link=4-5,60 ");
-    let place = place(&Directory::generate(100, SystemTime::now(), &protocols), 1);
+    let place = place(&Directory::generate(100, clock::wall(), &protocols), 1);
     let mut process = Process::start(&place);
     process.wait_for("it warns", |process| {
         process.read("err").contains("recommends the subprotocols Link=60").then_some(())

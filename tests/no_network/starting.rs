@@ -20,11 +20,12 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::wait_until;
 use rustbalance_runtime::ring;
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
@@ -70,7 +71,7 @@ fn answer(command: &mut Command) -> Answer {
 /// Wait until signals no longer end a process that has just begun, or its state directory is there.
 fn wait_for_handlers(process: &Process<'_>, signals: &[Signal]) {
     let path = format!("/proc/{}/status", process.child.id());
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = clock::now() + Duration::from_secs(30);
     loop {
         let late = process.place.path("state").exists();
         let status = std::fs::read_to_string(&path).expect("it runs");
@@ -83,7 +84,7 @@ fn wait_for_handlers(process: &Process<'_>, signals: &[Signal]) {
             return;
         }
         assert!(!late, "it makes files before it has handlers");
-        assert!(Instant::now() < deadline, "it never has handlers");
+        assert!(clock::now() < deadline, "it never has handlers");
     }
 }
 
@@ -94,8 +95,8 @@ fn a_signal_in_the_first_moments_waits_until_it_is_served() {
         let place = place("hello = true", "[turbo]\ninstances = 1");
         let mut process = Process::begin(&place, &mut place.command(&RUN));
         wait_for_handlers(&process, &signals);
-        let (since, delay) = (Instant::now(), Duration::from_millis(delay_ms));
-        while since.elapsed() < delay {
+        let (since, delay) = (clock::now(), Duration::from_millis(delay_ms));
+        while clock::since(since) < delay {
             std::hint::spin_loop();
         }
         process.signal(Signal::SIGHUP);

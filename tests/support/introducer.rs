@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::JoinHandle;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rand::seq::IndexedRandom as _;
 use rustbalance_lab::{Client, Lab, wait_until};
@@ -17,6 +17,7 @@ use rustbalance_onion::external::foreign::ForeignKeys;
 use rustbalance_runtime::{self as runtime, CoreGroup, CoreId, Driver};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, GuardPlan, TorStack};
+use rustbalance_types::clock;
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::AuthKeyType;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
@@ -266,7 +267,7 @@ fn read(
     let periods = live.flat_map(|period| [Some(period), period.next(), period.prev()]);
     let of_period = periods.flatten().find_map(|period| {
         let keys = ForeignKeys::derive(address, period).ok()?;
-        let found = keys.read(descriptor, netdir, SystemTime::now());
+        let found = keys.read(descriptor, netdir, clock::wall());
         let points = found.inspect_err(|error| eprintln!("{period:?}: {error}")).ok()?.points;
         let (blinded, subcredential) = key.compute_blinded_key(period).ok()?;
         Some((points, blinded.id(), subcredential))

@@ -1,9 +1,10 @@
 //! What has to hold again once a fault is over, and requests that go on all the while.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::{Client, Far, Lab, wait_until};
+use rustbalance_types::clock;
 
 use crate::over::OverAtLast;
 use crate::service::Service;
@@ -21,17 +22,17 @@ impl Fetched {
     /// Fetch until `over`; each request has this long.
     pub fn until(over: &AtomicBool, client: &Client, onion: &str, patience: Duration) -> Fetched {
         let client = client.clone().with_timeout(patience);
-        let (begun, mut fetched) = (Instant::now(), Fetched::default());
+        let (begun, mut fetched) = (clock::now(), Fetched::default());
         let (_never, pause) = std::sync::mpsc::sync_channel::<()>(1);
         while !over.load(Ordering::Relaxed) {
-            let at = begun.elapsed();
+            let at = clock::since(begun);
             fetched.count += 1;
             if let Err(error) = client.fetch_fresh(onion, 80, "/") {
                 fetched.failed.push((at, format!("{error:#}")));
                 // A tor client that knows no way says so at once: such failures are not to count
                 // for more than those that take their time.
-                let _ =
-                    pause.recv_timeout(Duration::from_secs(1).saturating_sub(begun.elapsed() - at));
+                let _ = pause
+                    .recv_timeout(Duration::from_secs(1).saturating_sub(clock::since(begun) - at));
             }
         }
         fetched
@@ -69,7 +70,7 @@ impl Fetched {
 
 /// Wait until five requests in a row are served; how long that took.
 pub fn served_again(client: &Client, service: &Service, seconds: u64) -> Duration {
-    let (started, mut in_a_row) = (Instant::now(), 0);
+    let (started, mut in_a_row) = (clock::now(), 0);
     wait_until("five requests in a row", seconds, || {
         in_a_row = match client.fetch_fresh(&service.onion, 80, "/") {
             Ok(_) => in_a_row + 1,
@@ -78,12 +79,12 @@ pub fn served_again(client: &Client, service: &Service, seconds: u64) -> Duratio
         (in_a_row == 5).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    started.elapsed()
+    clock::since(started)
 }
 
 /// Wait until the service is ready with every point; how long that took.
 pub fn whole_again(service: &Service) -> Duration {
-    let started = Instant::now();
+    let started = clock::now();
     wait_until("every instance serves", 180, || {
         let main = service.try_status()?["services"][0].clone();
         let instances = main["instances"].as_array()?.clone();
@@ -91,7 +92,7 @@ pub fn whole_again(service: &Service) -> Duration {
         (main["state"] == "ready" && instances.iter().all(whole)).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
-    started.elapsed()
+    clock::since(started)
 }
 
 /// Block all relays for so many seconds. Returns the time from then until the log has told of the
@@ -101,19 +102,19 @@ pub fn outage(lab: &Lab, far: &Far, service: &Service, client: &Client, seconds:
     let lines = ["no guard is reachable", "clients are served again"];
     let [begun, ended] = lines.map(logged);
     lab.relays().iter().for_each(|relay| far.block(&relay.nickname));
-    let end = Instant::now() + Duration::from_secs(seconds);
-    let is_over = || (Instant::now() >= end && logged(lines[0]) > begun).then_some(());
+    let end = clock::now() + Duration::from_secs(seconds);
+    let is_over = || (clock::now() >= end && logged(lines[0]) > begun).then_some(());
     wait_until("the outage is logged", seconds + 60, is_over)
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     far.unblock_all();
-    let back = Instant::now();
+    let back = clock::now();
     wait_until("its end is logged", 60, || (logged(lines[1]) > ended).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     whole_again(service);
     client
         .fetch_fresh(&service.onion, 80, "/")
         .unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()));
-    back.elapsed()
+    clock::since(back)
 }
 
 /// Wait until the service is degraded for a reason that has `word` in it.

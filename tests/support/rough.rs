@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use rustbalance_lab::open_loop::{OpenLoop, Request, fetch_page};
 use rustbalance_lab::rough::{Machine, PATIENCE, Rough, RoughOptions, is_slow};
 use rustbalance_lab::{Client, wait_until};
+use rustbalance_types::clock;
 
 use crate::service::{Service, Spec};
 
@@ -91,7 +92,7 @@ impl RoughService {
 /// Lets a fault or a load last. Returns the instant of the end.
 pub fn last_for(seconds: u64) -> Instant {
     std::thread::sleep(Duration::from_secs(seconds));
-    Instant::now()
+    clock::now()
 }
 
 /// The outcomes of some clients.

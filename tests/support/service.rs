@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use command_fds::{CommandFdExt as _, FdMapping};
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Client, Lab, Log, backend, wait_until};
+use rustbalance_types::clock;
 use serde_json::Value;
 
 /// What a service is started with.
@@ -154,7 +155,7 @@ impl Service {
         std::fs::write(&config, toml(lab, spec, dir.path())).expect("the directory is writable");
         // The same tests for each driver: `scripts/test --long` runs them with epoll as well.
         let io = std::env::var("RUSTBALANCE_TEST_IO").unwrap_or_else(|_| "auto".to_owned());
-        let started = Instant::now();
+        let started = clock::now();
         command.args(["run", "--io", &io, "--config"]).arg(&config);
         if let Some(group) = spec.group {
             command.gid(group);
@@ -172,7 +173,7 @@ impl Service {
             self.log().lines().any(|line| line == "ready").then_some(())
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", self.log()));
-        self.ready_after = self.started.elapsed();
+        self.ready_after = clock::since(self.started);
         let log = self.log();
         let onion = log.lines().find_map(|line| line.strip_prefix("onion "));
         self.onion = onion.expect("the address is printed before ready").to_owned();

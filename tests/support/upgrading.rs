@@ -6,12 +6,12 @@
 //! has others: `consider_sending_introduce1` in its `hs_client.c`. The lab's periods are 8 minutes.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Instant;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, Lab, wait_until};
+use rustbalance_types::clock;
 
 use crate::over::OverAtLast;
 use crate::service::{Service, Spec};
@@ -71,12 +71,12 @@ pub fn under_requests<T>(
     work: impl FnOnce(&AtomicUsize) -> T,
 ) -> (T, (usize, Vec<String>)) {
     let (over, ended_requests) = (AtomicBool::new(false), AtomicUsize::new(0));
-    let begun = Instant::now();
+    let begun = clock::now();
     std::thread::scope(|scope| {
         let fetch = scope.spawn(|| {
             let mut failed = Vec::new();
             while !over.load(Ordering::Relaxed) {
-                let started = begun.elapsed();
+                let started = clock::since(begun);
                 if let Err(error) = client.fetch_fresh(onion, 80, "/") {
                     failed.push(format!("from {started:?} on: {error:#}"));
                 }

@@ -75,9 +75,11 @@ const BANNED_OUTSIDE_OF_TESTS: &[Ban] = &[
     ban("File::create", PROGRAM, &[], NO_FOLLOW),
     ban("File::options", PROGRAM, &[], NO_FOLLOW),
     ban("OpenOptions::new", PROGRAM, MAY_OPEN, NO_FOLLOW),
-    ban("Instant::now", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
-    ban("SystemTime::now", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
-    ban(".elapsed()", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
+    ban("clock::now", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
+    ban("clock::wall", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
+    ban("clock::since", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
+    ban("clock::unix_time", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
+    ban("clock::unix_ms", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
     ban(".say()", PUBLISHER, MAY_READ_CLOCKS, "use `say_at` with the time that you were told"),
     ban("rand::rng", PUBLISHER, MAY_READ_CLOCKS, "take `rng: &mut dyn CryptoRng`"),
 ];
@@ -176,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_publisher_that_reads_a_clock_by_itself_is_found() {
-        for word in ["Instant::now()", "SystemTime::now()", "at.elapsed()", "rand::rng()"] {
+        for word in ["clock::now()", "clock::wall()", "clock::since(at)", "rand::rng()"] {
             let text = format!("fn f() {{ {word} }}");
             assert_eq!(findings("crates/onion/src/publish/publisher/round.rs", &text), 1, "{word}");
             assert_eq!(findings("crates/onion/src/publish/published.rs", &text), 1, "{word}");

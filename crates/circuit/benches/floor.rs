@@ -4,6 +4,8 @@
 //! `cargo bench -p rustbalance-circuit` prints the nanoseconds per byte of payload, for each back
 //! end, protocol, number of circuits and direction. A batch has 31 cells of each circuit.
 
+#![expect(clippy::disallowed_methods, reason = "a benchmark, in a crate without `types`")]
+
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 

@@ -6,6 +6,8 @@
 //!
 //! Only the time inside the engine counts, and only the bytes that a client has verified.
 
+#![expect(clippy::disallowed_methods, reason = "a benchmark, in a crate without `types`")]
+
 mod far_side;
 
 use std::time::{Duration, Instant};

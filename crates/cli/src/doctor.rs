@@ -6,7 +6,6 @@
 
 use std::io::Write as _;
 use std::process::ExitCode;
-use std::time::SystemTime;
 
 use rustbalance_config::{Config, ConfigError, Service};
 use rustbalance_host::doctor::{Finding, Grade, capacity, finding, guards, machine};
@@ -14,7 +13,7 @@ use rustbalance_host::{sizing, tune};
 use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_vault::Ending;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
@@ -104,7 +103,7 @@ fn key_findings(config: &Config) -> Vec<Finding> {
             // Only a master key has no expiry.
             return config.cluster.enabled.then(|| unsealed_key_warning(config, service));
         };
-        let (grade, text) = match keys.ending(SystemTime::now()) {
+        let (grade, text) = match keys.ending(clock::wall()) {
             None => (Grade::Ok, format!("they last until {}", rfc3339(until))),
             Some((Ending::Over, text)) => (Grade::Fail, text),
             Some((_, text)) => (Grade::Warn, text),

@@ -8,13 +8,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_admin::SwapRequest;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{
     HydraMode, HydraState, HydraStatus, InstanceRole, InstanceStatus, ProcessStatus, ServiceStatus,
 };
+use rustbalance_types::clock;
 
 use crate::args::{EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target};
 use crate::limits;
@@ -139,16 +140,16 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
     if !services_before.iter().any(|service| local_instance(service, args.instance).is_some()) {
         return Err(SwapError::Unknown(format!("there is no instance {} here", args.instance)));
     }
-    let started_at = Instant::now();
+    let started_at = clock::now();
     let request = SwapRequest { instance: args.instance, service: args.service.clone() };
     let swapped_services = client::swap(socket, &request)?.services;
     let timeout = Duration::from_secs(limits::HYDRA_SWAP_SECONDS_WAIT_MAX);
     loop {
         std::thread::sleep(Duration::from_millis(limits::HYDRA_SWAP_POLL_MS));
-        let seconds = started_at.elapsed().as_secs_f64();
+        let seconds = clock::since(started_at).as_secs_f64();
         let mut services = client::status(socket)?.process.services;
         services.retain(|service| swapped_services.contains(&service.name));
-        match (progress(&services, args.instance), started_at.elapsed() < timeout) {
+        match (progress(&services, args.instance), clock::since(started_at) < timeout) {
             (SwapProgress::Done, _) => {
                 return Ok(format!(
                     "instance {} has left the descriptors after {seconds:.1} s",

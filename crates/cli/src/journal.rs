@@ -164,8 +164,9 @@ impl Visit for Fields {
 mod tests {
     use std::collections::HashMap;
     use std::os::unix::net::UnixDatagram;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
+    use rustbalance_types::clock;
     use tracing_subscriber::layer::SubscriberExt as _;
 
     use super::{Journal, JournalLayer, lost_lines_datagram};
@@ -203,14 +204,14 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(JournalLayer::new(log));
         // More than a socket and the queue have room for.
         let count = limits::LOG_LINES_WAITING_MAX + 2_000;
-        let begun = Instant::now();
+        let begun = clock::now();
         tracing::subscriber::with_default(subscriber, || {
             for number in 0..count {
                 tracing::info!(number, "{}", "x".repeat(1000));
             }
         });
         log.flush_within(Duration::from_millis(10));
-        assert!(begun.elapsed() < Duration::from_secs(30));
+        assert!(clock::since(begun) < Duration::from_secs(30));
         journald.set_read_timeout(Some(Duration::from_secs(2))).expect("not zero");
         let (mut whole, mut said, mut datagram) = (0, 0, vec![0; 65_536]);
         while whole + said < count {

@@ -12,12 +12,11 @@ use std::io::Write;
 use std::os::fd::{AsFd as _, RawFd};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::SystemTime;
 
 use anyhow::Context;
 use rustbalance_config::import::AUTHORIZED_CLIENTS;
 use rustbalance_types::bounded_file::read_text;
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::{secret, trusted_group};
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
@@ -103,7 +102,7 @@ fn execute(
             offset_minutes,
             recipient,
         } => {
-            let from = from.unwrap_or_else(SystemTime::now);
+            let from = from.unwrap_or_else(clock::wall);
             let window = Window::new(from, *periods, *period_minutes, *offset_minutes);
             let window = window.context("there are no time periods at that time")?;
             let (bytes, protection) =
@@ -395,7 +394,7 @@ fn print_credentials(out: &mut impl Write, credentials: &Credentials) -> anyhow:
         window.first_number(),
         window.last_number(),
         rfc3339(until),
-        days_left(until, SystemTime::now())
+        days_left(until, clock::wall())
     )
     .context("cannot print the window")
 }

@@ -9,8 +9,8 @@
 //! error, an event costs at most two comparisons.
 
 use std::fmt::{self, Write as _};
-use std::time::Instant;
 
+use rustbalance_types::clock;
 use rustbalance_types::repeats::{Causes, LeftOut};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -63,7 +63,7 @@ impl<S: Subscriber> Layer<S> for RepeatLimiter {
         if *metadata.level() > Level::WARN || is_rustbalance_target(metadata.target()) {
             return true;
         }
-        let now = Instant::now();
+        let now = clock::now();
         // Report the suppressed repeats of every line whose minute is over.
         for (line, repeats) in self.causes.take_quiet(now) {
             (self.log_repeats)(&line, repeats);

@@ -141,7 +141,9 @@ fn write_queued(
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{LogWriter, format_lost_for_stderr};
     use crate::limits;
@@ -153,12 +155,12 @@ mod tests {
         let line = [b"x".repeat(1023), b"\n".to_vec()].concat();
         // More than a pipe and the queue have room for.
         let count = limits::LOG_LINES_WAITING_MAX + 200;
-        let begun = Instant::now();
+        let begun = clock::now();
         for _ in 0..count {
             (&log).write_all(&line).expect("a write never fails");
         }
         log.flush_within(Duration::from_millis(10));
-        assert!(begun.elapsed() < Duration::from_secs(10));
+        assert!(clock::since(begun) < Duration::from_secs(10));
         drop(log);
         let read: Vec<String> = BufReader::new(reader).lines().map_while(Result::ok).collect();
         let whole = read.iter().filter(|text| text.len() == line.len() - 1).count();

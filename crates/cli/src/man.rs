@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Command, CommandFactory as _};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::no_follow;
 
 use crate::args::{Cli, EXIT_FAILED, ManArgs};
@@ -153,7 +153,7 @@ fn page(command: &Command, parent: Option<&str>) -> io::Result<String> {
 fn date(epoch: Option<&str>) -> String {
     let seconds = epoch.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
     let time = seconds.and_then(|seconds| SystemTime::UNIX_EPOCH.checked_add(seconds));
-    let mut date = rfc3339(time.unwrap_or_else(SystemTime::now));
+    let mut date = rfc3339(time.unwrap_or_else(clock::wall));
     date.truncate("2026-01-01".len());
     date
 }

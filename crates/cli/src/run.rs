@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rustbalance_config::FullConfig;
 use rustbalance_node::{Changes, Launch, LaunchError, Notice, PassedSockets, Progress, Running};
+use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
@@ -270,7 +271,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 impl ProgressPrinter {
     fn new() -> ProgressPrinter {
-        let now = Instant::now();
+        let now = clock::now();
         ProgressPrinter {
             in_journal: is_journal(STDOUT),
             started: now,
@@ -299,14 +300,14 @@ impl ProgressPrinter {
         if progress.ready && !self.printed_ready {
             self.printed_ready = true;
             let _ = writeln!(stdout, "ready");
-            let seconds = self.started.elapsed().as_secs_f32();
+            let seconds = clock::since(self.started).as_secs_f32();
             inform(&format_args!("ready after {seconds:.1} s"));
         }
         // Standard output may be closed; that is no reason to stop serving.
         let _ = stdout.flush();
-        if self.has_unprinted(progress) && self.last_printed.1.elapsed() >= PROGRESS_INTERVAL {
+        if self.has_unprinted(progress) && clock::since(self.last_printed.1) >= PROGRESS_INTERVAL {
             inform(&format_args!("{:?}: {}", progress.state, progress.text));
-            self.last_printed = (progress.text.clone(), Instant::now());
+            self.last_printed = (progress.text.clone(), clock::now());
         }
     }
 }

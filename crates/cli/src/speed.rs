@@ -6,13 +6,14 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use rustbalance_circuit::speed::{self, Backend, Throughput};
 use rustbalance_host::cpus::{available_topology, quota_cpus};
 use rustbalance_onion::speed::{IntroductionCount, MeasuredService};
 use rustbalance_runtime::pinning;
+use rustbalance_types::clock;
 use serde::Serialize;
 
 use crate::args::{EXIT_FAILED, SpeedArgs};
@@ -139,7 +140,7 @@ fn measure_throughput(
     cpus: &[Option<usize>],
     time: Duration,
 ) -> anyhow::Result<Vec<Throughput>> {
-    let begun = Instant::now();
+    let begun = clock::now();
     // The first fifth of the time is not measured: the threads start and build their circuits.
     let from = begun + time / 5;
     let until = begun + time;
@@ -161,10 +162,10 @@ fn measure_introductions(
         counts.iter().map(|thread| thread.count as f64 / thread.time.as_secs_f64()).sum()
     };
     let service = MeasuredService::flooded(threads)?;
-    let until = Instant::now() + time;
+    let until = clock::now() + time;
     let refusals_per_s = rate(run_on_cpus(cpus, |thread| Ok(service.refuse(thread, until)?))?);
     let service = MeasuredService::unlimited(threads);
-    let until = Instant::now() + time;
+    let until = clock::now() + time;
     let build_circuit = || speed::handshakes(backend, CIRCUIT_LENGTHS[0]);
     let clients_per_s =
         rate(run_on_cpus(cpus, |thread| Ok(service.serve(thread, until, build_circuit)?))?);

@@ -12,6 +12,7 @@ use rustbalance_admin::status::{
     BackendStatusExtension, ClusterStatus, FullStatus, ProcessStatus, ServiceStatus,
     ServiceStatusExtension,
 };
+use rustbalance_types::clock;
 use rustbalance_types::histogram::Percentiles;
 
 use crate::args::{EXIT_FAILED, StatusArgs, Target};
@@ -161,7 +162,7 @@ fn format_status(status: &FullStatus) -> String {
 /// Formats a line for each of the three questions, and an empty line; nothing for a process of an
 /// earlier release.
 fn format_replies(status: &FullStatus) -> String {
-    let replies = questions::replies(&status.process, &status.extension, SystemTime::now());
+    let replies = questions::replies(&status.process, &status.extension, clock::wall());
     if replies.is_empty() {
         return String::new();
     }
@@ -299,7 +300,7 @@ pub(crate) fn backends(service: &ServiceStatus, extension: &ServiceStatusExtensi
         "out",
         "last error",
     ];
-    let now = SystemTime::now();
+    let now = clock::wall();
     let mut rows = vec![row(header)];
     rows.extend(backends_of(service, extension).map(|(backend, figures)| {
         let state = ShownBackendState::of((backend, figures));

@@ -28,6 +28,7 @@ use ratatui_crossterm::crossterm::event::{self, KeyEventKind};
 use ratatui_crossterm::crossterm::terminal;
 use rustbalance_admin::BackendRequest;
 use rustbalance_admin::client::AskError;
+use rustbalance_types::clock;
 
 use self::palette::Palette;
 use self::poller::StatusPoller;
@@ -90,7 +91,7 @@ fn render_as_text(view: &mut View, palette: Palette, columns: u16) -> String {
     let lines = draw::full_height(view).min(limits::TOP_ONCE_LINES_MAX);
     let area = Rect::new(0, 0, columns, u16::try_from(lines).unwrap_or(u16::MAX));
     let mut buffer = Buffer::empty(area);
-    draw::draw(view, palette, Instant::now(), &mut buffer);
+    draw::draw(view, palette, clock::now(), &mut buffer);
     // Leave out the last line, which lists the key bindings.
     let lines = buffer.content().chunks(usize::from(columns).max(1)).take(lines - 1);
     let line = |cells: &[ratatui_core::buffer::Cell]| {
@@ -138,7 +139,7 @@ fn event_loop(
     let mut last_drawn: Option<Instant> = None;
     let mut has_changed = true;
     loop {
-        let now = Instant::now();
+        let now = clock::now();
         if has_changed
             || last_drawn.is_none_or(|last_drawn| now - last_drawn >= REDRAW_INTERVAL_MAX)
         {

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use rustbalance_admin::TurboCommand;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{ChosenBy, TurboStatus};
+use rustbalance_types::clock;
 
 use crate::args::{EXIT_FAILED, Target, TurboArgs, TurboChange, TurboSubcommand};
 use crate::limits;
@@ -104,7 +105,7 @@ fn send_and_wait(command: TurboCommand, change: &TurboChange) -> ExitCode {
         true => Duration::ZERO,
         false => Duration::from_secs(limits::TURBO_SECONDS_WAIT_MAX),
     };
-    let mut wait = TurboWait::new(&initial_status, Instant::now() + timeout);
+    let mut wait = TurboWait::new(&initial_status, clock::now() + timeout);
     let outcome = poll_until_done(&socket, &mut wait);
     let text = match change.json {
         true => json(&wait.last_status).unwrap_or_else(|error| error.to_string()),
@@ -127,7 +128,7 @@ fn poll_until_done(socket: &Path, wait: &mut TurboWait) -> Result<(), String> {
     let mut polled = Ok(wait.last_status.clone());
     loop {
         let previous_progress = wait.progress.clone();
-        if let Some(outcome) = wait.apply(polled, Instant::now()) {
+        if let Some(outcome) = wait.apply(polled, clock::now()) {
             return outcome;
         }
         if wait.progress != previous_progress {
@@ -193,10 +194,11 @@ impl TurboWait {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use rustbalance_admin::client::AskError;
     use rustbalance_admin::status::{ChosenBy, TurboStatus};
+    use rustbalance_types::clock;
 
     use super::{TurboWait, format_status};
 
@@ -216,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_wait_ends_when_it_is_so_also_over_a_restart() {
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut wait = TurboWait::new(&turbo(4, 1), begun + Duration::from_secs(60));
         assert_eq!(wait.apply(Ok(turbo(4, 1)), begun), None);
         assert_eq!(wait.progress, "1 serving, 4 wanted; the descriptors are not updated yet");
@@ -228,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_wait_ends_with_the_reason_when_time_is_up_or_another_command_came() {
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut wait = TurboWait::new(&turbo(4, 1), begun + Duration::from_secs(60));
         let late = wait.apply(Ok(turbo(4, 3)), begun + Duration::from_secs(60));
         let late = late.expect("the wait ends").expect_err("the deadline has passed");

@@ -21,6 +21,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustbalance_admin::client;
+use rustbalance_types::clock;
 use serde_json::Value;
 
 pub(crate) use self::reports::ReportSender;
@@ -94,7 +95,7 @@ impl Upgrade {
             .with_context(|| format!("cannot signal process {old}"))?;
         print(&format!("process {old}, version {version}, starts the new program"));
         let added = status.as_ref().map(added_services).unwrap_or_default();
-        Ok(Upgrade { old, new: None, socket, last_event, added, reports, started: Instant::now() })
+        Ok(Upgrade { old, new: None, socket, last_event, added, reports, started: clock::now() })
     }
 
     /// Polls until the new process has taken over or failed, or until the timeout has passed.
@@ -104,7 +105,7 @@ impl Upgrade {
             std::thread::sleep(POLL);
             match self.poll() {
                 Ok(Some(new)) => {
-                    let seconds = self.started.elapsed().as_secs_f32();
+                    let seconds = clock::since(self.started).as_secs_f32();
                     print(&format!(
                         "process {new} has taken over after {seconds:.1} s; process {old} drains \
                          and ends"
@@ -113,7 +114,7 @@ impl Upgrade {
                     return Ok(());
                 }
                 Ok(None) => ensure!(
-                    self.started.elapsed().as_secs() < timeout_seconds,
+                    clock::since(self.started).as_secs() < timeout_seconds,
                     "the upgrade has not finished after {timeout_seconds} s, and continues; see \
                      the service's log"
                 ),
@@ -165,7 +166,7 @@ impl Upgrade {
             bail!("{reason}; see the service's log");
         }
         let may_still_start = self.old.is_alive()
-            && self.started.elapsed().as_secs() < limits::UPGRADE_START_SECONDS_MAX;
+            && clock::since(self.started).as_secs() < limits::UPGRADE_START_SECONDS_MAX;
         ensure!(
             self.new.is_some() || may_still_start,
             "no new process runs; see the service's log"
@@ -229,10 +230,12 @@ fn find_successor(old: ProcessId) -> Option<ProcessId> {
 /// Polls `check` until it returns a value, for as long as the old process may need to react to a
 /// failure.
 fn wait_briefly<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
-    let started = Instant::now();
+    let started = clock::now();
     loop {
         let found = check();
-        if found.is_some() || started.elapsed().as_secs() >= limits::UPGRADE_ROLLBACK_SECONDS_MAX {
+        if found.is_some()
+            || clock::since(started).as_secs() >= limits::UPGRADE_ROLLBACK_SECONDS_MAX
+        {
             return found;
         }
         std::thread::sleep(POLL);

@@ -12,8 +12,8 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
+use rustbalance_types::clock;
 use rustbalance_types::file_version;
 use rustbalance_types::repeats::Repeats;
 use serde::{Deserialize, Serialize};
@@ -242,7 +242,7 @@ impl Rounds {
 }
 
 fn now_seconds() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
+    clock::unix_time().as_secs()
 }
 
 #[cfg(test)]

@@ -27,7 +27,6 @@
 
 mod access;
 mod candidates;
-pub mod clock;
 pub mod command;
 pub mod draw;
 pub mod files;
@@ -51,5 +50,6 @@ pub mod rotation;
 pub mod services;
 pub mod state;
 pub mod ticket;
+pub mod ticks;
 #[cfg(test)]
 mod worlds;

@@ -18,13 +18,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use self::tokens::MemberToken;
-use crate::clock;
 use crate::command::{Away, Command, MemberId, Name32, Outcome, Rejection, Written};
 use crate::keys::join::Keeper;
 use crate::limits::{
@@ -375,10 +375,10 @@ impl Member {
         own_peer: Peer,
     ) -> Result<(), MemberError> {
         let ready = Request::Ready { id: self.asker.id, peer: own_peer, passed_on: false };
-        let begun = clock::now();
+        let begun = clock::boot_time();
         // The log may be long, and the leader far away.
         let timeout = self.pace.ms(CLUSTER_SNAPSHOT_MS_MAX) * 3;
-        while clock::now().saturating_sub(begun) < timeout {
+        while clock::boot_time().saturating_sub(begun) < timeout {
             if client.ask(&ready, REQUEST_TIMEOUT * 2).await? {
                 return Ok(());
             }
@@ -423,7 +423,7 @@ impl Member {
     /// Returns the other members' reports that have arrived within the last `max_age`.
     pub fn heard(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
         let mut heard = lock(&self.last_reports);
-        let now = clock::now();
+        let now = clock::boot_time();
         let state = self.log.current();
         heard.retain(|id, _| !state.has_removed(*id));
         let recent = heard.iter().filter(|(_, received)| now.saturating_sub(received.at) < max_age);
@@ -434,7 +434,7 @@ impl Member {
     /// clock is ahead of ours.
     pub fn clocks(&self) -> BTreeMap<MemberId, (Duration, i64)> {
         let heard = lock(&self.last_reports);
-        let now = clock::now();
+        let now = clock::boot_time();
         heard.iter().map(|(id, last)| (*id, (now.saturating_sub(last.at), last.skew_ms))).collect()
     }
 
@@ -447,7 +447,7 @@ impl Member {
     pub(crate) fn can_reach(&self, id: MemberId) -> bool {
         let silence = self.pace.ms(CLUSTER_SILENCE_MS);
         let last = lock(&self.answered_at).get(&id).copied();
-        last.is_some_and(|at| clock::now().saturating_sub(at) < silence)
+        last.is_some_and(|at| clock::boot_time().saturating_sub(at) < silence)
     }
 
     /// Whether a majority of the voters has reported recently. A leader also needs a recent Raft

@@ -18,9 +18,10 @@ mod storage;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rustbalance_policy::roulette::Level;
+use rustbalance_types::clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::storage::{
@@ -450,7 +451,7 @@ impl Membership {
         let node = self.node()?;
         let (cluster, me) = node.member().whose();
         let state = node.member().current();
-        let checked = ticket.check(cluster, &state, me, SystemTime::now())?;
+        let checked = ticket.check(cluster, &state, me, clock::wall())?;
         Ok(state.was_used(checked.nonce))
     }
 
@@ -496,7 +497,7 @@ impl Membership {
         let member = node.member();
         let endpoints = member.doors();
         let log_index = member.current().last();
-        let now = SystemTime::now();
+        let now = clock::wall();
         let issuer = member.whose();
         let ticket = Ticket::new(issuer, lifetime, (grant, holder), (endpoints, log_index), now)?;
         let signed = ticket.sign(&self.host.identity);

@@ -19,12 +19,14 @@ use std::time::{Duration, SystemTime};
 
 use rustbalance_policy::roulette::failures::FailureTimers;
 use rustbalance_policy::roulette::{Rules, Scheduler};
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::selection::SeenSelection;
 pub use self::selection::SeenSwap;
+use crate::candidates;
 use crate::command::{Command, DocumentName, FencingToken, MemberId, Name32, Rejection};
 use crate::limits::{
     CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_LEAVE_SECONDS_MAX,
@@ -35,7 +37,6 @@ use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
 use crate::protocol::{Report, Served, Unable};
 use crate::rotation::{Rotation, Tenure, Times};
 use crate::state::State;
-use crate::{candidates, clock};
 
 const POLL: Duration = Duration::from_millis(CLUSTER_POLL_MS);
 
@@ -265,7 +266,7 @@ impl Node {
     /// Whether this member's lease is valid by its own clock. Even then the permit may have been
     /// revoked: only a successful [`Node::announce`] allows an upload.
     pub fn is_publisher(&self) -> bool {
-        self.lease.borrow().token(clock::now()).is_some()
+        self.lease.borrow().token(clock::boot_time()).is_some()
     }
 
     /// Watch this member's lease on the publish permit. The receiver is notified when
@@ -291,7 +292,7 @@ impl Node {
         counter: u64,
         documents: Vec<DocumentName>,
     ) -> Result<(), MemberError> {
-        let token = self.lease.borrow().token(clock::now()).ok_or(Rejection::OldToken)?;
+        let token = self.lease.borrow().token(clock::boot_time()).ok_or(Rejection::OldToken)?;
         let first = documents.first().copied();
         match self.member.propose(&Command::Publish { token, key, counter, documents }).await {
             Err(MemberError::Refused(Rejection::OldCounter))
@@ -319,7 +320,7 @@ impl Node {
             () = self.lead() => End::Failed,
             () = self.hold_permit() => End::Failed,
             () = self.wait_for_isolation() => End::Alone,
-            () = clock::jumped() => End::Resumed,
+            () = crate::ticks::wall_clock_jump() => End::Resumed,
         };
         self.lease.send_modify(Tenure::lost);
         if end == End::Removed {
@@ -333,11 +334,11 @@ impl Node {
     async fn wait_for_isolation(&self) {
         let mut since = None;
         loop {
-            tokio::time::sleep(clock::until_next(POLL)).await;
+            tokio::time::sleep(crate::ticks::until_next(POLL)).await;
             let lacks_members = self.member.current().lacks_members();
             if self.has_quorum() && !lacks_members {
                 since = None;
-            } else if clock::now().saturating_sub(*since.get_or_insert_with(clock::now))
+            } else if clock::boot_time().saturating_sub(*since.get_or_insert_with(clock::boot_time))
                 >= self.waits.island
             {
                 return;
@@ -380,7 +381,7 @@ impl Node {
         let mut silent = BTreeMap::new();
         let mut heard_before = BTreeSet::new();
         loop {
-            tokio::time::sleep(clock::until_next(POLL)).await;
+            tokio::time::sleep(crate::ticks::until_next(POLL)).await;
             self.note_epoch_start();
             self.member.log_silence(&mut heard_before);
             if !self.member.log().is_leader() {
@@ -408,7 +409,7 @@ impl Node {
     /// Remove a member after [`Waits::evict`] of silence. `silent` has the time at which this
     /// leader first found each member silent, so that the leader's own pause does not count.
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
-        let now = clock::now();
+        let now = clock::boot_time();
         let me = self.member.id();
         let heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
         let state = self.member.current();
@@ -447,7 +448,7 @@ impl Node {
         if self.member.log().voters().len() < state.members_min() {
             return None;
         }
-        let now = clock::now();
+        let now = clock::boot_time();
         let me = self.member.id();
         let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
         let (mut able, mut unable) = candidates::publishers(heard, is_reachable);
@@ -491,18 +492,18 @@ impl Node {
         if seen.is_some_and(|seen| seen.token == token) {
             return;
         }
-        let monotonic = clock::now();
+        let monotonic = clock::boot_time();
         let takeovers = seen.map_or(0, |before| {
             // Allow a margin, because the leader's clock may be a little ahead.
             let elapsed = monotonic.saturating_sub(before.monotonic) + POLL * 4;
             before.takeovers + u64::from(elapsed < self.waits.rotation)
         });
-        *seen = Some(SeenPublisher { token, monotonic, wall_clock: SystemTime::now(), takeovers });
+        *seen = Some(SeenPublisher { token, monotonic, wall_clock: clock::wall(), takeovers });
     }
 
     /// Renew the permit once; returns whether that succeeded.
     async fn renew(&self, token: FencingToken) -> bool {
-        let asked_at = clock::now();
+        let asked_at = clock::boot_time();
         let renew = Command::Renew { token };
         let renewed = self.member.propose(&renew);
         // A refusal needs no handling: `hold_permit` sees in the state if the permit has moved.
@@ -568,12 +569,12 @@ impl Node {
         {
             log.hand_over(next).await;
         }
-        let begun = clock::now();
+        let begun = clock::boot_time();
         loop {
             match self.member.propose(&command).await {
                 // `NoMember`: an earlier attempt succeeded, and its reply was lost.
                 Ok(_) | Err(MemberError::Refused(Rejection::NoMember)) => return Ok(()),
-                Err(error) if clock::now().saturating_sub(begun) > LEAVE_TIMEOUT => {
+                Err(error) if clock::boot_time().saturating_sub(begun) > LEAVE_TIMEOUT => {
                     return Err(error);
                 }
                 // The next leader is not known yet.

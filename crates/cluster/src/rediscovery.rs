@@ -33,11 +33,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::access::{Access, Caller, access};
-use crate::clock;
 use crate::command::{Away, Name32, Rejection};
 use crate::files::StoredMembership;
 use crate::limits::{
@@ -120,7 +120,7 @@ pub async fn gather(
     membership: &StoredMembership,
     (listener, timeout): (&std::net::TcpListener, Duration),
 ) -> Result<Member, MemberError> {
-    let refound_at = clock::now() + timeout;
+    let refound_at = clock::boot_time() + timeout;
     let mut logged_refusal = None;
     let moves = MovedAddresses::default();
     let me = host.identity.public();
@@ -183,7 +183,7 @@ async fn poll(
         let answers = join_all(peers.iter().map(|peer| ask_machine(moves.endpoints(peer)))).await;
         let answers: Vec<(&PeerEndpoint, MeetAnswer)> =
             answers.iter().flatten().map(|(endpoint, answer)| (endpoint, *answer)).collect();
-        let now = clock::now();
+        let now = clock::boot_time();
         let waited = most_waiting.update(membership, &answers, now);
         let is_timed_out = now >= refound_at || waited >= host.pace.ms(CLUSTER_MOST_WAITING_MS);
         if let Some(step) = decide(me, membership, &answers, is_timed_out) {

@@ -215,7 +215,9 @@ impl Ticket {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{Grant, PeerEndpoint, Ticket, TicketError};
     use crate::command::{Command, Name32};
@@ -228,7 +230,7 @@ mod tests {
     #[test]
     fn it_lets_its_machine_in_until_it_ends() {
         let (signer, holder) = (identity(1), Name32([9; 32]));
-        let now = SystemTime::now();
+        let now = clock::wall();
         let endpoint =
             PeerEndpoint { machine: signer.public(), addresses: vec!["192.0.2.1:7000".to_owned()] };
         let whose = ([7; 16], signer.public());
@@ -269,7 +271,7 @@ mod tests {
     fn whatever_is_changed_is_found() {
         let signer = identity(1);
         let whose = ([7; 16], signer.public());
-        let now = SystemTime::now();
+        let now = clock::wall();
         let ticket = Ticket::new(whose, MINUTES, (Grant::None, None), (Vec::new(), 0), now);
         let text = ticket.expect("it grants nothing").sign(&signer).expect("it can sign");
         for at in 0..text.len() {

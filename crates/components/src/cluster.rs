@@ -22,10 +22,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
-use rustbalance_cluster::clock;
 use rustbalance_cluster::files::identity;
 use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
 use rustbalance_cluster::member::Host;
@@ -40,6 +39,7 @@ use rustbalance_onion::publish::fence::Fence;
 use rustbalance_onion::publish::permit::Reason;
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 
@@ -225,17 +225,17 @@ impl Cluster {
     /// polled.
     pub async fn run(&self, registry: &ServiceRegistry, hydra: &Hydra) {
         let Some(local_node) = &self.0 else { return std::future::pending().await };
-        let mut last_sample = (Instant::now(), local_node.keys.bytes_total());
+        let mut last_sample = (clock::now(), local_node.keys.bytes_total());
         loop {
             if let Ok(node) = local_node.membership.node() {
                 let elapsed_ms =
-                    u64::try_from(last_sample.0.elapsed().as_millis()).unwrap_or(u64::MAX);
+                    u64::try_from(clock::since(last_sample.0).as_millis()).unwrap_or(u64::MAX);
                 if elapsed_ms >= 1000 {
                     let before = last_sample.1;
                     let now = local_node.keys.bytes_total();
                     let rate = |now: u64, before| now.saturating_sub(before) * 1000 / elapsed_ms;
                     node.member().note_traffic((rate(now.0, before.0), rate(now.1, before.1)));
-                    last_sample = (Instant::now(), now);
+                    last_sample = (clock::now(), now);
                 }
                 let services: Vec<_> = registry
                     .served()
@@ -267,7 +267,7 @@ impl Cluster {
                 node.note_signs(u16::try_from(signable).unwrap_or(u16::MAX));
                 node.note_flooded(services.iter().any(|service| hydra.is_flooded(service)));
             }
-            runtime::sleep(clock::until_next(POLL)).await;
+            runtime::sleep(rustbalance_cluster::ticks::until_next(POLL)).await;
         }
     }
 
@@ -376,7 +376,7 @@ async fn run_membership(
 async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
     let grace = Duration::from_secs(u64::from(takes_over) * 4 * limits::CLUSTER_LEAVE_SECONDS_MAX);
     let address = local_node.listen;
-    let started_at = Instant::now();
+    let started_at = clock::now();
     loop {
         let bound = TcpListener::bind(address);
         match bound.and_then(|listener| listener.set_nonblocking(true).map(|()| listener)) {
@@ -385,7 +385,8 @@ async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
                 return listener;
             }
             Err(error)
-                if started_at.elapsed() >= grace && local_node.listen_error.borrow().is_none() =>
+                if clock::since(started_at) >= grace
+                    && local_node.listen_error.borrow().is_none() =>
             {
                 let text = cannot_listen(address, &error);
                 tracing::error!("{text}");
@@ -499,7 +500,7 @@ impl LocalNode {
             let cluster = node.as_deref().zip(state.as_deref());
             service
                 .peer_state
-                .note_standing(selection::standing(cluster, self.hydra_mode), Instant::now());
+                .note_standing(selection::standing(cluster, self.hydra_mode), clock::now());
             selection::follow_hsdirs(service, cluster, &mut grace);
             let permit_changed = async {
                 match lease {
@@ -508,7 +509,7 @@ impl LocalNode {
                 }
             };
             tokio::select! {
-                () = runtime::sleep(clock::until_next(POLL)) => {}
+                () = runtime::sleep(rustbalance_cluster::ticks::until_next(POLL)) => {}
                 _ = stage.changed() => {}
                 () = permit_changed => {}
             }

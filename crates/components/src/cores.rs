@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use rustbalance_runtime::{CoreGroup, Driver, Io};
+use rustbalance_types::clock;
 use tokio::sync::Notify;
 
 use crate::cores_io::CoresIo;
@@ -50,7 +51,7 @@ impl Cores {
         spin: Duration,
     ) -> Cores {
         let drivers = CoresIo::new(count.max(usize::from(limits::INSTANCES_MAX)));
-        let started_at = SystemTime::now();
+        let started_at = clock::wall();
         let up_count = AtomicUsize::new(0);
         let core_up = Notify::new();
         Cores { group, started_at, count, io, falls_back, spin, drivers, up_count, core_up }

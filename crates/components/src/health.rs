@@ -26,6 +26,7 @@ use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::status::Engine;
 use rustbalance_policy::serving::ServingState;
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
 use rustbalance_types::serving::{ServingLevel, ServingStep};
@@ -143,7 +144,7 @@ pub async fn watch(
     loop {
         let command = *command.borrow();
         let state = serving::check(service, ServingContext { stacks, overload, command });
-        let now = Instant::now();
+        let now = clock::now();
         log_change(service, &state, &mut logged);
         let elsewhere = service.service.best_percent_elsewhere();
         service.service.referrals.prefer(prefers_others(&state, elsewhere));
@@ -293,6 +294,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
+    use rustbalance_types::clock;
     use rustbalance_types::serving::ServingStep;
 
     use super::{
@@ -305,7 +307,7 @@ mod tests {
     #[test]
     fn what_is_wrong_for_a_moment_is_not_reported() {
         let mut health = DebouncedHealth::new(limits::HEALTH_MS);
-        let start = Instant::now();
+        let start = clock::now();
         let long = Duration::from_millis(limits::HEALTH_MS);
         let short = long / 2;
         assert!(health.note(false, start));
@@ -321,7 +323,7 @@ mod tests {
     /// had no backend for `seconds`.
     fn with_dead_ports(dead: &[u16], seconds: u64, elsewhere: u8) -> (bool, u8) {
         let mut state = ServingState::default();
-        let start = Instant::now();
+        let start = clock::now();
         let end = start + Duration::from_secs(seconds);
         let fault = |port: &u16| ServingFault {
             step: ServingStep::Backend,
@@ -362,7 +364,7 @@ mod tests {
 
     #[test]
     fn a_queue_that_runs_over_for_long_is_overload_and_one_burst_is_not() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut watched = WatchedInstance::new();
         // A single burst, of any size.
         let burst = checks(&mut watched, start, 0..30, |second| (second.min(1) * 1000, false));
@@ -385,7 +387,7 @@ mod tests {
 
     #[test]
     fn a_guard_that_refuses_circuits_is_overload_until_a_minute_after() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut watched = WatchedInstance::new();
         let reported = checks(&mut watched, start, 0..20, |_| (0, true));
         assert_eq!(reported.iter().position(Option::is_some), Some(10), "{reported:?}");
@@ -407,7 +409,7 @@ mod tests {
         let more = usize::from(instances.add(0).expect("there may be more"));
         let known: Vec<(usize, u64)> = follows(&mut watched);
         assert_eq!(known, [(0, 0), (more, 0)]);
-        watched[1].1.note(7, false, Instant::now());
+        watched[1].1.note(7, false, clock::now());
         instances.remove(0).expect("instance 0 exists");
         assert_eq!(follows(&mut watched), [(more, 7)]);
         // A new instance with the number of the first one starts without state.

@@ -25,7 +25,7 @@ use rustbalance_policy::hydra::detector::{Counts, Detector};
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::hydra::swaps::{LocalSnapshot, Refused, Swaps, UpdatedHsDirs};
 use rustbalance_runtime::{self as runtime, CoreId};
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
@@ -120,7 +120,7 @@ impl Hydra {
     pub fn assign_first_roles(&self, service: &Arc<ServiceShared>) {
         self.lock().retain(|_, (service, _)| service.strong_count() > 0);
         let rules = *self.rules.borrow();
-        self.with_watch(service, |watch| watch.poll(service, &self.cores, &rules, Instant::now()));
+        self.with_watch(service, |watch| watch.poll(service, &self.cores, &rules, clock::now()));
     }
 
     /// Watch a service's instances, for as long as the future is polled.
@@ -130,7 +130,7 @@ impl Hydra {
             crate::fault::leak(&service.service);
             let rules = *self.rules.borrow();
             let state = self.with_watch(service, |watch| {
-                watch.poll(service, &self.cores, &rules, Instant::now());
+                watch.poll(service, &self.cores, &rules, clock::now());
                 watch.state
             });
             let wait = match state {
@@ -161,7 +161,7 @@ impl Hydra {
             return Err(SwapRefused::Unknown);
         }
         let rules = *self.rules.borrow();
-        let now = Instant::now();
+        let now = clock::now();
         let number = usize::from(request.instance);
         // The first pass checks every service, and the second pass swaps.
         for is_commit in [false, true] {
@@ -451,7 +451,7 @@ impl ServiceWatch {
         if let Some((_, detector)) = entry {
             detector.raise_baseline(baseline);
         }
-        self.last_swap_at = Some(SystemTime::now());
+        self.last_swap_at = Some(clock::wall());
         tracing::warn!(
             service = service.name(),
             "instance {successor} takes the place of instance {replaced} in the descriptors"

@@ -24,6 +24,7 @@ use rustbalance_onion::rendezvous::eviction;
 use rustbalance_proxy::buffers;
 use rustbalance_runtime::memory;
 use rustbalance_tor::QueueQuota;
+use rustbalance_types::clock;
 use rustbalance_types::overload::{self, Overload, Shortage};
 
 use crate::cores::Cores;
@@ -227,7 +228,7 @@ impl Memory {
         let overload = &self.overload;
         // `Overload::is_short` means that new clients are refused. It is not `Shortage::Short`.
         let refusing = overload.is_short();
-        let action = state.check(Instant::now(), held, refusing);
+        let action = state.check(clock::now(), held, refusing);
         overload::set_scarce(action.shortage >= Some(Shortage::Scarce));
         let held_mb = held / 1_000_000;
         let max_mb = state.max / 1_000_000;
@@ -289,6 +290,7 @@ impl Memory {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rustbalance_types::clock;
     use rustbalance_types::overload::Shortage::{Full, Scarce, Short};
 
     use super::{BudgetState, MemoryAction};
@@ -302,7 +304,7 @@ mod tests {
 
     #[test]
     fn idle_circuits_close_before_memory_is_given_back_and_both_before_clients_are_refused() {
-        let at = |percent| check(&mut BudgetState::new(MAX), Instant::now(), percent, false);
+        let at = |percent| check(&mut BudgetState::new(MAX), clock::now(), percent, false);
         let action = |shortage, trim, close_idle| MemoryAction {
             shortage,
             trim,
@@ -318,7 +320,7 @@ mod tests {
 
     #[test]
     fn new_clients_are_refused_only_where_no_idle_circuit_is_left() {
-        let (mut watch, now) = (BudgetState::new(MAX), Instant::now());
+        let (mut watch, now) = (BudgetState::new(MAX), clock::now());
         let after = |seconds| now + Duration::from_secs(seconds);
         assert!(check(&mut watch, now, 91, false).close_idle);
         watch.note_evicted(5);
@@ -337,7 +339,7 @@ mod tests {
 
     #[test]
     fn circuits_with_streams_close_only_where_giving_back_was_not_enough() {
-        let (mut watch, now) = (BudgetState::new(MAX), Instant::now());
+        let (mut watch, now) = (BudgetState::new(MAX), clock::now());
         let full = |close_largest| MemoryAction {
             shortage: Some(Full),
             trim: true,
@@ -356,7 +358,7 @@ mod tests {
 
     #[test]
     fn what_brings_nothing_is_done_ever_less_often() {
-        let (mut watch, begun) = (BudgetState::new(MAX), Instant::now());
+        let (mut watch, begun) = (BudgetState::new(MAX), clock::now());
         let trims =
             |watch: &mut BudgetState, from: u64, to: u64, held: fn(u64) -> u64| -> Vec<u64> {
                 let at = |second| begun + Duration::from_secs(second);
@@ -371,9 +373,8 @@ mod tests {
 
     #[test]
     fn refusing_ends_well_below_where_it_began() {
-        let at = |percent: u64| {
-            check(&mut BudgetState::new(MAX), Instant::now(), percent, true).shortage
-        };
+        let at =
+            |percent: u64| check(&mut BudgetState::new(MAX), clock::now(), percent, true).shortage;
         assert_eq!((at(86), at(84)), (Some(Scarce), Some(Short)));
     }
 }

@@ -16,12 +16,12 @@
 //! Another node of a cluster does not count: the question is whether *this* process serves.
 
 use std::collections::BTreeSet;
-use std::time::{Instant, SystemTime};
 
 use rustbalance_onion::publish::permit::Reason;
 use rustbalance_onion::status::{Engine, PublisherStatus, ServiceState};
 use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
 use rustbalance_proxy::BackendAvailability;
+use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
 use rustbalance_types::serving::ServingStep;
@@ -57,7 +57,7 @@ pub fn check(service: &ServiceShared, context: ServingContext<'_>) -> ServingSta
     }
     let ports = ports.into_iter().map(|(port, _)| port).collect();
     let mut state = service.serving.lock();
-    state.note(faults, ports, Instant::now(), SystemTime::now());
+    state.note(faults, ports, clock::now(), clock::wall());
     state.clone()
 }
 
@@ -127,7 +127,7 @@ fn publishing_fault(service: &ServiceShared) -> Option<ServingFault> {
         || has_points_of(service, &[Engine::Ctor, Engine::Remote]);
     let is_found = publisher.is_up
         && (publisher.state == ServiceState::Ready
-            || service.service.do_hsdirs_list_a_point(Instant::now()));
+            || service.service.do_hsdirs_list_a_point(clock::now()));
     if !is_found && permit.is_withheld(Reason::NoKeys) {
         stops_all(ServingStep::Key, "the keys cannot sign a descriptor")
     } else if needs_points && !has_points {

@@ -29,6 +29,7 @@ use rustbalance_onion::status::{DescriptorStatus, Engine};
 use rustbalance_onion::{ExternalInstance, InstanceEntry, Instances, InstancesError};
 use rustbalance_policy::turbo::{InstanceSnapshot, TurboStep};
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
@@ -277,12 +278,12 @@ impl Turbo {
             if let Ok(_change) = self.change_lock.begin() {
                 let steps = rustbalance_policy::turbo::steps(count, self.threads.cpus(), &states);
                 // A failed step delays only additions, not the other kinds of step.
-                let may_add = retry_add_at.is_none_or(|at| Instant::now() >= at);
+                let may_add = retry_add_at.is_none_or(|at| clock::now() >= at);
                 let is_due = |step: &TurboStep| may_add || !matches!(step, TurboStep::Add(_));
                 for step in steps.into_iter().filter(is_due) {
                     let Err(error) = self.apply_step(step) else { continue };
                     retry_add_at =
-                        Some(Instant::now() + Duration::from_secs(limits::TURBO_RETRY_SECONDS));
+                        Some(clock::now() + Duration::from_secs(limits::TURBO_RETRY_SECONDS));
                     if let Some(more) = error_log.say() {
                         tracing::error!("the number of instances cannot change: {error}{more}");
                     }
@@ -312,7 +313,7 @@ impl Turbo {
     /// of leaving instances.
     fn poll(&self, draining: &mut Draining) -> Vec<InstanceSnapshot> {
         let entries = self.instances.all();
-        let now = Instant::now();
+        let now = clock::now();
         draining.retain(|(known, _)| entries.iter().any(|entry| Arc::ptr_eq(entry, known)));
         let cores_with_links: BTreeSet<u16> =
             self.cores.group.links().iter().filter_map(|link| link.data_core()).collect();

@@ -21,9 +21,10 @@ use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_types::bounded_file::read_text;
+use rustbalance_types::clock;
 use rustbalance_types::no_follow;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -203,7 +204,7 @@ pub async fn run(
     };
     let mut back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
     loop {
-        let started = Instant::now();
+        let started = clock::now();
         let failure = run_once(
             settings,
             &mut service_updates,
@@ -213,7 +214,7 @@ pub async fn run(
         )
         .await;
         let Some(error) = failure else { return };
-        if started.elapsed() >= Duration::from_secs(limits::CTOR_RAN_WELL_SECONDS) {
+        if clock::since(started) >= Duration::from_secs(limits::CTOR_RAN_WELL_SECONDS) {
             back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
         }
         let reason = error.to_string();
@@ -349,10 +350,10 @@ async fn poll_control(
     };
     up_sender.send_replace(true);
     tracing::info!(daemon = settings.number, "the daemon is up");
-    let mut next_guards_poll = Instant::now();
+    let mut next_guards_poll = clock::now();
     loop {
-        if Instant::now() >= next_guards_poll {
-            next_guards_poll = Instant::now() + Duration::from_millis(limits::CTOR_GUARDS_POLL_MS);
+        if clock::now() >= next_guards_poll {
+            next_guards_poll = clock::now() + Duration::from_millis(limits::CTOR_GUARDS_POLL_MS);
             match query_guards(&mut control).await {
                 Ok(guards) => report(DaemonReport::Guards { guards: &guards }),
                 Err(error) => return error.into(),
@@ -363,9 +364,10 @@ async fn poll_control(
                 return error.into();
             }
         }
-        let next_poll_earliest =
-            tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS_MIN);
-        let next_poll = tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS);
+        let next_poll_earliest = tokio::time::Instant::from_std(clock::now())
+            + Duration::from_millis(limits::CTOR_POLL_MS_MIN);
+        let next_poll = tokio::time::Instant::from_std(clock::now())
+            + Duration::from_millis(limits::CTOR_POLL_MS);
         let services_changed = loop {
             let close = tokio::select! {
                 () = tokio::time::sleep_until(next_poll) => break false,
@@ -400,7 +402,7 @@ async fn poll_control(
 /// which makes it exit when this connection closes. Also subscribes to its circuit events.
 async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
     let timeout = Duration::from_secs(limits::CTOR_START_SECONDS_MAX);
-    let deadline = Instant::now() + timeout;
+    let deadline = clock::now() + timeout;
     let socket = settings.control_socket();
     let cookie = settings.data_directory().join("control_auth_cookie");
     let mut control = loop {
@@ -408,7 +410,7 @@ async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
             Ok(control) => break control,
             // Retry until the deadline: tor creates the socket before the cookie, and a stale
             // socket of an earlier run may exist before either.
-            Err(error) if Instant::now() >= deadline => {
+            Err(error) if clock::now() >= deadline => {
                 tracing::debug!(daemon = settings.number, "{error}");
                 return Err(DaemonError::ControlPortTimeout);
             }

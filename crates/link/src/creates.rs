@@ -72,7 +72,7 @@ impl FirstHopObserver {
     /// Records that bytes have arrived from the relay. This clears `silent_since`, the time of the
     /// first CREATE that was sent after the relay's last byte.
     pub(crate) fn note_alive(&mut self) {
-        let now = time::now();
+        let now = time::cached_now();
         let is_due = self.first_hop.heard_at.is_none_or(|at| at + HEARD_INTERVAL <= now);
         if self.first_hop.silent_since.take().is_some() || is_due {
             self.first_hop.heard_at = Some(now);
@@ -104,11 +104,11 @@ impl FirstHopObserver {
                 self.claimed_identity = Some(parse_identity(&bytes[BODY_AT + 2..]).ok().flatten())
             }
             CREATED2 if self.unanswered.remove(circuit) => {
-                self.first_hop.created_at = Some(time::now());
+                self.first_hop.created_at = Some(time::cached_now());
                 self.first_hop.refused_in_a_row = 0;
             }
             DESTROY if self.unanswered.remove(circuit) => {
-                self.first_hop.refused_at = Some(time::now());
+                self.first_hop.refused_at = Some(time::cached_now());
                 self.first_hop.refused_in_a_row = self.first_hop.refused_in_a_row.saturating_add(1);
             }
             CREATED_FAST if self.unanswered.remove(circuit) => {}
@@ -127,8 +127,8 @@ impl FirstHopObserver {
                 // Multi-hop circuits begin with CREATE2, directory requests with CREATE_FAST.
                 self.first_hop.is_guard |= command == CREATE2;
                 self.first_hop.is_dir_cache |= command == CREATE_FAST;
-                self.first_hop.silent_since.get_or_insert_with(time::now);
-                self.unanswered.insert(circuit, time::now());
+                self.first_hop.silent_since.get_or_insert_with(time::cached_now);
+                self.unanswered.insert(circuit, time::cached_now());
             }
             DESTROY if self.unanswered.remove(circuit) => {}
             _ => return,
@@ -142,7 +142,7 @@ impl FirstHopObserver {
     /// last found to be overdue. That check uses the previous `asked_at`, so it also covers a
     /// CREATE whose late answer has just arrived.
     fn update_record(&mut self) {
-        let now = time::now();
+        let now = time::cached_now();
         if self.first_hop.is_late(now) {
             self.first_hop.late_at = Some(now);
         }

@@ -32,6 +32,7 @@ use rustbalance_runtime::first_hop::RelayIdentity;
 use rustbalance_runtime::link_stream::{LinkStream, is_dialling};
 use rustbalance_runtime::socket_origin::{self, OriginDifference};
 use rustbalance_runtime::{blocking, fd_passing, link_record, open_links, time};
+use rustbalance_types::clock;
 
 use crate::limits;
 use crate::offer::LinkOffer;
@@ -109,8 +110,8 @@ pub fn shares_all_guards() -> bool {
 /// Called in the old process. Sends an offer on `stream` for each link that arti has verified and
 /// that can be handed over. An empty message ends the list.
 pub async fn offer_all(stream: UnixStream, terms: LinkTerms) -> io::Result<()> {
-    let deadline = time::now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
-    while is_dialling() && time::now() < deadline {
+    let deadline = time::cached_now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
+    while is_dialling() && time::cached_now() < deadline {
         time::sleep(Duration::from_millis(10)).await;
     }
     let links: Vec<_> = shared_links().collect();
@@ -194,7 +195,7 @@ pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
         let replay = link.with_connection(|connection| {
             // The transcript is the recorded handshake. `age` is the time since it ended.
             let transcript = connection.transcript();
-            let age = transcript.ended_at.map(|at| at.elapsed()).unwrap_or_default();
+            let age = transcript.ended_at.map(|at| clock::since(at)).unwrap_or_default();
             let pipe = LinkPipe::new(Arc::clone(&link));
             Replay { stream: Some((pipe, transcript.certificate.clone())), age }
         });
@@ -230,7 +231,7 @@ fn build_offer(
         is_direct: record.is_direct(),
         is_guard,
         relay,
-        age: transcript.ended_at?.elapsed(),
+        age: clock::since(transcript.ended_at?),
         peer: record.peer,
         certificate: transcript.certificate.clone(),
         cells: transcript.cells.clone(),

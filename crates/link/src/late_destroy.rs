@@ -46,16 +46,17 @@ impl LateDestroys {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use rustbalance_circuit::cell::{self, BODY_AT, command};
+    use rustbalance_types::clock;
 
     use super::LateDestroys;
     use crate::limits::{DESTROY_HELD_MS, DESTROYS_HELD_MAX};
 
     #[test]
     fn destroys_come_late_in_order_and_with_their_reasons_unless_too_many_are_held() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut held = LateDestroys::default();
         let mut cells = Vec::new();
         for id in 0..DESTROYS_HELD_MAX + 2 {

@@ -32,6 +32,7 @@ use rustbalance_runtime::core::{SpawnKind, note_circuit_started, spawn_link_reac
 use rustbalance_runtime::executor::try_spawn;
 use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::{Sleep, blocking, time};
+use rustbalance_types::clock;
 use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
 use tor_rtcompat::unimpl::{FakeListener, FakeStream};
 use tor_rtcompat::{
@@ -195,12 +196,12 @@ impl SleepProvider for CoreRuntime {
     }
 
     fn now(&self) -> Instant {
-        time::now()
+        time::cached_now()
     }
 
     fn wallclock(&self) -> SystemTime {
         // During a replay, arti sees the time of the link's original handshake.
-        SystemTime::now() - replay::age().unwrap_or_default()
+        clock::wall() - replay::age().unwrap_or_default()
     }
 }
 

@@ -35,7 +35,7 @@ impl Transcript {
             self.cells.reserve_exact(cell.bytes.len());
             self.cells.extend_from_slice(cell.bytes);
             self.cell_count += 1;
-            self.ended_at = (cell.command == NETINFO).then(time::now);
+            self.ended_at = (cell.command == NETINFO).then(time::cached_now);
         }
     }
 }

@@ -18,7 +18,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use rustbalance_components::command::RunCommand;
@@ -37,6 +37,7 @@ use rustbalance_proxy::config::ListenConfig;
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, OnionClient, TorStack};
+use rustbalance_types::clock;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::ServiceKeys;
@@ -259,8 +260,8 @@ impl ControlCore {
         let vault = Arc::clone(&self.components.vault);
         runtime::spawn(async move {
             loop {
-                clients::disconnect_due(&registry, Instant::now());
-                vault.unlocker().expire_handed_over(Instant::now());
+                clients::disconnect_due(&registry, clock::now());
+                vault.unlocker().expire_handed_over(clock::now());
                 tokio::time::sleep(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;
             }
         });
@@ -553,8 +554,8 @@ async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
 /// Wait until every instance of the service has an introduction point. After a timeout, one point
 /// on any instance is enough.
 async fn wait_for_points(service: &ServiceShared) {
-    let deadline = Instant::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
-    let has_enough_points = || match Instant::now() < deadline {
+    let deadline = clock::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
+    let has_enough_points = || match clock::now() < deadline {
         true => service.service.has_points_everywhere(),
         false => service.service.has_points(),
     };

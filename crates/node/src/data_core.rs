@@ -29,6 +29,7 @@ use rustbalance_runtime::core::LinkRecord;
 use rustbalance_runtime::{self as runtime, CoreId, pinning};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, OnionClient, StackError, TorStack};
+use rustbalance_types::clock;
 use rustbalance_types::stage::Stage;
 use rustbalance_types::stream::{CircuitId, EndReason, IncomingStream as _};
 use tokio::sync::watch;
@@ -159,7 +160,7 @@ impl DataCore {
             }
             let mut wait = RESTART_WAIT;
             loop {
-                let started = std::time::Instant::now();
+                let started = clock::now();
                 let run = std::panic::catch_unwind(AssertUnwindSafe(|| self.run()));
                 self.notify_core_down();
                 match run {
@@ -172,13 +173,11 @@ impl DataCore {
                 if *self.command.borrow() >= RunCommand::Drain {
                     return;
                 }
-                if started.elapsed() >= RESTART_WAIT_RESET_AFTER {
+                if clock::since(started) >= RESTART_WAIT_RESET_AFTER {
                     wait = RESTART_WAIT;
                 }
-                let restart_at = std::time::Instant::now() + wait;
-                while std::time::Instant::now() < restart_at
-                    && *self.command.borrow() < RunCommand::Drain
-                {
+                let restart_at = clock::now() + wait;
+                while clock::now() < restart_at && *self.command.borrow() < RunCommand::Drain {
                     std::thread::sleep(RESTART_POLL);
                 }
                 wait = (wait * 2).min(RESTART_WAIT_MAX);

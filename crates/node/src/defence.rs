@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustbalance_onion::defence::DefenceFinding;
 use rustbalance_onion::defence::outages::{ConnectivityCounts, Outages};
 use rustbalance_tor::stack::native::path_bias_total;
+use rustbalance_types::clock;
 
 use crate::components::Components;
 
@@ -40,10 +41,10 @@ pub(crate) async fn watch_outages(components: &Components) {
             }
         }
         let thresholds = &reference.service.settings.defence;
-        for finding in outages.poll(Instant::now(), counts, thresholds) {
+        for finding in outages.poll(clock::now(), counts, thresholds) {
             components.instances.defence.note(finding);
         }
-        if let Some(outage) = recovery.check(has_link, points_established, Instant::now()) {
+        if let Some(outage) = recovery.check(has_link, points_established, clock::now()) {
             tracing::info!("clients are served again, after an outage of {} s", outage.as_secs());
         }
         let stacks =
@@ -82,13 +83,15 @@ impl Recovery {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::Recovery;
 
     #[test]
     fn an_outage_ends_once_with_the_first_point_on_a_new_link() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut recovery = Recovery::default();
         let checks = [(false, 0), (true, 6), (false, 6), (true, 6), (true, 7), (true, 12)];
         let ends = checks.into_iter().zip(0..).map(|((has_link, established), second)| {

@@ -6,12 +6,13 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use rustbalance_runtime::half_open::LinkEnds;
 use rustbalance_runtime::limits::HALF_OPEN_SECONDS_MAX;
 use rustbalance_runtime::link_record::{self, UnansweredLinks};
 use rustbalance_runtime::{self as runtime, blocking};
+use rustbalance_types::clock;
 use rustbalance_types::{bounded_file, file_version};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -39,7 +40,7 @@ fn path(state_dir: &Path) -> PathBuf {
 /// file that cannot be read is ignored.
 pub(crate) fn load(state_dir: &Path) {
     let Ok(text) = file_version::read(&path(state_dir)) else { return };
-    let mut links = recent_links(&text, SystemTime::now());
+    let mut links = recent_links(&text, clock::wall());
     for list in ["/proc/self/net/tcp", "/proc/self/net/tcp6"] {
         if let Ok(list) = bounded_file::read_text(Path::new(list), CONNECTIONS_BYTES_MAX) {
             links.retain(|link| !has_closed_in_order(&list, link));
@@ -51,14 +52,15 @@ pub(crate) fn load(state_dir: &Path) {
 /// Keeps the file up to date while this process owns the state directory. Never returns.
 pub(crate) async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
     let mut stored = Vec::new();
-    let mut stored_at = Instant::now();
+    let mut stored_at = clock::now();
     loop {
         runtime::sleep(POLL_INTERVAL).await;
         let links = link_record::guard_link_ends(UnansweredLinks::AndOthers);
-        if *owns_state_dir.borrow() && (links != stored || stored_at.elapsed() >= REFRESH_INTERVAL)
+        if *owns_state_dir.borrow()
+            && (links != stored || clock::since(stored_at) >= REFRESH_INTERVAL)
         {
             stored.clone_from(&links);
-            stored_at = Instant::now();
+            stored_at = clock::now();
             let state_dir = state_dir.to_owned();
             let _ = blocking::spawn(move || store(&state_dir, &links)).await;
         }
@@ -74,7 +76,7 @@ fn store(state_dir: &Path, links: &[LinkEnds]) {
     let stored = if links.is_empty() {
         file_version::remove(&path(state_dir))
     } else {
-        file_version::replace(&path(state_dir), &encode(links, SystemTime::now()))
+        file_version::replace(&path(state_dir), &encode(links, clock::wall()))
     };
     if let Err(error) = stored {
         tracing::debug!("cannot store the ports of the links: {error}");
@@ -109,7 +111,9 @@ fn has_closed_in_order(list: &str, link: &LinkEnds) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{HALF_OPEN_SECONDS_MAX, LinkEnds, encode, has_closed_in_order, recent_links};
 
@@ -119,7 +123,7 @@ mod tests {
 
     #[test]
     fn stored_links_are_used_while_a_guard_may_hold_them() {
-        let now = SystemTime::now();
+        let now = clock::wall();
         let text = encode(&[link()], now);
         let after = |seconds| recent_links(&text, now + Duration::from_secs(seconds));
         assert_eq!(after(HALF_OPEN_SECONDS_MAX - 1), [link()]);

@@ -12,6 +12,7 @@ use rustbalance_admin::status::questions::{backends_of, services_of};
 use rustbalance_admin::status::recent::{instance_failures, service_failures};
 use rustbalance_admin::status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
+use rustbalance_types::clock;
 use rustbalance_types::histogram::Percentiles;
 use rustbalance_types::sync::Mutex;
 
@@ -53,7 +54,7 @@ impl RecentCounts {
     /// Stores a sample of `status()` at each interval, for as long as the future is polled.
     pub(crate) async fn watch(self: Arc<Self>, status: impl Fn() -> FullStatus) {
         loop {
-            self.note(&status(), Instant::now());
+            self.note(&status(), clock::now());
             tokio::time::sleep(Duration::from_secs(RECENT_SAMPLE_SECONDS)).await;
         }
     }
@@ -206,9 +207,10 @@ fn summary(increase: &CounterSample) -> RecentStatus {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use rustbalance_admin::status::FullStatus;
+    use rustbalance_types::clock;
     use serde_json::json;
 
     use super::RecentCounts;
@@ -234,7 +236,7 @@ mod tests {
     #[test]
     fn the_figures_are_those_since_the_oldest_sample_and_include_refused_streams() {
         let counts = RecentCounts::default();
-        let mut now = Instant::now();
+        let mut now = clock::now();
         counts.note(&status(0, 0, 0), now);
         for _ in 0..RECENT_SAMPLES_MAX {
             counts.note(&status(1000, 0, 7), now);
@@ -253,7 +255,7 @@ mod tests {
     #[test]
     fn a_counter_that_has_begun_anew_counts_from_zero() {
         let counts = RecentCounts::default();
-        let now = Instant::now();
+        let now = clock::now();
         counts.note(&status(1000, 0, 7), now);
         let mut latest = status(4, 0, 2);
         counts.add_figures(&mut latest, now);

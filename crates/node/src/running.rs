@@ -3,7 +3,7 @@
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::channel::oneshot;
 use rustbalance_admin::status::{FullStatus, ProcessStatus, TurboStatus};
@@ -18,6 +18,7 @@ use rustbalance_config::FullConfig;
 use rustbalance_onion::status::ServiceState;
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::stream::CircuitId;
 use rustbalance_vault::sealed::Passphrase;
 use tokio::sync::watch;
@@ -275,10 +276,10 @@ impl Running {
                 (core.id(), receiver)
             })
             .collect();
-        let deadline = Instant::now() + timeout;
+        let deadline = clock::now() + timeout;
         let mut stuck = Vec::new();
         for (core, mut receiver) in pings {
-            let remaining = deadline.saturating_duration_since(Instant::now());
+            let remaining = deadline.saturating_duration_since(clock::now());
             if runtime::timeout(remaining, &mut receiver).await.is_err()
                 && receiver.try_recv() == Ok(None)
             {

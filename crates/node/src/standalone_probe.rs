@@ -5,12 +5,13 @@
 //! uses the same guards. The Tor state of a service is never read or written.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
 use rustbalance_runtime::{self as runtime, CoreGroup, CoreId, Driver};
 use rustbalance_tor::{ArtiSettings, GuardPlan, StackError, TorStack};
+use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 
@@ -49,11 +50,11 @@ pub fn run(
 /// Takes the probe's directory. Waits up to `wait_max` while another probe has it: a monitor may
 /// start the probes of several services at once.
 fn lock(directory: &Path, wait_max: Duration) -> Result<StateDir, LaunchError> {
-    let deadline = Instant::now() + wait_max;
+    let deadline = clock::now() + wait_max;
     loop {
         match StateDir::take(directory) {
             Ok(locked) => return Ok(locked),
-            Err(StateDirError::InUse { .. }) if Instant::now() < deadline => {
+            Err(StateDirError::InUse { .. }) if clock::now() < deadline => {
                 std::thread::sleep(Duration::from_millis(limits::PROBE_LOCK_POLL_MS));
             }
             Err(StateDirError::InUse { path }) => {
@@ -72,7 +73,7 @@ async fn visit(
     target: &ProbeTarget,
     client_key: Option<SecretBytes<32>>,
 ) -> Result<ProbeReport, StackError> {
-    let began = Instant::now();
+    let began = clock::now();
     // Links belong to a data core, so this one thread is that too.
     CoreGroup::new().enter(CoreId::data(0));
     let stack = TorStack::new(settings, GuardPlan::new(1, 0), None)?;

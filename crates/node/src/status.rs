@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::{
     ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, DiskStatus, FullStatus,
@@ -35,7 +35,7 @@ use rustbalance_runtime::{CoreHandle, CoreId, LookUpCounts, net};
 use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::native;
 use rustbalance_tor::status::{LinkStatus, NetworkStatus};
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::lost_lines;
 use rustbalance_types::role::Role;
@@ -178,7 +178,7 @@ fn in_ms(duration: Duration) -> u64 {
 
 /// Returns the wall-clock time of a future instant, in RFC 3339 format.
 fn wall_clock_time(at: Instant) -> String {
-    rfc3339(SystemTime::now() + at.saturating_duration_since(Instant::now()))
+    rfc3339(clock::wall() + at.saturating_duration_since(clock::now()))
 }
 
 /// Returns the status of each link to a relay. The field `guard` does not reveal the relay: it is
@@ -322,7 +322,7 @@ fn service_status(
 /// the cluster's message about missing keys, which replaces the publisher's reason.
 fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
     // With borrowed credentials, this node is in the same state as the node that has sent them.
-    let has_borrowed = keys.has_borrowed_credentials(SystemTime::now());
+    let has_borrowed = keys.has_borrowed_credentials(clock::wall());
     VaultStatus {
         kind: if has_borrowed { KeysKind::Credentials } else { keys.kind() },
         // Check the keys themselves, since the publisher reports nothing until there is a Tor
@@ -336,7 +336,7 @@ fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String
         },
         memory: keys.protection(),
         until: keys.until().map(rfc3339),
-        days_left: keys.until().map(|until| days_left(until, SystemTime::now())),
+        days_left: keys.until().map(|until| days_left(until, clock::wall())),
         reason: advice.or_else(|| reported.reason.clone()),
     }
 }
@@ -443,7 +443,7 @@ fn local_status(
         intro_points: points,
         role: local.is_point_holder().then(|| match local.role() {
             // This machine is no longer selected, but its points still answer for a while.
-            Role::Named if service.is_in_grace(Instant::now()) => InstanceRole::Grace,
+            Role::Named if service.is_in_grace(clock::now()) => InstanceRole::Grace,
             Role::Named => InstanceRole::Named,
             Role::Standby => InstanceRole::Standby,
             Role::Replaced | Role::Closed => InstanceRole::Out,

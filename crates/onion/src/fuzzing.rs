@@ -7,10 +7,11 @@
 mod author;
 
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use rustbalance_types::clock;
 use rustbalance_vault::{MasterKey, OnionAddress};
 use tor_hscrypto::time::TimePeriod;
 use tor_linkspec::{HasAddrs as _, HasRelayIds as _};
@@ -76,7 +77,7 @@ pub fn introduction(data: &[u8]) -> bool {
     let FuzzedService { pow, netdir, provider, .. } = &*SERVICE;
     let read = |plaintext: &[u8]| {
         let client = ClientHandshake::from_parts(&[], &[]);
-        accept::read_request(&accept::parse(plaintext).ok()?, client, Instant::now()).ok()
+        accept::read_request(&accept::parse(plaintext).ok()?, client, clock::now()).ok()
     };
     if let Ok(payload) = accept::parse(data) {
         _ = pow.admit(&payload);
@@ -140,7 +141,7 @@ pub fn descriptor(data: &[u8]) -> bool {
 /// the text encodes.
 pub fn referral(data: &[u8]) -> bool {
     accepts_either_form(data, |text| {
-        let now = Instant::now();
+        let now = clock::now();
         let Some(mut request) = referral::decode(text, now) else { return false };
         let age_ms = u32::try_from((now - request.received).as_millis())
             .expect("a referral encodes the age in 32 bits");
@@ -208,10 +209,10 @@ fn build_own_descriptor(points: &[IntroPointDesc]) -> Result<Descriptor, Descrip
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
 
     use rand::rngs::StdRng;
     use rand::{Rng as _, RngExt as _, SeedableRng as _};
+    use rustbalance_types::clock;
     use rustbalance_types::testing::replay_corpus;
     use tor_linkspec::{EncodedLinkSpec, LinkSpecType};
 
@@ -309,11 +310,11 @@ mod tests {
                 client: ClientHandshake::from_parts(&keys, &answer),
                 cookie: cookie.into(),
                 congestion_control,
-                received: Instant::now(),
+                received: clock::now(),
                 tag_write: Default::default(),
             };
             let text = referral::encode(request).expect("its specifiers fit");
-            let read = referral::decode(&text, Instant::now()).expect("it was just written");
+            let read = referral::decode(&text, clock::now()).expect("it was just written");
             assert_eq!(<[u8; 20]>::from(read.cookie), cookie);
             assert_eq!(read.congestion_control, congestion_control);
             assert_eq!(read.point.specifiers, specifiers);

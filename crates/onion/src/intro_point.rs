@@ -16,6 +16,7 @@ use std::time::Instant;
 use digest::Digest as _;
 use rand::{Rng as _, RngExt as _};
 use rustbalance_tor::circuits::{BuiltPointCircuit, CircuitError, PointCircuit};
+use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::{Notify, watch};
@@ -237,7 +238,7 @@ pub(crate) async fn establish(
                 counters.note_introduction_unnamed();
             }
             let keys = Arc::clone(&keys);
-            let arrived = Instant::now();
+            let arrived = clock::now();
             if !keys.has_ended(arrived) {
                 backlog.add(Introduction { keys, message, arrived });
             }

@@ -18,12 +18,13 @@ mod report;
 mod stream;
 mod target;
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use futures::{FutureExt as _, StreamExt as _};
 use rand::seq::SliceRandom as _;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use tor_netdir::{MdReceiver as _, Timeliness};
 
@@ -52,13 +53,12 @@ pub async fn wait_for_directory(pool: &CircuitPool, target: &ProbeTarget) {
     let is_complete = || {
         pool.directory().netdir(Timeliness::Timely).is_ok_and(|netdir| {
             let relays_min = netdir.n_missing() * limits::CLIENT_PROBE_RELAYS_PER_MISSING_MIN;
-            SystemTime::now() < netdir.lifetime().valid_until()
-                && netdir.relays().count() >= relays_min
+            clock::wall() < netdir.lifetime().valid_until() && netdir.relays().count() >= relays_min
         })
     };
     let wait_max = Duration::from_secs(limits::CLIENT_PROBE_DIRECTORY_SECONDS_MAX);
-    let deadline = Instant::now() + wait_max.min(target.time_limit() / 4);
-    while !is_complete() && Instant::now() < deadline {
+    let deadline = clock::now() + wait_max.min(target.time_limit() / 4);
+    while !is_complete() && clock::now() < deadline {
         runtime::sleep(Duration::from_millis(limits::CLIENT_PROBE_DIRECTORY_POLL_MS)).await;
     }
 }
@@ -70,13 +70,13 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
     let fetched = hsdirs::fetch(pool, &log, target.address.onion, client_key).boxed_local().await;
     let (descriptor, keys) = match fetched {
         Ok(fetched) => fetched,
-        Err(failure) => return log.report(target, began.elapsed(), Err(failure)),
+        Err(failure) => return log.report(target, clock::since(began), Err(failure)),
     };
     let service = ProbedService { pool, descriptor: &descriptor, keys: &keys, may_compile };
     let mut points: Vec<NumberedPoint<'_>> =
         (1..=usize::from(limits::INTRO_POINTS_MAX)).zip(descriptor.intro_points()).collect();
     points.shuffle(&mut rand::rng());
-    let effort = v1::suggested_effort(&descriptor, SystemTime::now());
+    let effort = v1::suggested_effort(&descriptor, clock::wall());
     let attempt =
         |index: usize, effort: u32| service.join(&log, points[index], effort).boxed_local();
     let (joined, attempts) = try_points(&log, points.len(), effort, attempt).await;
@@ -84,7 +84,7 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
         Ok(tunnel) => stream::request(&log, &tunnel, target).boxed_local().await,
         Err(failure) => Err(failure),
     };
-    let time_to_outcome = began.elapsed();
+    let time_to_outcome = clock::since(began);
     // A service that asks for an effort is overloaded, and each point would cost a solution.
     if effort.unwrap_or(0) == 0 {
         let untried = futures::stream::iter(points.iter().copied().skip(attempts));
@@ -99,7 +99,7 @@ pub fn without_directory(target: &ProbeTarget, began: Instant, cause: String) ->
     let log = StepLog::new(began, target.time_limit());
     let failed = Err(ProbeStepError::Failed(cause));
     let outcome = log.note(ProbeStepKind::Directory, None, began, failed);
-    log.report(target, began.elapsed(), outcome)
+    log.report(target, clock::since(began), outcome)
 }
 
 /// Calls `attempt` with the index of one point after the other and with an effort, until a call
@@ -142,7 +142,7 @@ async fn check_point(service: &ProbedService<'_>, log: &StepLog, point: Numbered
     if log.is_over() {
         return;
     }
-    let began = Instant::now();
+    let began = clock::now();
     let unreported = log.with_same_deadline();
     let result = match service.join(&unreported, point, 0).boxed_local().await {
         Ok(_tunnel) => Ok(((), "leads to a rendezvous".to_owned())),
@@ -156,7 +156,9 @@ async fn check_point(service: &ProbedService<'_>, log: &StepLog, point: Numbered
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::ProbeStepKind::{IntroductionPoint, Rendezvous, RendezvousPoint};
     use super::{ProbeStepError, ProbeStepKind, StepFailure, StepLog, try_points};
@@ -169,7 +171,7 @@ mod tests {
         effort: Option<u32>,
         failures: &[ProbeStepKind],
     ) -> (Option<ProbeStepKind>, Vec<(usize, u32)>) {
-        let log = StepLog::new(Instant::now(), Duration::from_secs(seconds));
+        let log = StepLog::new(clock::now(), Duration::from_secs(seconds));
         let calls = RefCell::new(Vec::new());
         let attempt = |point: usize, effort: u32| {
             let step = failures.get(calls.borrow().len()).copied();

@@ -24,6 +24,7 @@ use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::attempts::{BuildTimes, CircuitAttempts};
 use rustbalance_tor::circuits::CircuitError;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::clock;
 use tor_hscrypto::RendCookie;
 use tor_linkspec::OwnedCircTarget;
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
@@ -142,7 +143,7 @@ async fn connect_in_time(
     });
     let session = built.inspect_err(|error| note_failed(&context, cookie, error)).ok()?;
     context.local.counters.note_rendezvous();
-    context.local.counters.rendezvous_times.note(received.elapsed());
+    context.local.counters.rendezvous_times.note(clock::since(received));
     Some(session)
 }
 
@@ -157,7 +158,7 @@ fn skip_stale_requests(
     queue: &Mailbox<RendezvousRequest>,
     mut on_skipped: impl FnMut(RendezvousRequest),
 ) -> RendezvousRequest {
-    while request.received.elapsed() > Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS)
+    while clock::since(request.received) > Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS)
         && let Some(mut queued) = queue.try_recv()
     {
         // The queue is not sorted by arrival: an overloaded core decrypts the newest first.
@@ -193,7 +194,7 @@ async fn connect(
     slot: &Slot,
     build_times: &BuildTimes,
 ) -> Result<Session, RendezvousError> {
-    if request.received.elapsed() > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
+    if clock::since(request.received) > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
         return Err(RendezvousError::TooLate);
     }
     let netdir = pool.directory().netdir(Timeliness::Timely).map_err(setup_error)?;
@@ -246,7 +247,7 @@ async fn build(
             slot.note_failed();
         }
         let timeout = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
-        let begun = Instant::now();
+        let begun = clock::now();
         let built = runtime::timeout(timeout, async {
             if is_direct
                 && number == 0
@@ -257,7 +258,7 @@ async fn build(
             RendezvousCircuit::build(pool, netdir, target).await
         });
         let circuit = built.await.map_err(|_| RendezvousError::Timeout)??;
-        build_times.note(begun.elapsed());
+        build_times.note(clock::since(begun));
         Ok(circuit)
     };
     let retries = netdir.params().hs_service_rendezvous_failures_max.into();
@@ -275,6 +276,8 @@ async fn build(
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rustbalance_types::clock;
+
     use super::{Mailbox, skip_stale_requests};
     use crate::rendezvous_request::RendezvousRequest;
     use crate::service::tests::Clients;
@@ -283,7 +286,7 @@ mod tests {
     fn a_slot_that_was_waited_for_goes_to_a_client_that_still_waits_or_to_the_newest() {
         let mut clients = Clients::new();
         // In the future, so that the ages hold however slowly this test runs.
-        let (now, fresh) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
+        let (now, fresh) = (clock::now(), clock::now() + Duration::from_secs(3600));
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("enough uptime");
         let mut choose = |arrivals: &[Instant]| {
             let (queue, mut skipped) = (Mailbox::new(8), 0);

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustbalance_types::clock;
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_hscrypto::Subcredential;
@@ -84,13 +85,13 @@ impl MeasuredService {
         let backlog = Backlog::new(&self.0.local_instances()[instance].counters);
         // The service does not record refused messages, so one message can be reused.
         let message = new_introduce2(&keys)?;
-        let start = Instant::now();
+        let start = clock::now();
         let mut count = 0;
-        while count == 0 || Instant::now() < until {
+        while count == 0 || clock::now() < until {
             self.receive(instance, &backlog, &keys, &[&message; INTRODUCTIONS_BATCH])?;
             count += INTRODUCTIONS_BATCH as u64;
         }
-        let time = start.elapsed();
+        let time = clock::since(start);
         let refused = self.0.pow.as_ref().map_or(0, |pow| pow.status().trimmed_total);
         (refused >= count).then_some(IntroductionCount { count, time }).ok_or(IntroductionFailed)
     }
@@ -114,17 +115,17 @@ impl MeasuredService {
         let keys = PointKeys::generate();
         let backlog = Backlog::new(&local.counters);
         let mut total = IntroductionCount::default();
-        while total.count == 0 || Instant::now() < until {
+        while total.count == 0 || clock::now() < until {
             let message = new_introduce2(&keys)?;
-            let start = Instant::now();
+            let start = clock::now();
             self.receive(instance, &backlog, &keys, &[&message])?;
             pow.dispatch_queued(&self.0.dispatcher, &accept_any_point, usize::MAX, start);
-            total.time += start.elapsed();
+            total.time += clock::since(start);
             while let Some(request) = local.rendezvous.try_recv() {
                 total.time += build_circuit().ok_or(IntroductionFailed)?;
-                let start = Instant::now();
+                let start = clock::now();
                 request.client.into_parts().ok_or(IntroductionFailed)?;
-                total.time += start.elapsed();
+                total.time += clock::since(start);
                 total.count += 1;
             }
         }
@@ -155,7 +156,7 @@ impl MeasuredService {
         keys: &Arc<PointKeys>,
         messages: &[&Vec<u8>],
     ) -> Result<(), IntroductionFailed> {
-        let now = Instant::now();
+        let now = clock::now();
         for message in messages {
             let message = parse_introduce2(message).ok_or(IntroductionFailed)?;
             backlog.add(Introduction { keys: Arc::clone(keys), message, arrived: now });

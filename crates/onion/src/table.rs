@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Instant, SystemTime};
 
+use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::{Mutex, RwLock};
@@ -124,7 +125,7 @@ impl InstanceTable {
             points_max: usize::from(settings.intro_points_max),
             local_percent: AtomicU8::new(100),
             is_selected_here: AtomicBool::new(true),
-            grace_ends: watch::Sender::new(Instant::now()),
+            grace_ends: watch::Sender::new(clock::now()),
             points_changed: Notify::new(),
             externals_changed: Notify::new(),
             point_up: Notify::new(),
@@ -400,7 +401,7 @@ impl InstanceTable {
     /// Counts the relays at which the service has had an introduction point since midnight (UTC) or
     /// the start of this process, including other nodes' points and unpublished points.
     pub fn relays_today(&self) -> usize {
-        self.note_relays(SystemTime::now())
+        self.note_relays(clock::wall())
     }
 
     /// Record the relays of the current points; returns the number of relays used today.

@@ -13,10 +13,10 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use rustbalance_runtime::time;
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::histogram::Histogram;
 use rustbalance_types::sync::Mutex;
 
@@ -80,7 +80,7 @@ pub(crate) fn now_ms() -> u64 {
 
 /// Formats a past value of [`now_ms`] as a wall-clock time (RFC 3339, UTC).
 pub(crate) fn timestamp(at_ms: u64) -> String {
-    rfc3339(SystemTime::now() - Duration::from_millis(now_ms().saturating_sub(at_ms)))
+    rfc3339(clock::wall() - Duration::from_millis(now_ms().saturating_sub(at_ms)))
 }
 
 impl ServiceAnswers {
@@ -137,7 +137,7 @@ impl StreamWatch {
         StreamWatch {
             backend: Arc::clone(backend),
             phase: AnswerPhase::Connected,
-            waits_since: time::now(),
+            waits_since: time::cached_now(),
             bytes_in: 0,
             bytes_out: 0,
         }
@@ -163,7 +163,7 @@ impl StreamWatch {
 
     fn note_asked(&mut self) {
         self.phase = AnswerPhase::Asked;
-        self.waits_since = time::now();
+        self.waits_since = time::cached_now();
         self.backend.asked_in_a_row.fetch_add(1, Relaxed);
         // An earlier stream that still has no answer keeps its time.
         let _ = self.backend.asked_at_ms.compare_exchange(0, now_ms(), Relaxed, Relaxed);
@@ -178,7 +178,7 @@ impl StreamWatch {
     }
 
     fn waited(&self) -> Duration {
-        time::now().saturating_duration_since(self.waits_since)
+        time::cached_now().saturating_duration_since(self.waits_since)
     }
 }
 

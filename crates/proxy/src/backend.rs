@@ -136,7 +136,7 @@ impl BackendSlot {
         circuit: CircuitId,
         port: u16,
     ) -> Result<net::Stream, ConnectError> {
-        let begun = time::now();
+        let begun = time::cached_now();
         let connecting = self.backend.path.connect(kind, circuit, port);
         let connected = match runtime::timeout(timeout, connecting).await {
             Ok(Ok(connection)) => Ok(connection),
@@ -159,7 +159,7 @@ impl BackendSlot {
         match &connected {
             Ok(_) => {
                 self.trial_until_ms = None;
-                let took = time::now().saturating_duration_since(begun);
+                let took = time::cached_now().saturating_duration_since(begun);
                 self.backend.activity.connect_times.note(took);
             }
             Err(error) => self.backend.report_failure(error),
@@ -341,7 +341,7 @@ impl Backend {
             }
             _ => error.to_string(),
         };
-        if let Some(more) = self.warnings.say_at(time::now()) {
+        if let Some(more) = self.warnings.say_at(time::cached_now()) {
             let backend = self.address.in_log();
             tracing::warn!(backend, "cannot connect to the backend: {text}{more}");
         }

@@ -20,13 +20,13 @@ pub(crate) struct IdleTimer {
 impl IdleTimer {
     /// Starts the timer.
     pub(crate) fn new(timeout: Duration) -> IdleTimer {
-        let last_transfer = time::now();
+        let last_transfer = time::cached_now();
         IdleTimer { timeout, last_transfer, timer: runtime::sleep_until(last_transfer + timeout) }
     }
 
     /// Restarts the idle time, because bytes were transferred.
     pub(crate) fn restart(&mut self) {
-        self.last_transfer = time::now();
+        self.last_transfer = time::cached_now();
     }
 
     /// Ready when no bytes were transferred within the timeout.
@@ -34,7 +34,7 @@ impl IdleTimer {
         loop {
             ready!(Pin::new(&mut self.timer).poll(cx));
             let until = self.last_transfer + self.timeout;
-            if time::now() >= until {
+            if time::cached_now() >= until {
                 return Poll::Ready(());
             }
             self.timer.reset(until);
@@ -54,10 +54,11 @@ pub(crate) struct IdleTimeouts {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use rustbalance_runtime::testing::{on_ring, spin_until};
     use rustbalance_runtime::time;
+    use rustbalance_types::clock;
 
     use super::IdleTimer;
 
@@ -65,11 +66,11 @@ mod tests {
     fn it_ends_even_when_the_batch_began_before_the_timer_was_due() {
         on_ring(|| async {
             let timeout = Duration::from_millis(5);
-            let begun = time::now();
+            let begun = time::cached_now();
             let mut idle = IdleTimer::new(timeout);
             spin_until(begun + 2 * timeout);
             poll_fn(|cx| idle.poll(cx)).await;
-            assert!(begun.elapsed() >= 2 * timeout);
+            assert!(clock::since(begun) >= 2 * timeout);
         });
     }
 
@@ -78,15 +79,15 @@ mod tests {
         on_ring(|| async {
             let timeout = Duration::from_millis(20);
             let mut idle = IdleTimer::new(timeout);
-            let begun = Instant::now();
+            let begun = clock::now();
             for _ in 0..5 {
                 rustbalance_runtime::sleep(timeout / 2).await;
                 idle.restart();
             }
-            let quiet = time::now();
+            let quiet = time::cached_now();
             assert!(quiet >= begun + 5 * (timeout / 2));
             poll_fn(|cx| idle.poll(cx)).await;
-            assert!(Instant::now() >= quiet + timeout);
+            assert!(clock::now() >= quiet + timeout);
         });
     }
 }

@@ -312,14 +312,15 @@ impl Plane {
     ) -> StreamOutcome {
         let circuit = incoming.circuit_id();
         let virtual_port = incoming.virtual_port();
-        let deadline = time::now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
+        let deadline =
+            time::cached_now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
         let mut reason = EndReason::ConnectRefused;
         let (mut tried, mut waiting) = (BackendSet::default(), None::<QueueEntry>);
         loop {
             let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
                 return refuse(incoming, EndReason::ConnectRefused, counters).await;
             };
-            let time_left = deadline.saturating_duration_since(time::now());
+            let time_left = deadline.saturating_duration_since(time::cached_now());
             let lane = port.lane(self.gates.verdict(circuit));
             // If the circuit's verdict has changed, the stream leaves its old lane of the queue.
             waiting = waiting.filter(|entry| entry.is_in_lane(lane));

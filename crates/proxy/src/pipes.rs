@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime::kernel_socket::Pipe;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 
 use crate::limits;
@@ -58,7 +59,7 @@ impl LentPipe {
     /// Borrows an empty pipe. Returns `None` if the budget is used up, or if the kernel gives no
     /// pipe of a useful size.
     pub(crate) fn take() -> Option<LentPipe> {
-        let shared = || BUDGET.take(limits::SPLICE_PIPE_BYTES, Instant::now());
+        let shared = || BUDGET.take(limits::SPLICE_PIPE_BYTES, clock::now());
         Some(LentPipe { pipe: Some(CACHED.take().or_else(shared)?), filled_bytes: 0 })
     }
 
@@ -126,7 +127,9 @@ impl PipeBudget {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::Ordering;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{CACHED, LentPipe, PipeBudget};
     use crate::limits;
@@ -136,7 +139,7 @@ mod tests {
 
     /// A pipe of a budget.
     fn lend(budget: &'static PipeBudget) -> Option<LentPipe> {
-        Some(LentPipe { pipe: Some(budget.take(BYTES, Instant::now())?), filled_bytes: 0 })
+        Some(LentPipe { pipe: Some(budget.take(BYTES, clock::now())?), filled_bytes: 0 })
     }
 
     #[test]
@@ -170,7 +173,7 @@ mod tests {
     #[test]
     fn a_pipe_of_one_page_is_closed_and_the_kernel_is_asked_again_later() {
         static BUDGET: PipeBudget = PipeBudget::new();
-        let now = Instant::now();
+        let now = clock::now();
         assert!(BUDGET.take(1, now).is_none());
         assert_eq!(BUDGET.open.load(Ordering::Relaxed), 0);
         assert!(BUDGET.take(BYTES, now).is_none());

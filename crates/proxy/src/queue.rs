@@ -29,6 +29,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::stream::Party;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
@@ -187,7 +188,7 @@ impl LaneQueue {
         self.lines.entry(party).or_default().turn = last;
         if let Some(ticket) = self.take(party, LinePosition::Oldest) {
             self.woken += 1;
-            self.woken_at = Some(Instant::now());
+            self.woken_at = Some(clock::now());
             ticket.set_state(WaitState::Woken);
         }
     }
@@ -275,7 +276,7 @@ impl Queue {
         }
         drop(lanes);
         fence(Ordering::SeqCst);
-        let deadline = Instant::now() + timeout;
+        let deadline = clock::now() + timeout;
         let queue = Arc::clone(self);
         Some(QueueEntry { queue, party, lane: own_lane, ticket, deadline, was_woken: false })
     }
@@ -318,7 +319,7 @@ impl QueueEntry {
                 WaitState::Refused => return false,
                 WaitState::InLine => {}
             }
-            let time_left = self.deadline.saturating_duration_since(Instant::now());
+            let time_left = self.deadline.saturating_duration_since(clock::now());
             if time_left.is_zero() {
                 self.queue.refused_total.fetch_add(1, Ordering::Relaxed);
                 return false;
@@ -331,7 +332,7 @@ impl QueueEntry {
                 // next stream if none is woken. Do so too if the last wake is an interval ago,
                 // because the woken stream's core may hang.
                 let lane = &mut self.queue.lanes()[self.lane];
-                if lane.woken == 0 || lane.woken_at.is_none_or(|at| at.elapsed() >= interval) {
+                if lane.woken == 0 || lane.woken_at.is_none_or(|at| clock::since(at) >= interval) {
                     lane.wake_next();
                 }
             }

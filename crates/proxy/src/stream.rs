@@ -44,9 +44,9 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
 use rustbalance_runtime::{self as runtime, Sleep, net, ring};
+use rustbalance_types::clock;
 use rustbalance_types::stream::{ClientStream, EndReason};
 use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 
@@ -281,7 +281,7 @@ where
     /// Restart the half-close timer, because the backend has transferred bytes.
     fn restart_half_close_timer(&mut self) {
         if let Some(timer) = &mut self.half_close_timer {
-            timer.reset(Instant::now() + self.timeouts.half_close);
+            timer.reset(clock::now() + self.timeouts.half_close);
         }
     }
 

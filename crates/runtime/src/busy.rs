@@ -61,13 +61,15 @@ impl IdleTime {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::IdleTime;
 
     #[test]
     fn only_a_window_with_more_work_than_sleep_is_busy() {
-        let mut now = Instant::now();
+        let mut now = clock::now();
         let mut idle = IdleTime::new(now);
         let mut turn = |(work_ms, sleep_ms)| {
             idle.begin(now + Duration::from_millis(work_ms));

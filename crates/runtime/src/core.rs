@@ -327,7 +327,7 @@ impl CoreGroup {
         if let Some(peer) = peer.filter(|_| outcome != ConnectOutcome::Connected) {
             let stack = self.stack_of(current_core());
             self.guard_history
-                .with_ended_links(stack, |ended| ended.note_failed(peer, time::now()));
+                .with_ended_links(stack, |ended| ended.note_failed(peer, time::cached_now()));
         }
     }
 
@@ -342,7 +342,7 @@ impl CoreGroup {
     pub fn guards_last_day(&self) -> usize {
         let open = self.links().into_iter().filter(|link| !link.is_direct);
         let open = open.filter_map(|link| link.first_hop().guard()).collect();
-        self.guard_history.count(open, time::now())
+        self.guard_history.count(open, time::cached_now())
     }
 
     /// Returns the bytes received and sent on all links so far, including closed links. A link that

@@ -22,7 +22,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use rustbalance_types::clock;
 
 use crate::busy::IdleTime;
 use crate::executor::{self, Executor, RunQueue};
@@ -191,7 +193,7 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
     let mut main = std::pin::pin!(main);
     let mut to_wake = Vec::new();
     let clock = time::Clock::start();
-    let mut idle_time = IdleTime::new(time::now());
+    let mut idle_time = IdleTime::new(time::cached_now());
     loop {
         let now = clock.read();
         if idle_time.end(now) {
@@ -209,7 +211,7 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
         let mut idle = idle && !has_work();
         let mut next_timer = None;
         if idle {
-            let now = Instant::now();
+            let now = clock::now();
             idle_time.begin(now);
             // Includes the timers that the batch has set.
             next_timer = timers::advance(now, &mut to_wake);
@@ -219,7 +221,7 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
         if idle && spin > Duration::ZERO {
             let has_any_work = || has_work() || executor::has_remote(&queue);
             spin_for_work(spin, next_timer, has_any_work, &mut to_wake);
-            next_timer = timers::advance(Instant::now(), &mut to_wake);
+            next_timer = timers::advance(clock::now(), &mut to_wake);
             to_wake.drain(..).for_each(Waker::wake);
             idle = !has_work();
         }
@@ -249,10 +251,10 @@ fn spin_for_work(
     has_work: impl Fn() -> bool,
     to_wake: &mut Vec<Waker>,
 ) {
-    let until = Instant::now() + next_timer.map_or(spin, |next| next.min(spin));
+    let until = clock::now() + next_timer.map_or(spin, |next| next.min(spin));
     while ring::turn(None, to_wake).is_ok() {
         to_wake.drain(..).for_each(Waker::wake);
-        if has_work() || Instant::now() >= until {
+        if has_work() || clock::now() >= until {
             return;
         }
         std::hint::spin_loop();

@@ -189,7 +189,9 @@ impl GuardHistory {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{EndedLinks, FirstHop, GuardHistory};
     use crate::limits::{
@@ -199,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_guard_counts_once_and_for_a_day_after_its_last_link() {
-        let (history, start) = (GuardHistory::default(), Instant::now());
+        let (history, start) = (GuardHistory::default(), clock::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         history.note_closed([1; 32], at(0));
         history.note_closed([2; 32], at(0));
@@ -211,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_refusal_and_a_closed_link_excuse_guards_unless_one_is_down() {
-        let start = Instant::now();
+        let start = clock::now();
         let at = |ms| start + Duration::from_millis(ms);
         let excused = |closed: Option<u64>, failed: Option<u64>, refused: Option<u64>, now| {
             let open = [FirstHop { refused_at: refused.map(at), ..FirstHop::default() }];
@@ -228,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_create_without_an_answer_excuses_guards_and_silence_ends_a_link() {
-        let start = Instant::now();
+        let start = clock::now();
         let at = |ms| start + Duration::from_millis(ms);
         let excused =
             |hop, ms| EndedLinks::default().should_undo_failures(&[hop], |_, _| false, at(ms));
@@ -245,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_guard_that_is_open_at_one_address_is_not_down_for_another() {
-        let now = Instant::now();
+        let now = clock::now();
         let open =
             [FirstHop { relay: Some([1; 32]), refused_at: Some(now), ..FirstHop::default() }];
         let [own, other] = ["[2001:db8::1]:443", "[2001:db8::2]:443"].map(|text| text.parse());

@@ -112,7 +112,9 @@ impl HalfOpenLinks {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{HalfOpenLinks, LinkEnds, SecondLink};
     use crate::limits::{HALF_OPEN_NOTICED_SECONDS, HALF_OPEN_SECONDS_MAX};
@@ -123,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_link_from_the_same_port_is_the_only_one_unless_a_proxy_may_hold_the_other() {
-        let now = Instant::now();
+        let now = clock::now();
         for can_reset in [true, false] {
             let links = HalfOpenLinks::default();
             links.add(ends(1, 40_000), can_reset, now, now);
@@ -135,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_link_from_another_port_is_a_second_one_until_the_guard_has_retransmitted() {
-        let start = Instant::now();
+        let start = clock::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let links = HalfOpenLinks::default();
         links.add(ends(1, 40_000), true, start, at(60));

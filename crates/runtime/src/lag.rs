@@ -7,10 +7,11 @@
 //! lock a core's record of its lag.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
+use rustbalance_types::clock;
 use rustbalance_types::histogram::Durations;
 
 use crate::core::{CoreGroup, CoreHandle};
@@ -20,7 +21,7 @@ impl CoreHandle {
     /// Spawn an empty task on the core, and record how long the task waits. Does nothing while an
     /// earlier probe still waits.
     fn probe(&self) {
-        let now = Instant::now();
+        let now = clock::now();
         if self.lag.pending_since().is_some() {
             return;
         }
@@ -29,7 +30,7 @@ impl CoreHandle {
         // A failed spawn is ignored: the core has ended and left its group.
         self.spawn(async move {
             *lag.pending_since() = None;
-            lag.waits.note(now.elapsed());
+            lag.waits.note(clock::since(now));
         });
     }
 
@@ -40,7 +41,7 @@ impl CoreHandle {
 
     /// Returns how long the pending probe has waited; zero if no probe is pending.
     pub fn waiting(&self) -> Duration {
-        self.lag.pending_since().map_or(Duration::ZERO, |since| since.elapsed())
+        self.lag.pending_since().map_or(Duration::ZERO, |since| clock::since(since))
     }
 
     /// CPU time of the core's thread so far.
@@ -69,7 +70,9 @@ impl CoreGroup {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::sync_channel;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use crate::{CoreGroup, CoreId, Driver};
 
@@ -92,8 +95,8 @@ mod tests {
         let work = Duration::from_millis(30);
         handle.spawn(async move {
             begins.recv().expect("the test sends");
-            let begun = Instant::now();
-            while begun.elapsed() < work {
+            let begun = clock::now();
+            while clock::since(begun) < work {
                 std::hint::spin_loop();
             }
         });

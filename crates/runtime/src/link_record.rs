@@ -78,7 +78,7 @@ impl Drop for LinkRecord {
         self.closed_link_bytes.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
         self.closed_link_bytes.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
         let first_hop = self.first_hop();
-        let now = time::now();
+        let now = time::cached_now();
         if let Some(relay) = first_hop.relay {
             let mut links = self.index.by_relay.write();
             links.remove(&(relay, self.number));
@@ -152,7 +152,8 @@ pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
     let mut current = record.first_hop.lock();
     // Under the lock, so that a reader who finds the relay finds this too.
     if let (None, Some(_), Some(ends)) = (current.relay, first_hop.relay, record.ends.get())
-        && let Some(second) = record.guard_history.half_open.note_handshake(*ends, time::now())
+        && let Some(second) =
+            record.guard_history.half_open.note_handshake(*ends, time::cached_now())
     {
         let _ = record.second_link.set(second);
     }
@@ -176,7 +177,7 @@ pub fn second_link(record: &LinkRecord) -> Option<SecondLink> {
 /// Records a link that an earlier process has left without the guard's knowledge.
 pub fn add_half_open(ends: LinkEnds) {
     if let Some(group) = current_group() {
-        group.guard_history.half_open.add(ends, true, time::now(), time::now());
+        group.guard_history.half_open.add(ends, true, time::cached_now(), time::cached_now());
     }
 }
 
@@ -193,7 +194,7 @@ pub enum UnansweredLinks {
 /// none, because the proxy ends its connections itself.
 pub fn guard_link_ends(selected: UnansweredLinks) -> Vec<LinkEnds> {
     let Some(group) = current_group() else { return Vec::new() };
-    let now = time::now();
+    let now = time::cached_now();
     let is_selected = |hop: FirstHop| {
         hop.is_guard && (selected == UnansweredLinks::AndOthers || hop.is_unanswered(now))
     };

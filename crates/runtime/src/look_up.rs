@@ -127,7 +127,7 @@ impl LookUps {
         host: &str,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, LookUpError> {
-        let deadline = time::now() + self.wait_max;
+        let deadline = time::cached_now() + self.wait_max;
         let count_timeout = || {
             self.state().silent_total += 1;
             LookUpError::TimedOut(self.wait_max.as_secs())
@@ -145,7 +145,7 @@ impl LookUps {
         };
         let thread = std::thread::Builder::new().name("look-up".to_owned());
         thread.spawn(work).map_err(LookUpError::Thread)?;
-        let time_left = deadline.saturating_duration_since(time::now());
+        let time_left = deadline.saturating_duration_since(time::cached_now());
         match crate::timeout(time_left, receiver).await {
             Ok(answer) => answer.map_err(|_| LookUpError::Died),
             Err(_) => Err(count_timeout()),
@@ -172,7 +172,7 @@ impl LookUps {
         } else if state.running.len() < self.threads_max {
             let number = state.next_number;
             state.next_number += 1;
-            let started_at = time::now();
+            let started_at = time::cached_now();
             state.running.push(RunningLookUp { number, host: host.to_owned(), started_at });
             return Ok(Some(LookUpSlot(self, number)));
         } else if state.running.iter().all(|look_up| self.hangs(look_up)) {
@@ -186,7 +186,7 @@ impl LookUps {
 
     /// Whether a look-up has run for longer than its caller waits.
     fn hangs(&self, look_up: &RunningLookUp) -> bool {
-        time::now().saturating_duration_since(look_up.started_at) >= self.wait_max
+        time::cached_now().saturating_duration_since(look_up.started_at) >= self.wait_max
     }
 }
 

@@ -75,6 +75,8 @@ use std::sync::{Arc, Weak};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use rustbalance_types::clock;
+
 use self::accept::Accept;
 use self::buffers::{BufferPools, PoolSize};
 use self::completion::{Completion, Next};
@@ -256,7 +258,7 @@ impl Ring {
                     self.cancel(key);
                 }
                 // Written bytes are still sent, as after `close(2)` on an ordinary socket.
-                let until = Instant::now() + Duration::from_millis(limits::SOCKET_LINGER_MS);
+                let until = clock::now() + Duration::from_millis(limits::SOCKET_LINGER_MS);
                 self.lingering.push_back((until, Arc::downgrade(&socket)));
             }
             RemoteOperation::Connect(connect) => {
@@ -346,7 +348,7 @@ impl Ring {
     /// shortened to the next deadline.
     fn end_lingering(&mut self, wait_max: Option<Duration>) -> Option<Duration> {
         while let Some((until, socket)) = self.lingering.front() {
-            let time_left = until.saturating_duration_since(Instant::now());
+            let time_left = until.saturating_duration_since(clock::now());
             let socket = socket.upgrade();
             if socket.is_some() && time_left > Duration::ZERO {
                 return wait_max.map(|wait_max| wait_max.min(time_left));
@@ -421,9 +423,9 @@ impl Ring {
     /// Do turns until `done` returns `true`, for at most `milliseconds`. `done` is called before
     /// each turn.
     fn turn_until(&mut self, milliseconds: u64, done: impl Fn(&mut Ring) -> bool) {
-        let deadline = Instant::now() + Duration::from_millis(milliseconds);
+        let deadline = clock::now() + Duration::from_millis(milliseconds);
         let mut wake = Vec::new();
-        while !done(self) && Instant::now() < deadline {
+        while !done(self) && clock::now() < deadline {
             if self.turn(Some(Duration::from_millis(10)), &mut wake).is_err() {
                 return;
             }

@@ -3,6 +3,8 @@
 
 use std::time::Instant;
 
+use rustbalance_types::clock;
+
 use crate::{Driver, Io};
 
 /// Returns the kinds of ring that can be tested here. A container may forbid io_uring.
@@ -30,7 +32,7 @@ pub fn on_ring<F: Future<Output = ()>>(main: impl Fn() -> F) {
 /// Busy-wait until the system's clock has reached `at`. On a data core [`crate::time::now`] does
 /// not advance meanwhile, because it is cached while tasks run.
 pub fn spin_until(at: Instant) {
-    while Instant::now() < at {
+    while clock::now() < at {
         std::hint::spin_loop();
     }
 }

@@ -1,4 +1,4 @@
-//! The current time, sleeps and timeouts, for tasks on any thread.
+//! The cached time, sleeps and timeouts, for tasks on any thread.
 //!
 //! A data core has its own timers and a cached clock; other threads use tokio's timers. Every crate
 //! calls these functions instead of tokio's, so that the same code runs on a data core, on the
@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use pin_project_lite::pin_project;
+use rustbalance_types::clock;
 
 use crate::timers::{self, Timer};
 
@@ -19,36 +20,37 @@ thread_local! {
     static NOW: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Returns the current time. On a thread that is not a data core, reads the clock.
+/// Returns a data core's last reading of [`clock::now`]. Any other thread reads the clock.
 ///
 /// A data core runs its ready tasks in batches, and reads the clock only between them, because arti
 /// asks for the time several times for each cell. So the result is never ahead of the clock, and
 /// lags by at most one batch, which is short compared with any round trip through Tor.
-pub fn now() -> Instant {
-    NOW.get().unwrap_or_else(Instant::now)
+#[inline]
+pub fn cached_now() -> Instant {
+    NOW.get().unwrap_or_else(clock::now)
 }
 
-/// Returns the time from the first call of this function until [`now`]. Unlike an `Instant`, the
+/// Returns the time from the first call of this function until [`cached_now`]. Unlike an `Instant`, the
 /// result can be stored in an atomic integer.
 pub fn uptime() -> Duration {
-    static FIRST_CALL_AT: LazyLock<Instant> = LazyLock::new(Instant::now);
-    now().saturating_duration_since(*FIRST_CALL_AT)
+    static FIRST_CALL_AT: LazyLock<Instant> = LazyLock::new(clock::now);
+    cached_now().saturating_duration_since(*FIRST_CALL_AT)
 }
 
 /// The cached clock of a data core; dropping it ends the caching.
 pub(crate) struct Clock(());
 
 impl Clock {
-    /// Start caching: from now on [`now`] does not read the clock on this thread.
+    /// Start caching: from now on [`cached_now`] does not read the clock on this thread.
     pub(crate) fn start() -> Clock {
         let clock = Clock(());
         clock.read();
         clock
     }
 
-    /// Read the system's clock, and cache the result for [`now`].
+    /// Read the system's clock, and cache the result for [`cached_now`].
     pub(crate) fn read(&self) -> Instant {
-        let now = Instant::now();
+        let now = clock::now();
         NOW.set(Some(now));
         now
     }
@@ -60,7 +62,7 @@ impl Drop for Clock {
     }
 }
 
-/// A future that is ready at a deadline. On a data core it is not ready before the cached [`now`]
+/// A future that is ready at a deadline. On a data core it is not ready before the cached [`cached_now`]
 /// has reached the deadline. It may be polled and dropped on any core.
 #[derive(Debug)]
 pub struct Sleep(TimerKind);
@@ -91,7 +93,7 @@ pub fn sleep_until(at: Instant) -> Sleep {
 pub fn sleep(duration: Duration) -> Sleep {
     // The cap keeps the sum from overflowing `Instant`. No process runs this long.
     const DURATION_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
-    sleep_until(Instant::now() + duration.min(DURATION_MAX))
+    sleep_until(clock::now() + duration.min(DURATION_MAX))
 }
 
 /// Returns a sleep that is ready at its first poll. `sleep(Duration::ZERO)`, in contrast, waits for
@@ -166,24 +168,26 @@ mod tests {
     use std::future::poll_fn;
     use std::pin::Pin;
     use std::task::Poll;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
-    use super::{now, sleep, sleep_until};
+    use rustbalance_types::clock;
+
+    use super::{cached_now, sleep, sleep_until};
     use crate::testing::{on_ring, spin_until};
     use crate::{Driver, Io};
 
-    /// A task that waits for [`now`] in a loop around a sleep would wait for ever: the batch goes
+    /// A task that waits for [`cached_now`] in a loop around a sleep would wait for ever: the batch goes
     /// on only when the loop has ended.
     #[test]
     fn a_timer_is_not_ready_before_the_batchs_clock_is_there() {
         on_ring(|| async {
-            let at = now() + Duration::from_millis(3);
+            let at = cached_now() + Duration::from_millis(3);
             let mut timer = sleep_until(at);
             spin_until(at + Duration::from_millis(3));
             let ready = poll_fn(|cx| Poll::Ready(Pin::new(&mut timer).poll(cx).is_ready()));
-            assert!(!ready.await && now() < at);
+            assert!(!ready.await && cached_now() < at);
             timer.await;
-            assert!(now() >= at);
+            assert!(cached_now() >= at);
         });
     }
 
@@ -191,15 +195,15 @@ mod tests {
     fn a_batch_has_one_time_and_the_next_has_another() {
         let driver = Driver::for_data_core(Io::Epoll).expect("descriptors are left");
         driver.block_on(async {
-            let first = now();
+            let first = cached_now();
             spin_until(first + Duration::from_millis(2));
-            assert_eq!(now(), first);
-            assert!(now() < Instant::now());
+            assert_eq!(cached_now(), first);
+            assert!(cached_now() < clock::now());
             sleep(Duration::from_millis(3)).await;
-            assert!(now() >= first + Duration::from_millis(3));
+            assert!(cached_now() >= first + Duration::from_millis(3));
         });
-        let before = now();
-        assert!(before.elapsed() < Duration::from_secs(1));
-        assert!(now() >= before);
+        let before = cached_now();
+        assert!(clock::since(before) < Duration::from_secs(1));
+        assert!(cached_now() >= before);
     }
 }

@@ -20,6 +20,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use crossbeam_queue::SegQueue;
+use rustbalance_types::clock;
 use slab::Slab;
 
 use crate::time;
@@ -208,8 +209,7 @@ pub(crate) struct Timers(());
 
 impl Timers {
     pub(crate) fn start() -> Timers {
-        let local =
-            ThreadTimers { wheel: Wheel::new(Instant::now()), cancel_queue: Arc::default() };
+        let local = ThreadTimers { wheel: Wheel::new(clock::now()), cancel_queue: Arc::default() };
         LOCAL.with_borrow_mut(|current| *current = Some(local));
         Timers(())
     }
@@ -319,10 +319,10 @@ impl Future for Timer {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // Compare with the cached `time::now`, which stands still while a batch of tasks runs. With
-        // the system's clock, a task that sleeps in a loop until `time::now` reaches `at` would
+        // Compare with the cached `time::cached_now`, which stands still while a batch of tasks runs. With
+        // the system's clock, a task that sleeps in a loop until `time::cached_now` reaches `at` would
         // never yield: its timer would be ready each time, and the cached time would not advance.
-        if time::now() >= self.at {
+        if time::cached_now() >= self.at {
             self.cancel();
             return Poll::Ready(());
         }

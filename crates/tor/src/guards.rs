@@ -127,7 +127,7 @@ impl GuardSupervisor {
     /// Close the links whose relay has sent nothing for a minute after a CREATE. If a relay's
     /// process hangs, its kernel keeps the connection open, so the link would not close by itself.
     pub(crate) async fn close_silent_links(&self, netdir: &NetDir) {
-        let silent = first_hops(self.stack).filter(|hop| hop.is_silent(runtime::time::now()));
+        let silent = first_hops(self.stack).filter(|hop| hop.is_silent(runtime::time::cached_now()));
         let silent = silent.filter_map(|hop| netdir.by_id(&Ed25519Identity::new(hop.relay?)));
         let silent: Vec<_> =
             silent.map(|relay| OwnedChanTarget::from_chan_target(&relay)).collect();
@@ -167,7 +167,7 @@ impl GuardSupervisor {
             }
             let open: Vec<FirstHop> = first_hops(self.stack).collect();
             let has_address = |relay: &_, address| self.has_address(relay, address) == Some(true);
-            ended_links(self.stack).should_undo_failures(&open, has_address, runtime::time::now())
+            ended_links(self.stack).should_undo_failures(&open, has_address, runtime::time::cached_now())
         };
         let lock = || self.choice_lock.write();
         let _choice = are_marks_wrong().then(lock);

@@ -19,6 +19,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tor_circmgr::Error as ArtiError;
 use tor_proto::Error as ProtocolError;
@@ -104,7 +105,7 @@ impl Load {
     /// Create empty counts. `share` is this process's part of the guards' rate limit, if another
     /// process uses the same guards.
     pub(crate) fn new(health: Arc<StackHealth>, share: Option<GuardShare>) -> Load {
-        let now = Instant::now();
+        let now = clock::now();
         let mut turns = Turns::default();
         turns.set_share(share, now);
         let allowance = Mutex::new(GuardAllowance::new(now));
@@ -122,7 +123,7 @@ impl Load {
     /// Returns the turns, at the pace that the guards allow now.
     fn turns(&self) -> MutexGuard<'_, Turns> {
         let mut turns = self.turns.lock();
-        turns.set_guard_pace(self.health.pace(), Instant::now());
+        turns.set_guard_pace(self.health.pace(), clock::now());
         turns
     }
 
@@ -191,7 +192,7 @@ impl Load {
 
     /// Takes a turn if that needs no wait, and delays no request.
     pub(crate) fn take_spare_turn(&self) -> bool {
-        self.turns().take_spare_turn(Instant::now())
+        self.turns().take_spare_turn(clock::now())
     }
 
     /// Reads the state of the links if that is due, and lets the requests go that it allows.
@@ -234,12 +235,12 @@ impl Load {
             Purpose::Upload => &self.upload_spacing,
             // `Look` is the purpose of polls.
             Purpose::Look => &self.poll_spacing,
-            Purpose::Point => return self.wait_in_queue(purpose, Instant::now()).await,
-            Purpose::Rendezvous => return self.wait_for_client_turn(Instant::now()).await,
+            Purpose::Point => return self.wait_in_queue(purpose, clock::now()).await,
+            Purpose::Rendezvous => return self.wait_for_client_turn(clock::now()).await,
         };
         loop {
             let was_rate_limited = self.turns().is_rate_limited();
-            self.wait_in_queue(purpose, Instant::now()).await?;
+            self.wait_in_queue(purpose, clock::now()).await?;
             // A busy core ends this sleep late, so circuits begin no faster than the core can build
             // them. Unlike a limit on concurrent builds, the sleep does not slow builds down when
             // the relays are merely far away.
@@ -271,21 +272,21 @@ impl Load {
         purpose: Purpose,
         since: Instant,
     ) -> Result<(), CircuitLaunchError> {
-        let mut granted = match self.turns().ask(purpose, since, Instant::now()) {
+        let mut granted = match self.turns().ask(purpose, since, clock::now()) {
             Turn::Now => return Ok(()),
             Turn::Later(granted) => granted,
             Turn::Never => return Err(CircuitLaunchError::Braked),
         };
         let deadline = purpose.deadline(since);
         loop {
-            let next = self.turns().next_turn_at(Instant::now());
+            let next = self.turns().next_turn_at(clock::now());
             let wake = deadline.map_or(next, |deadline| deadline.min(next));
             tokio::select! {
                 biased;
                 granted = &mut granted => return granted.map_err(|_| CircuitLaunchError::Braked),
                 () = runtime::sleep_until(wake) => {}
             }
-            let now = Instant::now();
+            let now = clock::now();
             if deadline.is_some_and(|deadline| deadline <= now) {
                 // A turn that arrived at the last moment is used.
                 return granted.try_recv().map_err(|_| CircuitLaunchError::Braked);
@@ -296,7 +297,7 @@ impl Load {
 
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn set_share(&self, share: Option<GuardShare>) {
-        self.turns().set_share(share, Instant::now());
+        self.turns().set_share(share, clock::now());
         // The sharing has ended. The other process's circuits are missing from the estimate, so
         // lower it.
         if share.is_none() {
@@ -308,7 +309,7 @@ impl Load {
     /// `started` is the total number of circuits started on our links so far.
     pub(crate) fn update_allowance(&self, started: u64) -> u64 {
         let mut allowance = self.allowance();
-        allowance.update(started, Instant::now());
+        allowance.update(started, clock::now());
         allowance.circuits_left()
     }
 
@@ -357,10 +358,11 @@ fn number_after(text: &str, prefix: &str) -> Option<u64> {
 mod tests {
     use std::pin::pin;
     use std::sync::Arc;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use futures::future::{join, join_all};
     use futures::{FutureExt as _, poll};
+    use rustbalance_types::clock;
 
     use super::{CircuitLaunchError, GuardShare, Load, Purpose, number_after};
     use crate::health::StackHealth;
@@ -382,7 +384,7 @@ mod tests {
         let load = new_load();
         let begin = async |purpose| {
             load.wait_for_turn(purpose).await.expect("no relay refuses");
-            Instant::now()
+            clock::now()
         };
         let ten = |purpose| join_all([purpose; 10].map(begin));
         let mut all = pin!(join(ten(Purpose::Look), ten(Purpose::Upload)));
@@ -406,17 +408,17 @@ mod tests {
         let load = new_load();
         let mut upload = pin!(load.wait_for_turn(Purpose::Upload));
         assert!(poll!(&mut upload).is_pending());
-        let shared = Instant::now();
+        let shared = clock::now();
         load.set_share(Some(GuardShare::Old(0)));
         upload.await.expect("the upload gets a turn");
-        assert!(shared.elapsed() >= Duration::from_millis(limits::SHARE_PAUSE_MS_OLD));
+        assert!(clock::since(shared) >= Duration::from_millis(limits::SHARE_PAUSE_MS_OLD));
     }
 
     #[tokio::test]
     async fn under_a_rate_limit_clients_that_have_left_get_no_turn() {
         let load = new_load();
         let patience = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
-        let long_ago = Instant::now().checked_sub(patience).expect("the machine runs for longer");
+        let long_ago = clock::now().checked_sub(patience).expect("the machine runs for longer");
         assert_eq!(load.client_turns_free(), usize::MAX);
         load.wait_for_client_turn(long_ago).await.expect("circuits are not rationed");
         load.set_share(Some(GuardShare::Old(1)));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use tor_netdir::NetDirProvider;
 use tor_netdoc::doc::netstatus::{ProtoStatuses, ProtocolSupportError};
 use tor_protover::Protocols;
@@ -49,7 +49,7 @@ fn missing_protocols(
 /// When this program lacks a required subprotocol.
 pub(crate) fn check(directory: &dyn NetDirProvider) -> Result<Option<Protocols>, StackError> {
     let Some(statuses) = directory.protocol_statuses() else { return Ok(None) };
-    match missing_protocols(&statuses, SystemTime::now()) {
+    match missing_protocols(&statuses, clock::wall()) {
         Some(ProtocolSupportError::MissingRequired(missing)) => Err(StackError::Manager {
             action: "use the Tor network",
             problem: format!(

@@ -42,7 +42,7 @@ use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use nix::time::{ClockId, clock_gettime};
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tor_llcrypto::pk::rsa::RsaIdentity;
 use tor_netdoc::doc::netstatus::Lifetime;
@@ -61,9 +61,7 @@ struct Clocks {
 
 impl Clocks {
     fn now() -> Clocks {
-        let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let boot = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default();
-        Clocks { wall, boot }
+        Clocks { wall: clock::unix_time(), boot: clock::boot_time() }
     }
 
     /// How far the wall clock was set ahead since `then`, in milliseconds.

@@ -27,6 +27,7 @@ use futures::StreamExt;
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
 use rustbalance_runtime::{self as runtime, circuits_started, open_links};
+use rustbalance_types::clock;
 use tor_chanmgr::ChannelUsage;
 use tor_circmgr::hspool::HsCircPool;
 use tor_dirmgr::DirProvider;
@@ -307,7 +308,7 @@ impl TorStack {
         let mut directory = None;
         let mut reported = DirectoryReport::default();
         // Uses the monotonic clock, because the system time may be changed.
-        let mut retry_at = Instant::now() + NETWORK_RETRY;
+        let mut retry_at = clock::now() + NETWORK_RETRY;
         loop {
             tokio::select! {
                 Some(status) = directories.next() => directory = Some(status),
@@ -317,12 +318,12 @@ impl TorStack {
                 // The counters of connections send no events, so they are polled.
                 () = runtime::sleep(NETWORK_POLL) => {}
             }
-            let now = SystemTime::now();
-            if retry_at <= Instant::now() {
+            let now = clock::wall();
+            if retry_at <= clock::now() {
                 self.retry_directory();
-                retry_at = Instant::now() + NETWORK_RETRY;
+                retry_at = clock::now() + NETWORK_RETRY;
             }
-            let next_try = now + retry_at.saturating_duration_since(Instant::now());
+            let next_try = now + retry_at.saturating_duration_since(clock::now());
             let Some(directory) = &directory else { continue };
             reported.directory = directory.blockage(now);
             let failures = runtime::connect_attempts().failures;
@@ -358,26 +359,26 @@ impl TorStack {
         loop {
             let _ = runtime::timeout(NETWORK_RETRY, self.managers.state.wait_for_new_lock()).await;
             let Some(last) = netdir(Timeliness::Unchecked) else { continue };
-            let has_expired = last.lifetime().valid_until() < SystemTime::now();
+            let has_expired = last.lifetime().valid_until() < clock::wall();
             let is_usable = netdir(Timeliness::Timely).is_some();
             if !has_expired {
                 (asked_at, expired_at, renew_after) = (None, None, DIRECTORY_RENEW * 3);
             }
             if !is_usable
-                || has_expired && asked_at.is_none_or(|at| at.elapsed() >= DIRECTORY_RENEW)
+                || has_expired && asked_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW)
             {
-                asked_at = Some(Instant::now());
+                asked_at = Some(clock::now());
                 self.retry_directory();
             }
-            let mut time_since_expiry = || expired_at.get_or_insert_with(Instant::now).elapsed();
+            let mut time_since_expiry = || clock::since(*expired_at.get_or_insert_with(clock::now));
             let is_overdue = has_expired
                 && (fetcher.has_unwritable_cache() || time_since_expiry() >= renew_after);
-            let may_refill = replaced_at.is_none_or(|at| at.elapsed() >= DIRECTORY_RENEW);
+            let may_refill = replaced_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW);
             if is_overdue
                 || fetcher.can_return_to_permanent_cache()
                 || may_refill && fetcher.has_incomplete_cache()
             {
-                replaced_at = Some(Instant::now());
+                replaced_at = Some(clock::now());
                 tracing::debug!("another manager asks for a directory");
                 if let Ok(Err(error)) =
                     runtime::timeout(DIRECTORY_RENEW, fetcher.replace_manager()).await

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::broadcast::error::RecvError;
@@ -221,7 +222,8 @@ impl<P: Controlled> ControlServer<P> {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         buffers: &mut ConnectionBuffers,
     ) -> ConnectionEnd {
-        let login_deadline = Instant::now() + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
+        let login_deadline =
+            Instant::from_std(clock::now()) + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
         // `Some` while the last reply is being sent.
         let mut ending = None;
         loop {

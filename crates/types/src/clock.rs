@@ -1,6 +1,54 @@
-//! Formats and parses times, and parses durations.
+//! The only code that reads the system's clocks (`clippy.toml` bans the others), and the text of
+//! times and durations.
+//!
+//! | function | can be set | counts a suspend | use it for |
+//! |---|---|---|---|
+//! | [`now`], [`since`] | no | no | timeouts and durations |
+//! | [`boot_time`] | no | yes | leases, which expire while the machine sleeps |
+//! | [`wall`], [`unix_time`], [`unix_ms`] | yes | yes | dates in documents, files and messages |
+//!
+//! Logic that a test should drive takes the time as an argument. Code that runs for each cell uses
+//! a data core's last reading of [`now`], from `runtime::time::cached_now`.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
+
+use nix::time::{ClockId, clock_gettime};
+
+/// Reads the monotonic clock.
+#[inline]
+#[expect(clippy::disallowed_methods, reason = "this is the one clock")]
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+/// Returns the time from `earlier` until [`now`], or zero if `earlier` is in the future.
+#[inline]
+pub fn since(earlier: Instant) -> Duration {
+    now().saturating_duration_since(earlier)
+}
+
+/// Returns the time since the machine's boot (`CLOCK_BOOTTIME`).
+pub fn boot_time() -> Duration {
+    // The call does not fail: Linux has had this clock since 2.6.39.
+    clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default()
+}
+
+/// Reads the wall clock.
+#[inline]
+#[expect(clippy::disallowed_methods, reason = "this is the one clock")]
+pub fn wall() -> SystemTime {
+    SystemTime::now()
+}
+
+/// Returns the [`wall`] clock as the time since 1970, or zero if it is set to an earlier date.
+pub fn unix_time() -> Duration {
+    wall().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Returns [`unix_time`] in milliseconds.
+pub fn unix_ms() -> u64 {
+    u64::try_from(unix_time().as_millis()).unwrap_or(u64::MAX)
+}
 
 /// Format a time as RFC 3339, in UTC and whole seconds.
 pub fn rfc3339(time: SystemTime) -> String {

@@ -11,6 +11,7 @@ use std::fmt;
 use std::sync::{Arc, MutexGuard};
 use std::time::SystemTime;
 
+use crate::clock;
 use crate::limits;
 use crate::redact::scrub;
 use crate::sync::Mutex;
@@ -98,7 +99,7 @@ impl Entries {
         let text = text[..text.floor_char_boundary(limits::EVENT_TEXT_BYTES_MAX)].to_owned();
         let mut list = self.list();
         list.newest += 1;
-        let entry = Entry { number: list.newest, at: SystemTime::now(), level, service, text };
+        let entry = Entry { number: list.newest, at: clock::wall(), level, service, text };
         if list.entries.len() >= limits::EVENTS_MAX {
             list.entries.pop_front();
         }

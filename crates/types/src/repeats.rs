@@ -21,6 +21,7 @@ use std::fmt;
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
+use crate::clock;
 use crate::limits;
 use crate::sync::Mutex;
 
@@ -66,7 +67,7 @@ impl Repeats {
     /// Decide whether the caller should log its warning now. If so, returns how many were
     /// suppressed since the last one. If not, counts this one as suppressed and returns `None`.
     pub fn say(&self) -> Option<LeftOut> {
-        self.say_at(Instant::now())
+        self.say_at(clock::now())
     }
 
     /// As [`Self::say`], with the current time as an argument.
@@ -139,14 +140,15 @@ impl Causes {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::{Causes, LeftOut, Repeats};
+    use crate::clock;
     use crate::limits;
 
     #[test]
     fn a_thousand_lines_within_seconds_are_one_and_the_next_has_their_number() {
-        let (repeats, start) = (Repeats::new(), Instant::now());
+        let (repeats, start) = (Repeats::new(), clock::now());
         assert_eq!(repeats.say_at(start), Some(LeftOut(0)), "the first is told at once");
         let logged = (1..=1000)
             .filter(|number| repeats.say_at(start + Duration::from_millis(number * 10)).is_some());
@@ -161,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_cause_that_has_ended_is_told_with_what_was_left_out() {
-        let (causes, start) = (Causes::default(), Instant::now());
+        let (causes, start) = (Causes::default(), clock::now());
         let second = Duration::from_secs(1);
         assert_eq!(causes.say("a", start), Some(LeftOut(0)));
         assert_eq!(causes.say("b", start), Some(LeftOut(0)), "another cause is told at once");
@@ -176,7 +178,7 @@ mod tests {
 
     #[test]
     fn causes_are_bounded() {
-        let (causes, start) = (Causes::default(), Instant::now());
+        let (causes, start) = (Causes::default(), clock::now());
         for number in 0..limits::REPEAT_CAUSES_MAX as u64 + 10 {
             let now = start + Duration::from_millis(number);
             assert!(causes.say(&number.to_string(), now).is_some());

@@ -16,10 +16,11 @@
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access};
 
+use crate::clock;
 use crate::disk_space::{DiskSpace, is_lack_of_room};
 use crate::{mounts, no_follow, trusted_group, whole_file};
 
@@ -268,10 +269,10 @@ impl StateDir {
     /// # Errors
     /// As [`StateDir::lock`].
     pub async fn lock_soon(&self) -> Result<(), StateDirError> {
-        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let deadline = clock::now() + LOCK_WAIT_MAX;
         loop {
             match self.lock() {
-                Err(StateDirError::InUse { .. }) if Instant::now() < deadline => {
+                Err(StateDirError::InUse { .. }) if clock::now() < deadline => {
                     tokio::time::sleep(LOCK_POLL).await;
                 }
                 result => return result,

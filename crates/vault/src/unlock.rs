@@ -32,6 +32,7 @@ use std::sync::{Arc, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
+use rustbalance_types::clock;
 use rustbalance_types::file_version;
 use rustbalance_types::sync::Mutex;
 use tor_llcrypto::d::Sha3_256;
@@ -271,7 +272,7 @@ impl Unlocker {
             }
         }
         let (file, mapping) = memory::share(&bytes)?;
-        let until = Instant::now() + Duration::from_secs(SHARED_SECONDS_MAX);
+        let until = clock::now() + Duration::from_secs(SHARED_SECONDS_MAX);
         lock(&self.handed_over).extend(mapping.map(|mapping| (until, mapping)));
         Ok(Some(file))
     }

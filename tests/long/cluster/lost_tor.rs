@@ -1,11 +1,11 @@
 //! A node whose packets from the relays vanish, while the other nodes still reach it.
 
 use std::process::Command;
-use std::time::Instant;
 
 use nix::sched::{CloneFlags, unshare};
 use rustbalance_lab::open_loop::OpenLoop;
 use rustbalance_lab::{Lab, LabOptions, Size, skipped};
+use rustbalance_types::clock;
 use support::nodes::{Keys, agreed, cluster_of, publisher_of};
 use support::rough::{Outcomes, last_for};
 
@@ -35,15 +35,15 @@ fn a_publisher_that_loses_tor_is_not_ready_and_is_replaced_and_new_clients_are_s
 
     // Only links to relays have the node's source address.
     ip(&format!("rule add pref 10 to 127.0.1.{} blackhole", lost + 1));
-    let begun = Instant::now();
+    let begun = clock::now();
     agreed(&nodes, "the node is not ready", || (!is_ready(lost)).then_some(()));
-    let not_ready_after = begun.elapsed();
+    let not_ready_after = clock::since(begun);
     agreed(&nodes, "another node publishes without its points", || {
         let publisher = nodes.iter().position(|node| node.publishes()).filter(|at| *at != lost)?;
         let descriptors = nodes[publisher].uploaded()?;
         descriptors.iter().all(|listed| listed["intro_points"].as_u64() <= Some(6)).then_some(())
     });
-    let published_after = begun.elapsed();
+    let published_after = clock::since(begun);
     let load = OpenLoop::start(&[client], &nodes[0].service.onion, 2);
     last_for(20);
     let outcomes = Outcomes::of(&load.finish(), ..);
@@ -52,8 +52,8 @@ fn a_publisher_that_loses_tor_is_not_ready_and_is_replaced_and_new_clients_are_s
     assert!((0..3).all(|node| is_ready(node) == (node != lost)));
 
     ip("rule del pref 10");
-    let restored = Instant::now();
+    let restored = clock::now();
     agreed(&nodes, "the node is ready again", || is_ready(lost).then_some(()));
-    println!("ready again after {:.1?}", restored.elapsed());
+    println!("ready again after {:.1?}", clock::since(restored));
     publisher_of(&nodes, 9);
 }

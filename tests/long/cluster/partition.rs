@@ -2,10 +2,11 @@
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_cluster::limits::CLUSTER_LEASE_MS;
 use rustbalance_lab::wait_until;
+use rustbalance_types::clock;
 use support::nodes::{Node, taken};
 
 /// From a cut until a publisher without a majority has counted its last upload: its lease, and as
@@ -64,15 +65,15 @@ pub fn one_side_publishes(
 ) -> Vec<u64> {
     let at_cut = uploads(nodes);
     cut(nodes, &between(sides));
-    let begun = Instant::now();
+    let begun = clock::now();
     // On a thread of its own: a request may go on for longer than a lease.
     let at_lapse = std::thread::scope(|scope| {
         let at_lapse = scope.spawn(|| {
-            wait_until("leases have ended", 60, || (begun.elapsed() >= LAPSE).then_some(()))
+            wait_until("leases have ended", 60, || (clock::since(begun) >= LAPSE).then_some(()))
                 .expect("time passes");
             uploads(nodes)
         });
-        while begun.elapsed() < LAPSE + Duration::from_secs(seconds) {
+        while clock::since(begun) < LAPSE + Duration::from_secs(seconds) {
             request();
         }
         at_lapse.join().expect("every node answers")

@@ -4,10 +4,11 @@
 use std::io::{Read as _, Write as _};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, Size, wait_until};
+use rustbalance_types::clock;
 use support::service::{echo, reaches};
 
 use super::run;
@@ -57,8 +58,10 @@ fn under_requests(
     let is_over = AtomicBool::new(false);
     let requests = || {
         let pause = || {
-            let started = Instant::now();
-            wait_until("a second is over", 60, || (started.elapsed().as_secs() > 0).then_some(()))
+            let started = clock::now();
+            wait_until("a second is over", 60, || {
+                (clock::since(started).as_secs() > 0).then_some(())
+            })
         };
         let turns = (0..600).take_while(|_| pause().is_ok() && !is_over.load(Ordering::Relaxed));
         turns.map(|_| reaches(client, onion)).collect::<Vec<_>>()
@@ -79,8 +82,8 @@ fn under_requests(
 fn stop_drains(guest: &mut VirtualMachine, streams: Vec<Stream>) {
     guest.does("systemctl stop --no-block rustbalance");
     for mut stream in streams {
-        let started = Instant::now();
-        while started.elapsed() < Duration::from_secs(10) {
+        let started = clock::now();
+        while clock::since(started) < Duration::from_secs(10) {
             guest.run("sleep 1");
             stream.write_all(b"?").expect("the stream is open");
             stream.read_exact(&mut [0]).expect("the stream is served during the stop");

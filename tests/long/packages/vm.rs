@@ -7,10 +7,11 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_lab::client::sha256;
 use rustbalance_lab::{Lab, Log, wait_until};
+use rustbalance_types::clock;
 use support::machine::Answer;
 
 use super::{made, run};
@@ -86,9 +87,9 @@ impl VirtualMachine {
 
     /// Runs a script that has to succeed; returns its output.
     pub fn does(&mut self, script: &str) -> String {
-        let started = Instant::now();
+        let started = clock::now();
         let Answer { code, text } = self.run(script);
-        println!("# {script} ({} s)\n{text}", started.elapsed().as_secs());
+        println!("# {script} ({} s)\n{text}", clock::since(started).as_secs());
         assert_eq!(code, Some(0), "{script}");
         text
     }

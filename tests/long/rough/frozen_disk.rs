@@ -2,11 +2,12 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Lab, Size, skipped, wait_until};
+use rustbalance_types::clock;
 use support::disk::SmallDisk;
 use support::introducer::{Introducer, Meeting};
 use support::service::{Service, Spec, echo, echoes, reaches, state_dir, sum_of_instances};
@@ -49,21 +50,21 @@ fn open_streams_go_on_and_new_clients_are_served_while_the_disk_is_frozen() {
         let mut streams = [(); 6].map(|()| open());
         // Only arti's periodic task writes this file.
         let file = state_dir(&service).join("arti/state/state/circuit_timeouts.json");
-        let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
+        let age = || clock::wall().duration_since(file.metadata().ok()?.modified().ok()?).ok();
         let is_due = |age: &Duration| (FREEZE_AFTER..Duration::from_secs(58)).contains(age);
         wait_until("arti is about to write", 150, || age().filter(is_due)).expect("it writes");
 
         let freeze = disk.freeze();
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut served = 0;
         let mut longest_echo = Duration::ZERO;
-        while begun.elapsed() < FREEZE || served < 6 {
+        while clock::since(begun) < FREEZE || served < 6 {
             assert!(reaches(&client, &service.onion), "client {served}\n{}", service.log());
             served += 1;
             for stream in &mut streams {
-                let sent = Instant::now();
+                let sent = clock::now();
                 assert!(echoes(stream, 1000), "{}", service.log());
-                longest_echo = longest_echo.max(sent.elapsed());
+                longest_echo = longest_echo.max(clock::since(sent));
             }
         }
         let frozen = frozen_threads(service.pid());

@@ -1,11 +1,10 @@
 //! Guards that refuse CREATEs: a share of them as an overloaded relay does, or all of them as the
 //! DoS defence does.
 
-use std::time::Instant;
-
 use nix::sys::signal::Signal;
 use rustbalance_lab::open_loop::fetch_page;
 use rustbalance_lab::wait_until;
+use rustbalance_types::clock;
 use support::rough::{Outcomes, RoughService, last_for};
 
 /// Seconds in which the service may find out that a guard refuses everything.
@@ -62,7 +61,7 @@ fn two_guards_that_refuse_everything_get_about_two_creates_a_second_and_serve_af
     last_for(LEARNING);
     let creates = count_creates(&site);
     guards.iter().for_each(|guard| guard.refuse(0));
-    let ended = Instant::now();
+    let ended = clock::now();
     last_for(30);
     let requests = load.finish();
     let served = requests.iter().filter(|one| one.result.is_ok() && one.ended > ended);
@@ -80,13 +79,13 @@ fn a_new_process_that_gets_no_circuit_ends_with_the_reason_and_the_old_one_serve
     let site = RoughService::start();
     let guards = site.rough.guards();
     guards.iter().for_each(|guard| guard.refuse(1000));
-    let begun = Instant::now();
+    let begun = clock::now();
     site.service.signal(Signal::SIGUSR2);
     for line in ["this process continues", "no introduction point within 20 s: the guards refuse"] {
         wait_until(line, 60, || site.service.log().contains(line).then_some(()))
             .unwrap_or_else(|error| panic!("{error}\n{}", site.service.log()));
     }
-    println!("the upgrade has failed after {:.1?}", begun.elapsed());
+    println!("the upgrade has failed after {:.1?}", clock::since(begun));
     guards.iter().for_each(|guard| guard.refuse(0));
     wait_until("a page", 60, || fetch_page(&site.clients[0], &site.service.onion).ok())
         .unwrap_or_else(|error| panic!("{error}\n{}", site.service.log()));

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::open_loop::OpenLoop;
 use rustbalance_lab::{Lab, Latency, Log, Size, skipped, wait_until};
+use rustbalance_types::clock;
 use support::recovery::served_again;
 use support::service::{Service, Spec, state_dir};
 use support::upgrading::process;
@@ -75,11 +76,11 @@ fn old_process_fails(signal: Signal, step: &str) -> String {
     client.fetch_fresh(&service.onion, 80, "/").expect_err("no process serves");
     drop(hold);
     new.signal(Signal::SIGCONT);
-    let resumed = Instant::now();
+    let resumed = clock::now();
     let is_served = || client.fetch_fresh(&service.onion, 80, "/").ok();
     wait_until("the client is served", 75, is_served)
         .unwrap_or_else(|error| panic!("{error}\n{}", new.log.text()));
-    println!("served {:?} after the new process went on", resumed.elapsed());
+    println!("served {:?} after the new process went on", clock::since(resumed));
     let is_renewed = || (stored_points(&service).difference(&before).count() > 0).then_some(());
     wait_until("a point is replaced", 60, is_renewed)
         .unwrap_or_else(|error| panic!("{error}\n{}", new.log.text()));

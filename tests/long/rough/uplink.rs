@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::open_loop::OpenLoop;
+use rustbalance_types::clock;
 use support::rough::{Outcomes, RoughService, last_for};
 use support::service::Service;
 
@@ -26,11 +27,12 @@ fn outage_seconds() -> u64 {
 fn recovers(site: &RoughService, load: OpenLoop, ended: Instant) {
     let mut links_most = 0;
     let mut second_link_until = 0;
-    while ended.elapsed().as_secs() < (second_link_until + 20).clamp(60, DEAD_LINK_SECONDS_MAX) {
+    while clock::since(ended).as_secs() < (second_link_until + 20).clamp(60, DEAD_LINK_SECONDS_MAX)
+    {
         let links = site.links_held().into_iter().max().unwrap_or_default();
         links_most = links_most.max(links);
         if links > 1 {
-            second_link_until = ended.elapsed().as_secs();
+            second_link_until = clock::since(ended).as_secs();
         }
         last_for(1);
     }
@@ -63,17 +65,17 @@ fn dropped_packets_get_no_address_marked_and_clients_are_served_within_twenty_se
     let load = site.load();
     last_for(BEFORE);
     site.machine.drop_packets(true);
-    let begun = Instant::now();
+    let begun = clock::now();
     let mut not_ready_after = None;
-    while begun.elapsed().as_secs() < outage_seconds() {
+    while clock::since(begun).as_secs() < outage_seconds() {
         if site.service.status()["ready"] == false {
-            not_ready_after.get_or_insert(begun.elapsed());
+            not_ready_after.get_or_insert(clock::since(begun));
         }
         last_for(1);
     }
     site.machine.drop_packets(false);
     println!("not ready after {not_ready_after:.1?}");
-    recovers(&site, load, Instant::now());
+    recovers(&site, load, clock::now());
     assert!(not_ready_after.is_some(), "the service was ready without a network");
     assert_eq!(site.service.status()["ready"], true);
 }

@@ -12,6 +12,7 @@ use std::time::SystemTime;
 
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
@@ -120,7 +121,7 @@ fn start(place: &Place) -> (Process<'_>, Value) {
     let checked = configured(place, "check");
     assert!(checked.code == 0 && !checked.err.contains("state/"), "{checked:?}");
     // arti forgets guards after some months, so the process has the clock of the fixtures' day.
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
+    let now = clock::wall().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
     let mut run = place.command(&["run", "--config", "rustbalance.toml"]);
     run.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1")
         .env("FAKETIME", format!("{:+}", WRITTEN_AT_SECONDS - i128::from(now.as_secs())))

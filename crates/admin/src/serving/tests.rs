@@ -7,13 +7,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_onion::status::{Engine, ServiceState};
 use rustbalance_proxy::status::{BackendCommand, BackendState, BackendStatus};
 use rustbalance_tor::status::LinkStatus;
+use rustbalance_types::clock;
 
 use super::client::{self, AskError};
 use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
@@ -560,9 +561,9 @@ fn a_socket_whose_file_was_removed_is_made_anew() {
     let (_directory, path) = place();
     while_served(&path, |path| {
         std::fs::remove_file(&path).expect("it is there");
-        let begun = Instant::now();
+        let begun = clock::now();
         while client::status(&path).is_err() {
-            assert!(begun.elapsed() < Duration::from_secs(60), "it comes back");
+            assert!(clock::since(begun) < Duration::from_secs(60), "it comes back");
             std::thread::yield_now();
         }
     });

@@ -5,11 +5,12 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{EventStatus, FullStatus};
 use rustbalance_admin::{BackendCommand, BackendRequest};
+use rustbalance_types::clock;
 
 use super::sample::StatusSample;
 use super::view::TopEvent;
@@ -36,7 +37,7 @@ impl StatusPoller {
         let FullStatus { process: status, extension, .. } = client::status(&self.socket)?;
         // An earlier version of the service has no event log.
         let events = self.fetch_log_events().unwrap_or_default();
-        Ok(StatusSample { at: Instant::now(), status, extension, events })
+        Ok(StatusSample { at: clock::now(), status, extension, events })
     }
 
     /// Fetches the newest log events. The list is empty if the service has begun to number its
@@ -57,12 +58,12 @@ impl StatusPoller {
         events: &SyncSender<TopEvent>,
     ) {
         loop {
-            let begun = Instant::now();
+            let begun = clock::now();
             let sample = self.poll().map(Box::new).map_err(|error| error.to_string());
             if events.send(TopEvent::Polled(sample)).is_err() {
                 return;
             }
-            match commands.recv_timeout(interval.saturating_sub(begun.elapsed())) {
+            match commands.recv_timeout(interval.saturating_sub(clock::since(begun))) {
                 Ok(command) => {
                     if events.send(TopEvent::CommandResult(self.send_command(&command))).is_err() {
                         return;

@@ -8,6 +8,7 @@ use rustbalance_admin::status::questions::{
 };
 use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus, ServiceStatus};
 use rustbalance_admin::{BackendCommand, BackendRequest};
+use rustbalance_types::clock;
 
 use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};
 use super::sample::StatusSamples;
@@ -104,7 +105,7 @@ impl TopTable {
         if self == TopTable::Links {
             return (0..status.links.len()).map(|index| link_row(samples, index)).collect();
         }
-        let now = SystemTime::now();
+        let now = clock::wall();
         let mut rows = Vec::new();
         for (service, extension) in services_of(status, &samples.latest.extension) {
             let mut service_rows: Vec<Row> = if self == TopTable::Instances {

@@ -181,8 +181,9 @@ pub(crate) fn hand_out(
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
 
+    use rustbalance_types::clock;
     use zeroize::Zeroizing;
 
     use super::{
@@ -218,7 +219,7 @@ pub(crate) mod tests {
     /// Requests keys from machine 1 as machine `by`, after `later` seconds, with a ticket that
     /// `signer` has signed and that gives `grant` to machine 2.
     fn ask(signer: u8, grant: Grant, by: u8, later: u64) -> Result<Handed, HandOutError> {
-        let (cluster, now) = ([7; 16], SystemTime::now());
+        let (cluster, now) = ([7; 16], clock::wall());
         let (me, machine) = (identity(1).public(), identity(by).public());
         let mut state = State::default();
         for (index, member) in (1..).zip([1, 2, 3]) {

@@ -40,6 +40,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime};
 
+use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;
@@ -52,7 +53,6 @@ use tokio::task::{AbortHandle, JoinSet};
 pub use self::commands::CommandResults;
 pub use self::commands::LockOrWipe;
 use self::record::VaultRecord;
-use crate::clock;
 use crate::command::Name32;
 use crate::files::StoredMembership;
 use crate::keys::{Handed, NotGiven};
@@ -171,7 +171,7 @@ struct VaultState {
     /// Whether the last lock or wipe could not remove a file.
     has_files_left: bool,
     vouched: VouchedCredentials,
-    /// When this process began to call the other nodes, by [`clock::now`].
+    /// When this process began to call the other nodes, by [`clock::boot_time`].
     started_at: Duration,
 }
 
@@ -213,7 +213,7 @@ impl VaultState {
     /// Returns a timestamp for a new event: the current time, raised above every known timestamp.
     fn timestamp(&mut self) -> u64 {
         let latest_ms = self.record.latest_ms().max(self.latest_ms);
-        self.latest_ms = clock::wall_ms().max(latest_ms.saturating_add(1));
+        self.latest_ms = clock::unix_ms().max(latest_ms.saturating_add(1));
         self.latest_ms
     }
 
@@ -264,7 +264,7 @@ impl ClusterVault {
         let record = VaultRecord::load(&host.state_dir)?;
         let stored = Mutex::new(record.clone());
         let record = VaultRecord { is_informed: false, ..record };
-        let started_at = clock::now();
+        let started_at = clock::boot_time();
         let state = Mutex::new(VaultState { record, started_at, ..VaultState::default() });
         let poll_again = Notify::new();
         let report_arrived = watch::Sender::default();
@@ -286,7 +286,7 @@ impl ClusterVault {
     /// process was informed, this process is too, without waiting for every machine's report.
     pub async fn run(self: &Arc<Self>, takes_over: bool) {
         self.reload_record(takes_over);
-        self.state().started_at = clock::now();
+        self.state().started_at = clock::boot_time();
         let mut tasks = JoinSet::new();
         let mut calls = BTreeMap::<Name32, AbortHandle>::new();
         let mut last_report = None;
@@ -306,7 +306,7 @@ impl ClusterVault {
                 self.state().call_all();
             }
             self.store_in_background().await;
-            let pause = clock::until_next(Duration::from_millis(VAULT_POLL_MS));
+            let pause = crate::ticks::until_next(Duration::from_millis(VAULT_POLL_MS));
             let _ = tokio::time::timeout(pause, self.poll_again.notified()).await;
         }
     }
@@ -340,7 +340,7 @@ impl ClusterVault {
         let stored = StoredMembership::load(&self.host.state_dir);
         let me = self.me();
         let state = &mut *self.state();
-        let now_ms = clock::wall_ms();
+        let now_ms = clock::unix_ms();
         let before_ms = state.polled_ms.replace(now_ms).unwrap_or(now_ms);
         if now_ms.abs_diff(before_ms) > 1000 * VAULT_PAUSE_SECONDS_MAX {
             state.forget_reports();
@@ -349,7 +349,7 @@ impl ClusterVault {
             Ok(Some(membership)) => {
                 let known = membership.known();
                 if state.record.joined_ms.is_none() {
-                    state.record.joined_ms = Some(clock::wall_ms());
+                    state.record.joined_ms = Some(clock::unix_ms());
                 }
                 if state.record.known != known {
                     let at_ms = state.timestamp();

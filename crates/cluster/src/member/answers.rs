@@ -12,9 +12,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rustbalance_runtime::net::next_connection;
+use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::sync::Mutex;
 use tokio::net::{TcpListener, TcpStream};
@@ -25,7 +26,6 @@ use super::{
     Member, MemberError, NON_MEMBER_BYTES_MAX, REQUEST_TIMEOUT, RETRY_PAUSE, ReceivedReport, lock,
 };
 use crate::access::{Access, Caller, access};
-use crate::clock;
 use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
 use crate::keys::NotGiven;
 use crate::keys::join::{Keeper, Sealed, hand_out};
@@ -255,9 +255,14 @@ impl Member {
                 Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, reply).await?,
                 Request::Report { report, last, clock_ms, clients, traffic } => {
                     if is_granted {
-                        let skew_ms = skew_ms(clock_ms, clock::wall_ms());
-                        let heard =
-                            ReceivedReport { at: clock::now(), report, skew_ms, clients, traffic };
+                        let skew_ms = skew_ms(clock_ms, clock::unix_ms());
+                        let heard = ReceivedReport {
+                            at: clock::boot_time(),
+                            report,
+                            skew_ms,
+                            clients,
+                            traffic,
+                        };
                         lock(&self.last_reports).insert(route.from, heard);
                     }
                     link.write(reply, &self.answer_report(route.from, last, is_granted)).await?;
@@ -334,7 +339,7 @@ impl Member {
         let state = self.log.current();
         // Deriving the keys is slow, and would delay the Raft heartbeats on this thread.
         let handed = tokio::task::spawn_blocking(move || {
-            hand_out(&*keeper, cluster, me, machine, &state, &key_request, SystemTime::now())
+            hand_out(&*keeper, cluster, me, machine, &state, &key_request, clock::wall())
         });
         let handed = handed.await.map_err(|error| NotGiven(error.to_string()))?;
         match &handed {
@@ -447,7 +452,7 @@ impl Member {
         }
         let ticket = match ticket {
             Some(text) => {
-                Some(Ticket::read(&text)?.check(cluster, &state, machine, SystemTime::now())?)
+                Some(Ticket::read(&text)?.check(cluster, &state, machine, clock::wall())?)
             }
             None if state.is_known(machine) => None,
             None => return Err(Rejection::Stranger.into()),
@@ -457,7 +462,7 @@ impl Member {
         self.check_move(&state, machine, &addresses).await?;
         let admit =
             Command::Admit { machine, name, addresses, weight, ticket, replaces: replaces.clone() };
-        let begun = clock::now();
+        let begun = clock::boot_time();
         let id = loop {
             let error = match self.propose(&admit).await {
                 Ok((_, Outcome::Admitted(id))) => break id,
@@ -470,7 +475,7 @@ impl Member {
                 break id;
             }
             let is_final = matches!(error, MemberError::Refused(_) | MemberError::Engine(_));
-            if is_final || clock::now().saturating_sub(begun) > REQUEST_TIMEOUT {
+            if is_final || clock::boot_time().saturating_sub(begun) > REQUEST_TIMEOUT {
                 return Err(error);
             }
             tokio::time::sleep(RETRY_PAUSE).await;

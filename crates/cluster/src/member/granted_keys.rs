@@ -5,8 +5,9 @@
 
 use std::net::SocketAddr;
 
+use rustbalance_types::clock;
+
 use super::{Member, MemberError, REQUEST_TIMEOUT, RETRY_PAUSE, peer};
-use crate::clock;
 use crate::keys::join::{PendingKeyRequest, Sealed};
 use crate::keys::{Handed, NotGiven};
 use crate::protocol::Request;
@@ -72,12 +73,12 @@ impl Member {
         request.asker = grant_details;
         let request = Request::Keys(request);
         let mut client = self.client_for(id, peer);
-        let begun = clock::now();
+        let begun = clock::boot_time();
         let answer: Result<Vec<Result<Sealed, NotGiven>>, NotGiven> = loop {
             match client.ask(&request, REQUEST_TIMEOUT * 6).await {
                 Ok(answer) => break answer,
                 // The signer may not know yet that this node is a member.
-                Err(_) if clock::now().saturating_sub(begun) < REQUEST_TIMEOUT => {
+                Err(_) if clock::boot_time().saturating_sub(begun) < REQUEST_TIMEOUT => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error.into()),

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rustbalance_types::clock;
 use tokio::sync::watch;
 
 use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves, lock, peer};
-use crate::clock;
 use crate::command::MemberId;
 use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS};
 use crate::link::LinkError;
@@ -38,7 +38,7 @@ impl Member {
             let last_index = state.borrow().last();
             let current_report = report.borrow_and_update().clone();
             let clients = self.clients.load(Ordering::Relaxed);
-            let clock_ms = clock::wall_ms();
+            let clock_ms = clock::unix_ms();
             let traffic = *lock(&self.traffic);
             let request = Request::Report {
                 report: current_report,
@@ -76,7 +76,7 @@ impl Member {
                 }
             }
             if pause == interval {
-                pause = clock::until_next(interval);
+                pause = crate::ticks::until_next(interval);
             }
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -108,7 +108,7 @@ impl Member {
         let mut gone = lock(&self.ended_members);
         match error {
             None => {
-                lock(&self.answered_at).insert(id, clock::now());
+                lock(&self.answered_at).insert(id, clock::boot_time());
                 gone.remove(&id);
             }
             Some(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -139,7 +139,7 @@ impl Member {
     pub fn silence(&self, id: MemberId) -> Option<Duration> {
         let reported_at = lock(&self.last_reports).get(&id).map(|received| received.at);
         let last = reported_at.or_else(|| lock(&self.answered_at).get(&id).copied());
-        last.map(|at| clock::now().saturating_sub(at))
+        last.map(|at| clock::boot_time().saturating_sub(at))
     }
 
     /// Records this member's traffic, in bytes per second: `(from clients, to clients)`.

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::{Founding, Host, Member, MemberError};
@@ -49,7 +50,7 @@ pub(crate) async fn founder() -> Member {
 
 /// A ticket of this member's.
 pub fn ticket(member: &Member, signer: u8) -> String {
-    let (lifetime, now) = (Duration::from_secs(600), SystemTime::now());
+    let (lifetime, now) = (Duration::from_secs(600), clock::wall());
     let place = (member.doors(), member.current().last());
     let ticket = Ticket::new(member.whose(), lifetime, (Grant::None, None), place, now);
     ticket.expect("it grants nothing").sign(&identity(signer)).expect("it can sign")
@@ -101,7 +102,7 @@ fn what_is_no_question_to_a_member_ends_the_link_and_is_counted() {
 fn a_stolen_ticket_lets_nobody_in_and_brings_no_keys() {
     run(async {
         let founder = founder().await;
-        let (lifetime, now) = (Duration::from_secs(600), SystemTime::now());
+        let (lifetime, now) = (Duration::from_secs(600), clock::wall());
         let place = (founder.doors(), founder.current().last());
         let grant = (Grant::Master, Some(identity(2).public()));
         let stolen = Ticket::new(founder.whose(), lifetime, grant, place, now);
@@ -162,9 +163,9 @@ fn machines_join_with_tickets_and_go_on_without_their_founder() {
         let Outcome::Assigned(token) = propose(&third, &assign).await else { panic!("who?") };
 
         founder.end().await;
-        let begun = std::time::Instant::now();
+        let begun = clock::now();
         let renewed = propose(&second, &Command::Renew { token }).await;
-        assert_eq!(renewed, Outcome::Done, "after {:?}", begun.elapsed());
+        assert_eq!(renewed, Outcome::Done, "after {:?}", clock::since(begun));
         let gone = Command::Remove { member: founder.id() };
         assert_eq!(propose(&third, &gone).await, Outcome::Done);
         let mut state = second.state();

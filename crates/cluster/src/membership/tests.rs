@@ -2,8 +2,9 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use tempfile::TempDir;
 use tokio::task::AbortHandle;
 
@@ -120,9 +121,9 @@ impl Machine {
 
 /// Wait until this is so.
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let (begun, mut again) = (Instant::now(), tokio::time::interval(Duration::from_millis(20)));
+    let (begun, mut again) = (clock::now(), tokio::time::interval(Duration::from_millis(20)));
     while !is_so() {
-        assert!(begun.elapsed() < LONGEST, "{what}");
+        assert!(clock::since(begun) < LONGEST, "{what}");
         again.tick().await;
     }
 }

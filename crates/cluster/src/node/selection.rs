@@ -15,10 +15,10 @@ use std::sync::MutexGuard;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Scheduler, Selection};
+use rustbalance_types::clock;
 
 use super::{Node, POLL};
 use crate::candidates::MachineSets;
-use crate::clock;
 use crate::command::{Command, MemberId, Name32, Rejection};
 use crate::limits::{
     CLUSTER_SILENCE_MS, HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX,
@@ -55,7 +55,7 @@ impl SeenSelection {
             self.epoch = Some((selection.epoch, at));
         }
         if self.change.map_or(0, |(before, _)| before) != selection.changed {
-            self.change = Some((selection.changed, clock::now()));
+            self.change = Some((selection.changed, clock::boot_time()));
         }
         if self.swap_count.replace(selection.swaps).is_some_and(|before| before < selection.swaps) {
             self.swap = Some(SeenSwap { index: selection.changed, at });
@@ -87,7 +87,7 @@ impl Node {
     pub(super) fn poll_failure_timers(&self, state: &State) -> MachineSets {
         let sets = self.machine_sets(state);
         let mut timers = self.failure_timers.lock();
-        let able = timers.poll(clock::now(), state.naming(), sets.pool());
+        let able = timers.poll(clock::boot_time(), state.naming(), sets.pool());
         MachineSets { able, ..sets }
     }
 
@@ -99,7 +99,7 @@ impl Node {
     pub(super) fn note_epoch_start(&self) {
         let state = self.member.current();
         let members = machines(&state);
-        self.scheduler().look(clock::now(), (state.naming(), &members), &mut rand::rng());
+        self.scheduler().look(clock::boot_time(), (state.naming(), &members), &mut rand::rng());
         self.observe_selection(&state);
     }
 
@@ -114,7 +114,7 @@ impl Node {
                 let names: Vec<&str> = drawn.map(|member| member.name.as_str()).collect();
                 tracing::info!("Roulette has drawn {names:?} for epoch {}", selection.epoch);
             }
-            seen.update(selection, SystemTime::now());
+            seen.update(selection, clock::wall());
         }
         *seen
     }
@@ -146,7 +146,7 @@ impl Node {
     fn awaits_uploads(&self) -> bool {
         let state = self.member.current();
         self.observe_selection(&state).change.is_some_and(|(index, at)| {
-            clock::now() < at + Duration::from_secs(HYDRA_UPLOADS_SECONDS_MAX)
+            clock::boot_time() < at + Duration::from_secs(HYDRA_UPLOADS_SECONDS_MAX)
                 && !self.serves().iter().all(|served| self.is_accepted(&served.onion, index))
         })
     }
@@ -178,7 +178,8 @@ impl Node {
         let (why_kept_before, decided, why_kept, is_postponed) = {
             let mut scheduler = self.scheduler();
             let why_kept_before = scheduler.kept();
-            let decided = scheduler.decide(clock::now(), state.naming(), pool, &mut rand::rng());
+            let decided =
+                scheduler.decide(clock::boot_time(), state.naming(), pool, &mut rand::rng());
             (why_kept_before, decided, scheduler.kept(), scheduler.is_put_off())
         };
         if is_postponed && !self.report(self.member.id()).puts_off {
@@ -283,7 +284,9 @@ impl Node {
         let wait_max = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
         let mut replaced =
             members.iter().filter(|(_, member)| selection.replaced.contains(&member.machine));
-        self.observe_selection(&state).change.is_some_and(|(_, at)| clock::now() < at + wait_max)
+        self.observe_selection(&state)
+            .change
+            .is_some_and(|(_, at)| clock::boot_time() < at + wait_max)
             && members.get(&id).is_some_and(|member| selection.names(member.machine))
             && replaced.any(|(replaced_id, _)| !self.report(*replaced_id).flooded)
     }
@@ -298,7 +301,7 @@ impl Node {
         let selection = state.naming().without(machine, (&able, &points), &mut rand::rng());
         let selection = selection.ok_or(MemberError::NoStandby)?;
         self.note_epoch_start();
-        if !self.scheduler().may_replace(clock::now()) {
+        if !self.scheduler().may_replace(clock::boot_time()) {
             return Err(MemberError::TooManySwaps);
         }
         self.commit_selection(&state, selection).await

@@ -1,9 +1,10 @@
 //! Members in one process, on loopback.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_policy::roulette::{Kept, Level, Rules};
+use rustbalance_types::clock;
 use tokio::net::TcpSocket;
 use tokio::task::AbortHandle;
 
@@ -42,11 +43,12 @@ impl Worker {
     /// Announce a document; a publisher whose renewals are slow may be without its permit for a
     /// moment.
     async fn announce(&self, counter: u64, document: u128) -> Result<(), MemberError> {
-        let begun = Instant::now();
+        let begun = clock::now();
         loop {
             let done = self.node.announce(name(1), counter, vec![document]).await;
             match done {
-                Err(MemberError::Refused(Rejection::OldToken)) if begun.elapsed() < LONGEST => {}
+                Err(MemberError::Refused(Rejection::OldToken)) if clock::since(begun) < LONGEST => {
+                }
                 done => return done,
             }
             tokio::task::yield_now().await;
@@ -72,9 +74,9 @@ async fn cluster_with(count: u8, waits: Waits) -> Vec<Worker> {
 
 /// Wait until this is so.
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let (begun, mut again) = (Instant::now(), tokio::time::interval(Duration::from_millis(10)));
+    let (begun, mut again) = (clock::now(), tokio::time::interval(Duration::from_millis(10)));
     while !is_so() {
-        assert!(begun.elapsed() < LONGEST, "{what}");
+        assert!(clock::since(begun) < LONGEST, "{what}");
         again.tick().await;
     }
 }
@@ -301,12 +303,16 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
         serve(None);
         let is_accepted = |one: &Worker| one.node.is_accepted(&served.onion, 0);
         until("all have heard that", || !workers.iter().any(is_accepted)).await;
-        let begun = Instant::now();
+        let begun = clock::now();
         workers[0].node.set_level(Level::Off).await.expect("all live");
         until("all see it", || workers.iter().all(|one| naming(one).level.is_some())).await;
         let flooded = workers.iter().find(named).expect("two are named");
         flooded.node.note_flooded(true);
         until("it is replaced", || naming(flooded).swaps == 2).await;
-        assert!(begun.elapsed().as_secs() >= HYDRA_UPLOADS_SECONDS_MAX, "{:?}", begun.elapsed());
+        assert!(
+            clock::since(begun).as_secs() >= HYDRA_UPLOADS_SECONDS_MAX,
+            "{:?}",
+            clock::since(begun)
+        );
     });
 }

@@ -15,13 +15,13 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
 use openraft::{OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2};
+use rustbalance_types::clock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use super::machine::StateMachine;
 use super::{Peer, Types};
-use crate::clock;
 use crate::command::MemberId;
 use crate::limits::CLUSTER_LINK_IDLE_SECONDS_MAX;
 use crate::link::{ClusterId, Identity, Link, LinkError, Route};
@@ -148,7 +148,8 @@ impl MemberClient {
         // next request would read this request's answer.
         let cached = self.link.take();
         // The other side closes a link that was idle for long.
-        let cached = cached.filter(|(_, used)| clock::now().saturating_sub(*used) <= LINK_IDLE_MAX);
+        let cached =
+            cached.filter(|(_, used)| clock::boot_time().saturating_sub(*used) <= LINK_IDLE_MAX);
         let exchange = async {
             let mut link = match cached {
                 Some((link, _)) => link,
@@ -163,7 +164,7 @@ impl MemberClient {
                     connected.map_err(|error| LinkError::Io(error.into()))??
                 }
             };
-            let begun = clock::now();
+            let begun = clock::boot_time();
             link.write(request_route, question).await?;
             let (route, answer) = link.read().await?;
             if route != answer_route {

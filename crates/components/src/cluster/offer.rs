@@ -6,6 +6,7 @@ use std::time::Instant;
 use rustbalance_cluster::protocol::Unable;
 use rustbalance_onion::OwnPoints;
 use rustbalance_onion::publish::permit::Reason;
+use rustbalance_types::clock;
 use rustbalance_types::serving::ServingStep;
 
 use super::selection;
@@ -38,7 +39,7 @@ pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
     let is_offline =
         serving::lacks_directory(service, &publisher) || state.stops_all(ServingStep::Guards);
     let permit = &service.service.publish_right;
-    let is_recent = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
+    let is_recent = |at: Instant| clock::since(at).as_secs() < limits::CLUSTER_DISK_SECONDS;
     match () {
         () if is_offline => Some(Unable::Offline),
         () if permit.is_withheld(Reason::Clock) => Some(Unable::Clock),

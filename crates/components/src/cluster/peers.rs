@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use rustbalance_cluster::command::MemberId;
 use rustbalance_cluster::member::Serves;
@@ -19,6 +18,7 @@ use rustbalance_cluster::protocol::Served;
 use rustbalance_onion::external::point_text;
 use rustbalance_onion::status::Engine;
 use rustbalance_onion::{ExternalConfig, ExternalInstance};
+use rustbalance_types::clock;
 
 use super::local_node::LocalNode;
 use super::{protections, selection};
@@ -75,7 +75,7 @@ impl LocalNode {
             // Record the log index of the service's last announcement (`round`).
             service
                 .peer_state
-                .note_round(state.published().last_round(&blinded_keys), Instant::now());
+                .note_round(state.published().last_round(&blinded_keys), clock::now());
         }
         self.warn_if_alone(service, peers.values());
         let has_points =
@@ -108,7 +108,7 @@ impl LocalNode {
         // Flood detection needs the other nodes' usual rate of introductions as a baseline.
         let baseline = offers.values().map(|(_, served)| served.usual_introductions).max();
         if let Some(baseline) = baseline {
-            service.peer_state.note_baseline(baseline, Instant::now());
+            service.peer_state.note_baseline(baseline, clock::now());
         }
         // Clients can be referred to other nodes only if one of those takes clients.
         service.service.referrals.open(offers.values().any(|(_, served)| served.percent > 0));

@@ -7,7 +7,7 @@
 //! Some names use older words: `naming` means the selection ([`State::naming`]), `named` means
 //! selected, and `names(x)` asks whether a selection or a descriptor includes `x`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_admin::status::{
     HydraState, NodeState, NodeStatus, NodesHydraStatus, RouletteLevel, RouletteState,
@@ -23,7 +23,7 @@ use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::roulette::grace::{Grace, Visibility};
 use rustbalance_policy::roulette::{Kept, Level, Rules};
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
 
 use super::local_node::{LocalNode, POLL};
@@ -108,7 +108,7 @@ pub(super) fn standing(cluster: Option<(&Node, &State)>, mode: HydraMode) -> Nod
 /// Whether a swap has just replaced this node, so that it is about to close its published points.
 /// The points stay open if descriptors still lead clients to this node (`is_found_here`).
 pub(super) fn is_closing_points(service: &ServiceShared) -> bool {
-    service.peer_state.is_just_replaced(Instant::now())
+    service.peer_state.is_just_replaced(clock::now())
         && !service.service.is_found_here()
         && service.service.local_instances().iter().any(|local| local.role() == Role::Replaced)
 }
@@ -147,7 +147,7 @@ pub(super) fn follow_hsdirs(
             "this node's turn is over: its published introduction points close in {} s",
             delay.as_secs()
         );
-        service.service.retire_points(Instant::now() + delay);
+        service.service.retire_points(clock::now() + delay);
     }
 }
 
@@ -179,7 +179,7 @@ impl LocalNode {
     pub(super) async fn swap(&self, name: &str) -> Result<(), CommandError> {
         let node = self.membership.node()?;
         let timeout = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
-        let deadline = tokio::time::Instant::now() + timeout;
+        let deadline = tokio::time::Instant::from_std(clock::now() + timeout);
         let index = self.membership.replace(name).await?;
         let accepted = async {
             while !self.has_announced_after(&node, index, |onion| node.is_accepted(onion, index)) {
@@ -213,7 +213,7 @@ impl LocalNode {
         let replicated = node.member().current();
         let timeout = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
         let is_under_way = |swap: &SeenSwap| {
-            swap.at.elapsed().is_ok_and(|since| since < timeout)
+            clock::wall().duration_since(swap.at).is_ok_and(|since| since < timeout)
                 && !self.has_announced_after(node, swap.index, |_| true)
         };
         let names_where = |predicate: fn(&&NodeStatus) -> bool| -> Vec<String> {

@@ -6,7 +6,6 @@
 //! majority of its cluster.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use rustbalance_admin::status::{
     ClusterDescriptor, ClusterStatus, KeysState, NodeRole, NodeState, NodeStatus,
@@ -18,7 +17,7 @@ use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::Unable;
 use rustbalance_cluster::state::{MemberRecord, State};
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
 use rustbalance_vault::ServiceKeys;
@@ -157,7 +156,7 @@ impl LocalNode {
         let local_services = self.keys.local_services();
         let is_locked_here = local_services.iter().any(|local| {
             matches!(*local.keys, ServiceKeys::Locked(_))
-                && !local.keys.has_borrowed_credentials(SystemTime::now())
+                && !local.keys.has_borrowed_credentials(clock::wall())
         });
         let shortfalls = self.missing_protections(node);
         let status_of = |(id, record): (&MemberId, &MemberRecord)| {

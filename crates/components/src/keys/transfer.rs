@@ -19,7 +19,7 @@ mod files;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use rustbalance_admin::ClusterGrant;
 use rustbalance_cluster::keys::join::Keeper;
@@ -32,6 +32,7 @@ use rustbalance_cluster::services::Configured;
 use rustbalance_cluster::ticket::Grant;
 use rustbalance_onion::ServiceSettings;
 use rustbalance_onion::rendezvous::referral::Taken;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;
 use rustbalance_vault::{
@@ -85,10 +86,10 @@ impl std::fmt::Debug for Keys {
 /// process gets its directory within seconds. The requesting node waits longer than
 /// [`DIRECTORY_WAIT`] for its answer.
 fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
-    let begun = Instant::now();
+    let begun = clock::now();
     loop {
         let live = service.publisher.borrow().live;
-        if live.is_some() || begun.elapsed() > DIRECTORY_WAIT {
+        if live.is_some() || clock::since(begun) > DIRECTORY_WAIT {
             return live;
         }
         std::thread::sleep(DIRECTORY_WAIT / 100);
@@ -117,7 +118,7 @@ fn credentials_for_node(
 /// Whether credentials end so soon that a node asks for later ones.
 fn ends_soon(credentials: &Credentials) -> bool {
     let window = credentials.window();
-    window.until() < SystemTime::now() + window.period_length() * CLUSTER_RENEWAL_PERIODS
+    window.until() < clock::wall() + window.period_length() * CLUSTER_RENEWAL_PERIODS
 }
 
 /// Returns a locked master key with borrowed credentials, and a text that says how they are kept.

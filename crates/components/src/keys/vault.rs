@@ -23,11 +23,12 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rustbalance_config::{Config, Service};
 use rustbalance_types::bounded_file::read_text;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_types::whole_file;
 use rustbalance_vault::file::{self, sealed_address_file};
@@ -274,7 +275,7 @@ impl SealedKeysContext<'_> {
         );
         // `all` tells the publisher to drop any credentials that it holds for the current time
         // periods. It can still publish with the `stored` credentials.
-        let locked = Locked { address, kind, since: SystemTime::now(), all: true, stored };
+        let locked = Locked { address, kind, since: clock::wall(), all: true, stored };
         Ok(Arc::new(ServiceKeys::Locked(locked)))
     }
 }
@@ -330,11 +331,11 @@ impl Vault {
         let _guard = self.lock_count();
         for form in self.registry.all() {
             let keys = Arc::clone(&form.keys.borrow());
-            if self.unlocker.has_opened(&keys) || keys.has_borrowed_credentials(SystemTime::now()) {
+            if self.unlocker.has_opened(&keys) || keys.has_borrowed_credentials(clock::wall()) {
                 form.set_keys(Arc::new(ServiceKeys::Locked(Locked {
                     address: keys.onion_address(),
                     kind: keys.kind(),
-                    since: SystemTime::now(),
+                    since: clock::wall(),
                     all: false,
                     stored: None,
                 })));
@@ -425,7 +426,7 @@ impl Vault {
             let (kind, since) = match &*keys {
                 ServiceKeys::Locked(earlier) => (earlier.kind, earlier.since),
                 keys_in_use if self.unlocker.has_opened(&keys) => {
-                    (keys_in_use.kind(), SystemTime::now())
+                    (keys_in_use.kind(), clock::wall())
                 }
                 _ => continue,
             };
@@ -538,11 +539,11 @@ impl Vault {
     /// Count a passphrase attempt, or refuse it if the last minute had too many.
     fn count_attempt(&self) -> Result<(), VaultError> {
         let mut attempts = self.attempts.lock();
-        attempts.retain(|tried_at| tried_at.elapsed() < Duration::from_secs(60));
+        attempts.retain(|tried_at| clock::since(*tried_at) < Duration::from_secs(60));
         if attempts.len() >= UNLOCK_TRIES_A_MINUTE {
             return Err(VaultError::TooManyTries);
         }
-        attempts.push(Instant::now());
+        attempts.push(clock::now());
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_proxy::listener::Occupied;
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
 
 use super::{Turbo, is_out_of_descriptors};
@@ -95,7 +96,7 @@ impl Turbo {
         leaving: &mut AllLeaving,
         listeners: &Listeners,
     ) -> BTreeSet<u16> {
-        let now = Instant::now();
+        let now = clock::now();
         leaving.retain(|number, _| existing.contains(number) && !chosen.contains(number));
         let mut ended = BTreeSet::new();
         for number in existing.difference(chosen) {

@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::sys::resource::{Resource, getrlimit};
 use rustbalance_runtime::ring::{self, ProbeError};
 use rustbalance_runtime::{memory, pinning};
+use rustbalance_types::clock;
 
 use super::{Finding, Grade, finding};
 use crate::{limits, tune};
@@ -39,7 +40,7 @@ const MEGABYTES_PER_CORE_WANTED: u64 = 300;
 pub fn findings() -> Vec<Finding> {
     let cpus = pinning::available_cores().len();
     let mut findings = vec![
-        clock(SystemTime::now(), ntp_sign()),
+        clock(clock::wall(), ntp_sign()),
         kernel(&read("/proc/sys/kernel/osrelease")),
         io_uring(
             &ring::probe(),
@@ -348,7 +349,9 @@ pub fn tuning(changes: &[String]) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime, UNIX_EPOCH};
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use rustbalance_types::clock;
 
     use super::*;
     use crate::doctor::Grade;
@@ -357,8 +360,8 @@ mod tests {
     fn a_clock_is_judged_by_its_year_and_by_its_ntp_client() {
         let old = UNIX_EPOCH + Duration::from_secs(1_000_000_000);
         assert_eq!(clock(old, Some("chronyd runs")).grade, Grade::Fail);
-        assert_eq!(clock(SystemTime::now(), None).grade, Grade::Warn);
-        assert_eq!(clock(SystemTime::now(), Some("chronyd runs")).grade, Grade::Ok);
+        assert_eq!(clock(clock::wall(), None).grade, Grade::Warn);
+        assert_eq!(clock(clock::wall(), Some("chronyd runs")).grade, Grade::Ok);
     }
 
     #[test]

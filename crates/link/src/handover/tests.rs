@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -13,6 +13,7 @@ use rustbalance_runtime::link_owner::as_direct;
 use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::testing::on_ring;
 use rustbalance_runtime::{CoreGroup, CoreId, sleep, timeout};
+use rustbalance_types::clock;
 use rustls::SupportedCipherSuite;
 use tor_rtcompat::SleepProvider as _;
 
@@ -85,12 +86,13 @@ async fn next_process(circuit: u32) -> (InheritedLinks, LinkPipe) {
         InheritedLinks::receive(stream, &terms("reduced")).await.expect("the offers are whole");
     let mut stream = None;
     verify_inherited(0, |link| {
-        let behind = CoreRuntime.wallclock().elapsed().expect("the clock is set back");
+        let behind = clock::wall().duration_since(CoreRuntime.wallclock());
+        let behind = behind.expect("the clock is set back");
         assert!(link.relay == RELAY && behind >= AGE && behind < 2 * AGE);
         stream = replay::take_stream();
     });
     verify_inherited(0, |_| panic!("arti has the link already"));
-    assert!(CoreRuntime.wallclock() > SystemTime::now() - AGE / 2);
+    assert!(CoreRuntime.wallclock() > clock::wall() - AGE / 2);
     let (mut pipe, certificate) = stream.expect("the link was offered");
     assert_eq!(certificate, b"certificate");
     pipe.write_all(&VERSIONS).await.expect("the link is open");

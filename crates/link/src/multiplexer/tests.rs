@@ -8,6 +8,7 @@ use rustbalance_circuit::cell::command::{
     CREATE_FAST, CREATE2, DESTROY, NETINFO, PADDING, RELAY, VARIABLE, VERSIONS,
 };
 use rustbalance_circuit::cell::{BODY_AT, CELL_BYTES, empty};
+use rustbalance_types::clock;
 
 use super::{CellSink, LinkCell, LinkParty, Multiplexer};
 use crate::limits::ID_HELD_SECONDS;
@@ -59,7 +60,7 @@ struct Link {
 
 impl Link {
     fn new() -> Link {
-        let (mut multiplexer, now) = (Multiplexer::default(), Instant::now());
+        let (mut multiplexer, now) = (Multiplexer::default(), clock::now());
         multiplexer.send_for_arti(&VERSIONS_CELL, &mut Vec::new(), now, &mut Routed::default());
         multiplexer.receive(&VERSIONS_CELL, now, &mut Routed::default());
         Link { multiplexer, now, rng: StdRng::seed_from_u64(1), timer: None }
@@ -153,7 +154,7 @@ fn random_cells(rng: &mut StdRng) -> Vec<(u32, Vec<u8>)> {
 
 #[test]
 fn each_party_gets_its_cells_however_the_bytes_are_cut() {
-    let (mut rng, now) = (StdRng::seed_from_u64(1), Instant::now());
+    let (mut rng, now) = (StdRng::seed_from_u64(1), clock::now());
     for piece_bytes in (1..=530).chain([1028, 16_384, 100_000]) {
         let (mut multiplexer, cells) = (Multiplexer::default(), random_cells(&mut rng));
         for id in [1, 2] {
@@ -175,7 +176,7 @@ fn each_party_gets_its_cells_however_the_bytes_are_cut() {
 
 #[test]
 fn the_bytes_of_arti_leave_unchanged_and_as_whole_cells() {
-    let (mut rng, now) = (StdRng::seed_from_u64(2), Instant::now());
+    let (mut rng, now) = (StdRng::seed_from_u64(2), clock::now());
     for piece_bytes in (1..=530).chain([1028, 16_384, 100_000]) {
         let (mut multiplexer, mut wire) = (Multiplexer::default(), Vec::new());
         let (mut bytes, mut ends) = (Vec::new(), vec![0]);

@@ -114,12 +114,14 @@ impl SendBudget {
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_types::clock;
+
     use super::{Duration, Instant, RateSample, SendBudget, limits};
 
     /// Returns the budget after samples: each has its time in ms, the kB so far, and whether the
     /// kernel was full.
     fn budget_after(samples: &[(u64, u64, bool)]) -> SendBudget {
-        let start = Instant::now();
+        let start = clock::now();
         let budget = SendBudget::default();
         let mut previous = None;
         for &(ms, kb, is_kernel_full) in samples {

@@ -87,25 +87,25 @@ impl LinkConnection {
     pub(super) fn detach(&mut self, port: u32) {
         let mut outgoing = Vec::new();
         self.parties.ports.remove(&port);
-        self.multiplexer.remove_engine(port, &mut outgoing, time::now(), &mut self.parties);
+        self.multiplexer.remove_engine(port, &mut outgoing, time::cached_now(), &mut self.parties);
         self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
     }
 
     pub(super) fn send_for_engine(&mut self, port: u32, mut batch: Vec<u8>) {
-        self.multiplexer.send_for_engine(port, &mut batch, time::now(), &mut self.parties);
+        self.multiplexer.send_for_engine(port, &mut batch, time::cached_now(), &mut self.parties);
         self.send(batch, limits::WRITE_CELLS_MAX * CELL_BYTES);
     }
 
     pub(super) fn send_for_arti(&mut self, bytes: &[u8]) {
         let mut outgoing = pool::take(bytes.len() + limits::BATCH_TLS_BYTES_MAX);
-        self.multiplexer.send_for_arti(bytes, &mut outgoing, time::now(), &mut self.parties);
+        self.multiplexer.send_for_arti(bytes, &mut outgoing, time::cached_now(), &mut self.parties);
         self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
     }
 
     /// Sends a PADDING if one is due. Returns the deadline for the next call.
     pub(super) fn pad(&mut self) -> Option<Instant> {
         let mut outgoing = Vec::new();
-        let due = self.multiplexer.pad(&mut outgoing, time::now(), &mut rand::rng());
+        let due = self.multiplexer.pad(&mut outgoing, time::cached_now(), &mut rand::rng());
         if !self.is_handing_over() {
             self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
         }
@@ -115,7 +115,7 @@ impl LinkConnection {
     /// Sends a PADDING if the link has been idle for long. Returns the deadline for the next call.
     pub(super) fn keep_alive(&mut self) -> Instant {
         let mut outgoing = Vec::new();
-        let due = self.multiplexer.keep_alive(&mut outgoing, time::now());
+        let due = self.multiplexer.keep_alive(&mut outgoing, time::cached_now());
         if !self.is_handing_over() {
             self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
         }
@@ -134,7 +134,7 @@ impl LinkConnection {
         if !copied.is_empty() || in_place.iter().any(|data| !data.is_empty()) {
             self.parties.observer.note_alive();
         }
-        let now = time::now();
+        let now = time::cached_now();
         let copied = Bytes::from(std::mem::take(copied));
         self.parties
             .with_buffer(&copied, |parties| self.multiplexer.receive(&copied, now, parties));

@@ -120,7 +120,7 @@ impl LinkParties {
             LinkParty::Engine(GUEST_PORT) => self.for_guest.extend_from_slice(cell.bytes),
             LinkParty::Engine(port) => self.add_to_run(port, cell.bytes),
             LinkParty::Arti if cell.command == command::DESTROY => {
-                self.late_destroys.hold(cell.bytes, time::now())
+                self.late_destroys.hold(cell.bytes, time::cached_now())
             }
             LinkParty::Arti => {
                 self.transcript.note(cell);

@@ -91,7 +91,7 @@ impl LinkTask {
         poll_timer(&mut self.keepalive_timer, cx, || Some(connection.keep_alive()));
         let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;
         poll_timer(&mut self.destroy_timer, cx, || {
-            late_destroys.release(for_arti, time::now());
+            late_destroys.release(for_arti, time::cached_now());
             late_destroys.due()
         });
         if !for_arti.is_empty() || handover_ended {
@@ -153,7 +153,7 @@ impl LinkTask {
                 let is_kernel_full =
                     connection.stream.kernel_unsent_bytes() >= budget.kernel_full_bytes();
                 let sample = RateSample {
-                    at: time::now(),
+                    at: time::cached_now(),
                     sent_bytes: connection.sent_bytes,
                     is_kernel_full,
                 };
@@ -164,7 +164,7 @@ impl LinkTask {
         });
         poll_timer(&mut self.turn_timer, cx, || {
             let turns = budget.take_turns().map(|port| connection.parties.give_turn(port));
-            (turns.count() > 0).then(|| time::now() + Duration::from_millis(limits::TURN_MS))
+            (turns.count() > 0).then(|| time::cached_now() + Duration::from_millis(limits::TURN_MS))
         });
     }
 
@@ -210,7 +210,7 @@ impl LinkTask {
     /// Moves arti's cells into the pipe, and wakes the parties that have cells. Returns whether
     /// they have room for more. If a party has none, it wakes the task once it has read its cells.
     fn deliver(&mut self, parties: &mut LinkParties) -> bool {
-        parties.late_destroys.release(&mut parties.for_arti, time::now());
+        parties.late_destroys.release(&mut parties.for_arti, time::cached_now());
         if !parties.for_arti.is_empty() || self.is_pipe_full {
             let mut pipe = self.link.pipe();
             pipe.inward.extend(std::mem::take(&mut parties.for_arti));

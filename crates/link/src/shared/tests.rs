@@ -17,6 +17,7 @@ use rustbalance_circuit::cell::{self, CELL_BYTES, Cell, command};
 use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::testing::on_ring;
 use rustbalance_runtime::{CoreGroup, CoreId, Driver, sleep, time, timeout};
+use rustbalance_types::clock;
 use rustls::{ServerConnection, StreamOwned, SupportedCipherSuite};
 
 use super::{LinkPipe, LinkPort, SharedLink};
@@ -167,12 +168,12 @@ fn a_destroy_reaches_arti_late_and_holds_up_no_other_cell() {
         let (_link, mut pipe, relay) = link_to(SUITES[0], |stream| stream).await;
         let mut relay = relay.await.expect("the relay has not panicked");
         let [destroy, other] = [cell::empty(1, command::DESTROY), numbered(2, 1)];
-        let sent_at = time::now();
+        let sent_at = time::cached_now();
         relay.write_all(&[destroy, other].concat()).expect("the link is open");
         let mut cells = [[0; CELL_BYTES]; 2];
         pipe.read_exact(cells.as_flattened_mut()).await.expect("both cells come");
         assert!(cells == [other, destroy]);
-        assert!(sent_at.elapsed() >= Duration::from_millis(DESTROY_HELD_MS));
+        assert!(clock::since(sent_at) >= Duration::from_millis(DESTROY_HELD_MS));
     });
 }
 

@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{MutexGuard, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -22,6 +22,7 @@ use rustbalance_link::handover::{self, InheritedLinks, LinkTerms};
 use rustbalance_runtime::link_stream::DialHold;
 use rustbalance_tor::ArtiSettings;
 use rustbalance_tor::stack::link_settings;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -62,12 +63,12 @@ pub(super) fn find_old_process(
     let Some(reason) = refusal else { return Ok(found) };
     tracing::warn!("the old process's links cannot pass, so circuits are rationed: {reason}");
     drop(found);
-    let deadline = Instant::now() + Duration::from_millis(limits::HANDOVER_REPEAT_MS_MAX);
+    let deadline = clock::now() + Duration::from_millis(limits::HANDOVER_REPEAT_MS_MAX);
     loop {
         std::thread::sleep(POLL_INTERVAL);
         match Predecessor::find_with_links(path, Some(reason)) {
             // The old process may not have noticed the end of the first dialogue yet.
-            Err(AskError::Refused { .. }) if Instant::now() < deadline => {}
+            Err(AskError::Refused { .. }) if clock::now() < deadline => {}
             found => return found,
         }
     }

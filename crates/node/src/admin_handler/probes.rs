@@ -10,13 +10,13 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::OnceLock;
-use std::time::Instant;
 
 use futures::future::{BoxFuture, LocalBoxFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use rustbalance_admin::probe::ProbeRefused;
 use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
+use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use tokio::sync::{mpsc, oneshot};
 
@@ -89,7 +89,7 @@ async fn visit(
     target: &ProbeTarget,
     client_key: Option<SecretBytes<32>>,
 ) -> ProbeReport {
-    let began = Instant::now();
+    let began = clock::now();
     let Some(stack) = components.stacks.get(0) else {
         let cause = components.bootstrap.waiting_for();
         let cause = cause.unwrap_or_else(|| "the process has no Tor directory".to_owned());

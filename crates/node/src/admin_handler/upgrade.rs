@@ -29,6 +29,7 @@ use rustbalance_onion::publish::permit::Reason;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::GuardShare;
 use rustbalance_types::circuit_number;
+use rustbalance_types::clock;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
@@ -436,7 +437,7 @@ impl AdminHandler {
         // `latest.stands_by`: each service is published, or waits only for its cluster.
         let ready =
             updates.wait_for(|latest| latest.ready || may_skip_publishing && latest.stands_by);
-        let deadline = tokio::time::Instant::now() + wait_max;
+        let deadline = tokio::time::Instant::from_std(clock::now()) + wait_max;
         let is_ready = tokio::time::timeout_at(deadline, ready).await.is_ok();
         if !is_ready || !self.wait_for_added_services(deadline).await {
             let seconds = wait_max.as_secs();

@@ -18,10 +18,11 @@
 //! Each step ends early once it has nothing to wait for.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_components::command::RunCommand;
 use rustbalance_config::DASHBOARD_SERVICE;
+use rustbalance_types::clock;
 use tokio::time::{sleep, timeout};
 
 use super::ControlCore;
@@ -138,9 +139,10 @@ impl ControlCore {
         }
         // A circuit records the end of a stream with a short delay.
         sleep(POLL_INTERVAL).await;
-        let ended = Instant::now();
+        let ended = clock::now();
         let registry = &self.components.registry;
-        while registry.all().iter().any(|shared| shared.service.is_delivering(ended.elapsed())) {
+        while registry.all().iter().any(|shared| shared.service.is_delivering(clock::since(ended)))
+        {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -162,14 +164,14 @@ impl ControlCore {
     /// stream's last few cells, and arti's circuits do not report their queued cells.
     async fn wait_for_clients_gone(&self) {
         let group = &self.components.cores.group;
-        let mut quiet_since = Instant::now();
+        let mut quiet_since = clock::now();
         let (_, mut sent_before) = group.link_bytes();
         loop {
             let (_, sent) = group.link_bytes();
             if self.is_busy() || sent - sent_before > limits::DRAIN_QUIET_BYTES {
-                quiet_since = Instant::now();
+                quiet_since = clock::now();
                 sent_before = sent;
-            } else if quiet_since.elapsed() >= QUIET_TIME || group.links().is_empty() {
+            } else if clock::since(quiet_since) >= QUIET_TIME || group.links().is_empty() {
                 return;
             }
             sleep(POLL_INTERVAL).await;

@@ -2,10 +2,10 @@
 //! for, and the figures of the last five minutes.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use rustbalance_admin::status::FullStatus;
 use rustbalance_components::registry::ServiceShared;
+use rustbalance_types::clock;
 
 use crate::components::Components;
 
@@ -33,5 +33,5 @@ pub(super) fn add_activity(
             }
         }
     }
-    components.recent.add_figures(status, Instant::now());
+    components.recent.add_figures(status, clock::now());
 }

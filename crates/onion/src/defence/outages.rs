@@ -83,12 +83,14 @@ impl Outages {
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_types::clock;
+
     use super::DefenceFinding::{self, CircuitsFailing, NoLink};
     use super::{ConnectivityCounts, DefenceSettings, Duration, Instant, Outages};
 
     /// What is found in which of 200 seconds, given whether there is a link, and the two totals.
     fn found(counts: impl Fn(u64) -> (bool, u64, u64)) -> Vec<(u64, DefenceFinding)> {
-        let (mut outages, begun) = (Outages::default(), Instant::now());
+        let (mut outages, begun) = (Outages::default(), clock::now());
         let look = |second| {
             let (has_link, built_total, failed_total) = counts(second);
             let counts = ConnectivityCounts { has_link, built_total, failed_total };

@@ -74,6 +74,7 @@ pub(crate) fn has_usual_size(point: &IntroPointDesc) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_types::clock;
     use tor_linkspec::LinkSpecType;
 
     use super::{EncodedLinkSpec, IntroPointDesc, read, write};
@@ -120,7 +121,7 @@ mod tests {
         let points = [(0, good), (1, bad)];
         let offer = Offer { congestion_control: None };
         let params = Default::default();
-        let now = std::time::SystemTime::now();
+        let now = clock::wall();
         let built = build(&keys(), &points, 7, &offer, &params, now, &mut rand::rng());
         assert!(matches!(built, Err(DescriptorError::Encode(_))), "{built:?}");
     }

@@ -1,8 +1,9 @@
 //! The document, as arti's client code reads it.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rand::CryptoRng;
+use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::MasterKey;
 use rustbalance_vault::client_keys::ClientKey;
@@ -53,7 +54,7 @@ fn points(count: u8) -> Vec<(usize, IntroPointDesc)> {
 /// The public network's period of this day: certificates of another one would not be timely.
 pub fn period() -> TimePeriod {
     let hours = |hours: u64| Duration::from_secs(hours * 3600);
-    TimePeriod::new(hours(24), SystemTime::now(), hours(12)).expect("it is after 1970")
+    TimePeriod::new(hours(24), clock::wall(), hours(12)).expect("it is after 1970")
 }
 
 pub(crate) fn keys() -> PeriodKeys {
@@ -64,7 +65,7 @@ pub(crate) fn keys() -> PeriodKeys {
 fn arti_reads_what_we_publish_and_finds_every_point() {
     let keys = keys();
     let ours = points(16);
-    let now = SystemTime::now();
+    let now = clock::wall();
     let built = build(&keys, &ours, 7, &OFFER, &NetParameters::default(), now, &mut rand::rng())
         .expect("it can be built");
     let read = HsDesc::parse_decrypt_validate(
@@ -88,7 +89,7 @@ fn arti_reads_what_we_publish_and_finds_every_point() {
 fn the_order_of_points_follows_nothing_that_a_client_sees_and_stays() {
     let listed = |keys: &PeriodKeys, points: &[(usize, IntroPointDesc)]| {
         let params = NetParameters::default();
-        let built = build(keys, points, 7, &OFFER, &params, SystemTime::now(), &mut rand::rng());
+        let built = build(keys, points, 7, &OFFER, &params, clock::wall(), &mut rand::rng());
         let read = keys.read_keys().decrypt(built.expect("it can be built").text());
         read.expect("it is ours").dangerously_assume_timely().intro_points().to_vec()
     };
@@ -132,7 +133,7 @@ fn a_descriptor_has_c_tors_sizes() {
     let many: Vec<_> = (0..100).map(|number| ClientKey([number; 32])).collect();
     let sizes = [(1, None), (16, None), (16, Some(&many[..]))].map(|(count, clients)| {
         let terms = super::DescriptorTerms { clients, ..(&OFFER).into() };
-        let now = SystemTime::now();
+        let now = clock::wall();
         let built = build(&keys, &points(count), 1_234_567, terms, &params, now, &mut rand::rng());
         built.expect("it can be built").text.len()
     });
@@ -142,7 +143,7 @@ fn a_descriptor_has_c_tors_sizes() {
 #[test]
 fn twenty_points_fit_and_twenty_one_are_refused() {
     let keys = keys();
-    let now = SystemTime::now();
+    let now = clock::wall();
     let params = NetParameters::default();
     let rng = &mut rand::rng();
     let built =
@@ -156,8 +157,7 @@ fn twenty_points_fit_and_twenty_one_are_refused() {
 fn the_default_number_of_points_stays_below_30_kb() {
     let count = limits::INTRO_POINTS_DEFAULT;
     let params = NetParameters::default();
-    let built =
-        build(&keys(), &points(count), 7, &OFFER, &params, SystemTime::now(), &mut rand::rng());
+    let built = build(&keys(), &points(count), 7, &OFFER, &params, clock::wall(), &mut rand::rng());
     assert!(built.expect("it can be built").text.len() < 30_000);
 }
 
@@ -171,7 +171,7 @@ fn points_at_one_relay_are_told_from_points_at_two() {
 fn a_document_that_the_network_does_not_take_is_too_large() {
     let small = [("HSV3MaxDescriptorSize".to_owned(), 10_000)].into_iter().collect();
     let small: NetParameters = NetParameters::from_map(&small);
-    let error = build(&keys(), &points(16), 7, &OFFER, &small, SystemTime::now(), &mut rand::rng());
+    let error = build(&keys(), &points(16), 7, &OFFER, &small, clock::wall(), &mut rand::rng());
     let error = error.expect_err("28 kB are more than 10");
     assert!(matches!(error, DescriptorError::TooLarge { points: 16, max: 10_000, .. }), "{error}");
 }
@@ -182,7 +182,7 @@ fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
 
     let keys = keys();
     let params = NetParameters::default();
-    let now = SystemTime::now();
+    let now = clock::wall();
     let secret =
         |number: usize| std::array::from_fn(|at| (number >> (at % 2 * 8)) as u8 ^ at as u8);
     let public = |number| ClientKey(*client_keypair(secret(number)).public().as_bytes());
@@ -218,7 +218,7 @@ fn single_onion_mode_is_in_the_descriptor() {
         let terms = super::DescriptorTerms { is_single_onion, ..(&offer).into() };
         let points = [(0, point(1))];
         let params = NetParameters::default();
-        let now = SystemTime::now();
+        let now = clock::wall();
         let built = build(&keys, &points, 1, terms, &params, now, &mut rand::rng());
         let read = keys.read_keys().decrypt(built.expect("it is built").text());
         let read = read.expect("it is ours").if_valid_at(&now);

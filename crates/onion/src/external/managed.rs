@@ -11,6 +11,7 @@ use std::num::NonZeroU8;
 use std::time::SystemTime;
 
 use rustbalance_tor::TorStack;
+use rustbalance_types::clock;
 use rustbalance_vault::OnionAddress;
 use tor_checkable::Timebound as _;
 use tor_hscrypto::Subcredential;
@@ -77,7 +78,7 @@ impl ManagedReader {
         let netdir = netdir.map_err(|_| ManagedError::NoDirectory)?;
         let address: OnionAddress =
             format!("{address}.onion").parse().map_err(|_| ManagedError::Address)?;
-        self.read_in_periods(address, text, &candidate_periods(&netdir), SystemTime::now())
+        self.read_in_periods(address, text, &candidate_periods(&netdir), clock::wall())
     }
 
     /// Reads a descriptor whose time period is unknown: tries the keys that worked last, then the

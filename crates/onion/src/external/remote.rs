@@ -23,13 +23,13 @@ mod timing;
 mod view;
 
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
 
 use futures::future::join_all;
 use rand::seq::SliceRandom as _;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::circuits::RequestError;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::clock;
 use rustbalance_vault::KeyError;
 use rustbalance_vault::client_keys::read_private;
 use tokio::sync::Semaphore;
@@ -101,16 +101,16 @@ impl Remote {
         let interval = self.service.settings.remote_interval;
         let mut timing = Timing::new(interval.min, interval.max);
         let mut view = RemoteView::default();
-        let mut fetch_at = Instant::now();
+        let mut fetch_at = clock::now();
         loop {
             let has_lost_point = self.config.probe && self.probe(&mut view).await;
             if has_lost_point {
                 self.report(&view, timing.failures());
             }
-            if has_lost_point || fetch_at <= Instant::now() {
+            if has_lost_point || fetch_at <= clock::now() {
                 let wait = match self.fetch(&view).await {
                     Ok((period, found)) => {
-                        let has_changed = view.note_descriptor(period, found, Instant::now());
+                        let has_changed = view.note_descriptor(period, found, clock::now());
                         timing.note_success(has_changed || has_lost_point)
                     }
                     Err(FetchError::Stale) => timing.note_success(has_lost_point),
@@ -120,10 +120,10 @@ impl Remote {
                         timing.note_failure()
                     }
                 };
-                fetch_at = Instant::now() + jittered(wait);
+                fetch_at = clock::now() + jittered(wait);
             }
             self.report(&view, timing.failures());
-            let until_fetch = fetch_at.saturating_duration_since(Instant::now());
+            let until_fetch = fetch_at.saturating_duration_since(clock::now());
             let pause = match view.has_descriptor() && self.config.probe {
                 true => until_fetch.min(jittered(timing.probe_interval())),
                 false => until_fetch,
@@ -177,7 +177,7 @@ impl Remote {
                     continue;
                 }
             };
-            match keys.read_as(client_key.as_deref().copied(), &text, &netdir, SystemTime::now()) {
+            match keys.read_as(client_key.as_deref().copied(), &text, &netdir, clock::wall()) {
                 Ok(found) if known_revision.is_some_and(|known| known > found.revision) => {
                     failure = FetchError::Stale;
                 }
@@ -193,7 +193,7 @@ impl Remote {
     fn report(&self, view: &RemoteView, failures: u32) {
         let previous_state = self.external.now().state;
         let name = &self.config.name;
-        match view.publishable_points(failures, Instant::now()) {
+        match view.publishable_points(failures, clock::now()) {
             Ok((points, congestion_control)) => {
                 if previous_state != ExternalState::Serving {
                     tracing::info!(

@@ -21,6 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::clock;
 use rustbalance_types::counters::InstanceCounters;
 use tor_bytes::Reader;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
@@ -63,7 +64,7 @@ pub(crate) async fn run(
     // `from` is the number of the instance whose point received the message.
     let accept = |from: usize, counters: &InstanceCounters, batch: &[Introduction]| {
         if !local.drops_introductions.load(Ordering::Relaxed) {
-            let outcomes = accept(acceptor, from, &point_check, batch, Instant::now());
+            let outcomes = accept(acceptor, from, &point_check, batch, clock::now());
             outcomes
                 .iter()
                 .filter_map(|outcome| outcome.as_ref().err())

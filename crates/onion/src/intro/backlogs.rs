@@ -4,9 +4,9 @@
 //! empty takes batches of messages from the longest backlog.
 
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::sync::RwLock;
 use tokio::sync::Notify;
@@ -48,7 +48,7 @@ impl SharedBacklogs {
                 }
                 continue;
             };
-            let batch = backlog.take(INTRODUCTIONS_BATCH, Instant::now());
+            let batch = backlog.take(INTRODUCTIONS_BATCH, clock::now());
             if backlog.waiting() > INTRODUCTIONS_BATCH {
                 self.help_needed.notify_one();
             }
@@ -84,6 +84,7 @@ mod tests {
     use std::pin::pin;
 
     use futures::FutureExt as _;
+    use rustbalance_types::clock;
 
     use super::{Arc, Backlog, INTRODUCTIONS_BATCH, Instant, Introduction, SharedBacklogs};
     use crate::intro_point::PointKeys;
@@ -101,7 +102,7 @@ mod tests {
         let body = introduce2(&keys, [1; 32].into(), b"");
         for _ in 0..4 * INTRODUCTIONS_BATCH {
             let message = parse_introduce2(&body).expect("it is whole");
-            flooded.add(Introduction { keys: Arc::clone(&keys), message, arrived: Instant::now() });
+            flooded.add(Introduction { keys: Arc::clone(&keys), message, arrived: clock::now() });
         }
         let mut behind = pin!(shared.accept_all(0, &flooded, |_, _, _| {}));
         assert!((&mut behind).now_or_never().is_none());

@@ -43,12 +43,13 @@ mod retry;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::RngExt as _;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::circuits::PointPaths;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::clock;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
@@ -173,7 +174,7 @@ impl Points {
             };
             let must_wait = retry.apply(event);
             if must_wait {
-                let attempt_ended = Instant::now();
+                let attempt_ended = clock::now();
                 self.back_off(&mut retry).await;
                 // A failure does not count against the relay if the link to our guard was lost.
                 // Check that after the wait, since a circuit may close before the loss of its link
@@ -209,7 +210,7 @@ impl Points {
                 return (event, Some(chosen));
             }
         };
-        let up_since = Instant::now();
+        let up_since = clock::now();
         // The table tracks new points, to mark each as published once a descriptor lists it. Add
         // the point there before the publisher learns of it.
         self.table.note_unpublished_point(&claim.keys);
@@ -238,7 +239,7 @@ impl Points {
             return (PointEvent::Yielded, Some(chosen));
         }
         tracing::debug!(slot, "an introduction point has lost its circuit");
-        (PointEvent::Lost(up_since.elapsed()), Some(chosen))
+        (PointEvent::Lost(clock::since(up_since)), Some(chosen))
     }
 
     /// Has one point replaced if none of the instance is up any more. While the points were down,
@@ -302,7 +303,7 @@ impl Points {
         let linger_until = claim.place().ends;
         let introductions = Arc::clone(&self.introductions);
         let circuit = LingeringCircuit { claim, point, introductions };
-        self.lingering.push(circuit, keys, linger_until, Instant::now());
+        self.lingering.push(circuit, keys, linger_until, clock::now());
     }
 
     /// Waits until this point must move because an external instance (one outside this process) has
@@ -346,14 +347,14 @@ impl Points {
             let _ = runtime::timeout(poll, changes.changed()).await;
             // The most unusable points seen in this pass. The more there are, the shorter the gaps.
             let mut unusable_max = 0;
-            while let unusable @ 1.. = self.lingering.unusable_count(Instant::now()) {
+            while let unusable @ 1.. = self.lingering.unusable_count(clock::now()) {
                 unusable_max = unusable_max.max(unusable as u64);
                 let gap_ms = (limits::POINTS_USELESS_CLOSE_MS_MAX / unusable_max)
                     .clamp(2 * limits::POINT_CLOSE_GAP_MS, limits::POINT_LEAVE_GAP_MS_MAX);
                 // Add jitter, since other instances close their points at the same time.
                 let gap = Duration::from_millis(rand::rng().random_range(gap_ms / 2..=gap_ms));
                 runtime::sleep(gap).await;
-                self.lingering.close_one_unusable(Instant::now());
+                self.lingering.close_one_unusable(clock::now());
             }
         }
     }
@@ -367,7 +368,7 @@ impl Points {
     fn new_point(&self, slot: u8) -> Option<SlotPoint> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely).ok()?;
         let reserved = self.relays.reserve(&netdir)?;
-        let ends = Instant::now() + lifetime();
+        let ends = clock::now() + lifetime();
         let place = PointPlace { instance: self.local.entry.number, slot: Some(slot), ends };
         let point = KnownPoint::new(PointKeys::generate(), reserved.ids.clone(), place);
         Some(SlotPoint { claim: self.store.add(point), _reservation: reserved, relay: None })
@@ -377,7 +378,7 @@ impl Points {
     /// A superseded point is always taken out, because the superseded points close only when
     /// descriptors list none of them.
     fn withdraw(&self, slot: u8) {
-        let now = Instant::now();
+        let now = clock::now();
         self.reported.withdraw(slot.into(), |key| {
             self.lingering.has_usable(key, now)
                 && !self.store.superseded().contains(&short_point_id(key))

@@ -37,7 +37,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_runtime as runtime;
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::sync::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
@@ -119,7 +119,7 @@ impl PowDefence {
         let PowSettings { enabled, queue_rate, queue_burst } = settings;
         enabled.then(|| PowDefence {
             seeds: RwLock::default(),
-            queue: SharedEffortQueue::new(queue_rate, queue_burst, Instant::now()),
+            queue: SharedEffortQueue::new(queue_rate, queue_burst, clock::now()),
             is_rate_auto: AtomicBool::new(false),
             client_queued: Notify::new(),
             own_effort: AtomicU32::new(0),
@@ -188,7 +188,7 @@ impl PowDefence {
     ) {
         loop {
             let clients_max = circuits_allowed();
-            match self.dispatch_queued(dispatcher, point_check, clients_max, Instant::now()) {
+            match self.dispatch_queued(dispatcher, point_check, clients_max, clock::now()) {
                 // Wake for new clients too: `next_call` may come from the rate limit of unpaid
                 // clients, for which a paid client does not wait.
                 Some(next_call) => tokio::select! {

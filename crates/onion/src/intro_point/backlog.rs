@@ -118,9 +118,10 @@ impl Backlog {
 mod tests {
     use std::pin::pin;
     use std::sync::Arc;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use futures::FutureExt as _;
+    use rustbalance_types::clock;
 
     use super::{Backlog, Introduction};
     use crate::intro_point::PointKeys;
@@ -142,7 +143,7 @@ mod tests {
             let keys = PointKeys::with_limit(1);
             let message =
                 parse_introduce2(&introduce2(&keys, [1; 32].into(), b"")).expect("it is whole");
-            let first = Introduction { keys, message, arrived: Instant::now() };
+            let first = Introduction { keys, message, arrived: clock::now() };
             Timed { backlog: Backlog::new(&Arc::default()), first }
         }
 

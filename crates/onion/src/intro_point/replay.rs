@@ -79,14 +79,16 @@ impl SeenCookies {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{Cookie, SeenCookies};
     use crate::limits;
 
     #[test]
     fn a_cookie_is_refused_for_five_minutes_and_forgotten_later() {
-        let start = Instant::now();
+        let start = clock::now();
         let seen = SeenCookies::new(start);
         let cookie: Cookie = [1; 20];
         let after = |seconds| start + Duration::from_secs(seconds);
@@ -98,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_cookie_whose_rendezvous_failed_is_accepted_again() {
-        let start = Instant::now();
+        let start = clock::now();
         let seen = SeenCookies::new(start);
         assert!(seen.insert([1; 20], start));
         seen.forget(&[1; 20]);
@@ -111,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_cookies_stays_bounded() {
-        let start = Instant::now();
+        let start = clock::now();
         let seen = SeenCookies::new(start);
         for number in 0..3 * limits::COOKIES_PER_GENERATION_MAX as u64 {
             let mut cookie = [0; 20];

@@ -10,6 +10,7 @@
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 
 use super::PointKeys;
@@ -31,7 +32,7 @@ impl ReplacementSchedule {
                 let left_before = keys.introductions_left();
                 runtime::sleep(Duration::from_secs(WEAR_POLL_SECONDS)).await;
                 let left = keys.introductions_left();
-                if let Some(at) = self.reserve(left_before, left, Instant::now()) {
+                if let Some(at) = self.reserve(left_before, left, clock::now()) {
                     return runtime::sleep_until(at).await;
                 }
             }
@@ -63,6 +64,7 @@ impl ReplacementSchedule {
 mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
+    use rustbalance_types::clock;
 
     use super::{Duration, Instant, ReplacementSchedule, WEAR_POLL_SECONDS};
     use crate::limits::{
@@ -73,7 +75,7 @@ mod tests {
     /// replacement: its second, and the seconds that the point had left.
     fn replacements(rate: u32, seconds: u64, seed: u64) -> Vec<(u64, u32)> {
         let turns = ReplacementSchedule::default();
-        let start = Instant::now();
+        let start = clock::now();
         let mut replaced = Vec::new();
         let mut rng = StdRng::seed_from_u64(seed);
         let mut new = || {
@@ -115,13 +117,13 @@ mod tests {
         let all = replacements(1, 40_000, 1);
         assert!(all.len() >= 16 && all.iter().all(|(_, left)| (1..=120).contains(left)), "{all:?}");
         let schedule = ReplacementSchedule::default();
-        assert_eq!(schedule.reserve(1, 1, Instant::now()), None, "nobody comes");
+        assert_eq!(schedule.reserve(1, 1, clock::now()), None, "nobody comes");
     }
 
     #[test]
     fn points_without_a_turn_leave_no_queue_behind() {
         let turns = ReplacementSchedule::default();
-        let now = Instant::now();
+        let now = clock::now();
         let taken: Vec<_> = (0..1000).filter_map(|_| turns.reserve(2700, 2500, now)).collect();
         assert_eq!(taken, [0, 10, 20].map(|second| now + Duration::from_secs(second)));
     }

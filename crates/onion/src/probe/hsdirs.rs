@@ -8,6 +8,7 @@ use rustbalance_runtime as runtime;
 use rustbalance_tor::circuits::DirCircuit;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
+use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::OnionAddress;
 use tokio::sync::watch;
@@ -100,7 +101,7 @@ async fn ask(pool: &CircuitPool, hsdir: OwnedCircTarget, keys: &ReadKeys) -> Ste
         return Err(ProbeStepError::NoDescriptor);
     }
     let text = response.into_output_string().map_err(failed)?;
-    read(&text, keys, SystemTime::now())
+    read(&text, keys, clock::wall())
 }
 
 /// Verifies and decrypts a descriptor.
@@ -138,6 +139,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::{Duration, SystemTime};
 
+    use rustbalance_types::clock;
     use rustbalance_types::secret::SecretBytes;
     use rustbalance_vault::client_keys::ClientKey;
     use tor_netdir::params::NetParameters;
@@ -150,7 +152,7 @@ mod tests {
     #[test]
     fn a_missing_key_a_wrong_key_and_an_old_descriptor_have_their_own_causes() {
         let keys = keys();
-        let now = SystemTime::now();
+        let now = clock::wall();
         let clients = [ClientKey(*client_keypair([1; 32]).public().as_bytes())];
         let offer = Offer { congestion_control: None };
         let terms = DescriptorTerms { clients: Some(&clients[..]), ..(&offer).into() };

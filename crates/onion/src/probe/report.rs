@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::LocalBoxFuture;
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::redact::scrub;
 use serde::{Deserialize, Serialize};
 use tor_cell::relaycell::hs::IntroduceAckStatus;
@@ -154,7 +155,7 @@ impl StepLog {
 
     /// Whether the probe's time limit has passed.
     pub(super) fn is_over(&self) -> bool {
-        Instant::now() >= self.deadline
+        clock::now() >= self.deadline
     }
 
     /// Runs a step within its time limit, and notes it. A puzzle may take all remaining time.
@@ -164,7 +165,7 @@ impl StepLog {
         number: Option<usize>,
         work: LocalBoxFuture<'_, StepResult<T>>,
     ) -> Result<T, StepFailure> {
-        let began = Instant::now();
+        let began = clock::now();
         let left = self.deadline.saturating_duration_since(began);
         let step_max = Duration::from_secs(limits::CLIENT_PROBE_STEP_SECONDS_MAX);
         let (time_limit, late) = if step == ProbeStepKind::Puzzle || left < step_max {
@@ -188,7 +189,7 @@ impl StepLog {
             Ok((_, detail)) => printable(detail),
             Err(error) => printable(&error.to_string()),
         };
-        let time_ms = milliseconds(began.elapsed());
+        let time_ms = milliseconds(clock::since(began));
         let noted = ProbeStep { step, number, ok: result.is_ok(), time_ms, detail };
         self.steps.borrow_mut().push(noted);
         result.map(|(value, _)| value).map_err(|error| StepFailure { step, error })
@@ -234,16 +235,17 @@ fn milliseconds(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use futures::FutureExt as _;
     use rustbalance_runtime::Driver;
+    use rustbalance_types::clock;
 
     use super::{ProbeStepError, ProbeStepKind, StepLog, StepResult, printable};
 
     #[test]
     fn a_step_that_never_ends_fails_at_the_time_limit_of_the_probe() {
-        let log = StepLog::new(Instant::now(), Duration::from_millis(10));
+        let log = StepLog::new(clock::now(), Duration::from_millis(10));
         let never = std::future::pending::<StepResult<()>>().boxed_local();
         let driver = Driver::new().expect("a driver can be made");
         let result = driver.block_on(log.run(ProbeStepKind::Rendezvous, Some(2), never));

@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use rustbalance_tor::circuits::{DirCircuit, RequestError};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
+use rustbalance_types::clock;
 use tor_checkable::{SelfSigned as _, Timebound as _};
 use tor_dirclient::request::HsDescUploadRequest;
 use tor_linkspec::OwnedCircTarget;
@@ -101,7 +102,7 @@ pub(crate) async fn download_descriptor(
     keys: &ReadKeys,
 ) -> Held {
     match download(pool, defence, bytes_max, hsdir, keys.blinded).await {
-        Ok(Some(text)) => read(&text, keys, SystemTime::now()),
+        Ok(Some(text)) => read(&text, keys, clock::wall()),
         Ok(None) => Held::Nothing,
         Err(error) => Held::Unreachable(error.to_string()),
     }

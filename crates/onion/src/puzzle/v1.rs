@@ -109,6 +109,7 @@ fn params_of(descriptor: &HsDesc) -> Option<&PowParamsV1> {
 mod tests {
     use std::time::{Duration, SystemTime};
 
+    use rustbalance_types::clock;
     use tor_cell::relaycell::hs::pow::ProofOfWork;
     use tor_checkable::TimeBound as _;
     use tor_netdir::params::NetParameters;
@@ -120,7 +121,7 @@ mod tests {
 
     #[test]
     fn the_solution_of_a_probe_is_accepted_and_an_unwanted_one_is_given_up() {
-        let now = SystemTime::now();
+        let now = clock::wall();
         let seconds = now.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_secs();
         let mut keys = keys();
         keys.puzzle = Some(Puzzle { seed: [5; 32], expires_seconds: seconds + 600, effort: 2 });

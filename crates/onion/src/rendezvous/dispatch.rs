@@ -12,6 +12,7 @@ use std::time::Instant;
 use rustbalance_runtime::Full;
 use rustbalance_runtime::core::is_busy;
 use rustbalance_runtime::link_record::{guard_link_share, random_guard_core};
+use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::sync::Mutex;
 
@@ -60,7 +61,7 @@ impl Dispatcher {
     ) -> Dispatcher {
         Dispatcher {
             table,
-            cookies: SeenCookies::new(Instant::now()),
+            cookies: SeenCookies::new(clock::now()),
             referrals: Referrals::new(),
             overload,
             is_single_onion: settings.single_onion.is_some(),
@@ -204,7 +205,7 @@ impl Dispatcher {
         }
         requests
             .into_iter()
-            .filter_map(|request| match request.received.elapsed().as_millis() {
+            .filter_map(|request| match clock::since(request.received).as_millis() {
                 age if age <= u128::from(REFERRAL_AGE_MS_MAX) => encode(request),
                 _ => {
                     self.serve_here(request);
@@ -225,7 +226,7 @@ impl Dispatcher {
     /// Takes back a client that no other node has accepted, and serves it on this node. `text` is
     /// its encoded request.
     pub(crate) fn take_back(&self, text: &str) {
-        if let Some(request) = decode(text, Instant::now()) {
+        if let Some(request) = decode(text, clock::now()) {
             self.serve_here(request);
         }
     }
@@ -247,7 +248,7 @@ impl Dispatcher {
     /// Serves a client that another node has referred. This node's own clients have priority, so a
     /// referral is accepted only while an instance's queue is short.
     pub(crate) fn take_referral(&self, text: &str) -> Taken {
-        let now = Instant::now();
+        let now = clock::now();
         let has_short_queue = |local: &Arc<LocalInstance>| {
             local.has_room()
                 && !local.is_last_resort()

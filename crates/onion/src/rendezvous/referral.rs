@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use rustbalance_runtime::{Full, Mailbox};
+use rustbalance_types::clock;
 use tor_bytes::Reader;
 use tor_llcrypto::pk::curve25519;
 use zeroize::Zeroizing;
@@ -101,7 +102,7 @@ pub enum Taken {
 /// Encode a request; `None` if its rendezvous point or its handshake cannot be encoded.
 pub fn encode(request: RendezvousRequest) -> Option<String> {
     let RendezvousRequest { point, client, cookie, congestion_control, received, .. } = request;
-    let age_ms = u32::try_from(received.elapsed().as_millis()).ok()?;
+    let age_ms = u32::try_from(clock::since(received).as_millis()).ok()?;
     let (keys, answer) = client.into_parts()?;
     let mut bytes = Zeroizing::new(Vec::with_capacity(1024));
     bytes.extend_from_slice(cookie.as_ref());
@@ -144,9 +145,10 @@ pub fn decode(text: &str, now: Instant) -> Option<RendezvousRequest> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use futures::FutureExt as _;
+    use rustbalance_types::clock;
 
     use super::{Taken, decode, encode};
     use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE};
@@ -189,7 +191,7 @@ mod tests {
         assert_eq!(there.take_referral(&referred[2]), Taken::Unable);
         let long_ago = Duration::from_millis(REFERRAL_AGE_MS_MAX + 1);
         let mut old = clients.next();
-        old.received = Instant::now().checked_sub(long_ago).expect("the machine runs for longer");
+        old.received = clock::now().checked_sub(long_ago).expect("the machine runs for longer");
         assert!(here.dispatcher.place(0, old, true), "there is another node");
         assert_eq!(next(), Some(Vec::new()));
         assert!(here.dispatcher.place(0, clients.next(), true), "there is another node");
@@ -199,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_client_is_read_as_it_was_written_and_nothing_else_is() {
-        let (mut clients, now) = (Clients::new(), Instant::now());
+        let (mut clients, now) = (Clients::new(), clock::now());
         let text = encode(clients.next()).expect("a new request encodes");
         let again = decode(&text, now).expect("an encoded request decodes");
         assert!(again.congestion_control);

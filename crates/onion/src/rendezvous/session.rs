@@ -14,12 +14,13 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_runtime as runtime;
 use rustbalance_types::circuit_number;
+use rustbalance_types::clock;
 use rustbalance_types::counters::OpenGuard;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::Semaphore;
@@ -85,7 +86,7 @@ impl Session {
         let instance = local.number();
         let budget = CircuitBudget::new(settings.circuit_bytes_max, defence);
         let age_max = Some(settings.circuit_age_max).filter(|age| !age.is_zero());
-        let too_old_at = age_max.map(|age| Instant::now() + age);
+        let too_old_at = age_max.map(|age| clock::now() + age);
         let serial = circuit_number::allocate();
         let circuit = CircuitId { instance: u16::try_from(instance).unwrap_or(u16::MAX), serial };
         let idle_wait = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
@@ -100,7 +101,7 @@ impl Session {
         loop {
             let wait = if new_client_guard.is_some() { first_stream_wait } else { idle_wait };
             let lifetime_left =
-                too_old_at.map_or(wait, |at| at.saturating_duration_since(Instant::now()));
+                too_old_at.map_or(wait, |at| at.saturating_duration_since(clock::now()));
             let next = tokio::select! {
                 () = &mut closed => return,
                 // Closed to make room, or on request. The streams end with the circuit.

@@ -95,7 +95,7 @@ impl Slots {
         loop {
             let retry_after = match Arc::clone(&self.free).try_acquire_owned() {
                 Ok(permit) => return self.occupy(permit),
-                Err(_) => self.ask_one_to_give_up(runtime::time::now()),
+                Err(_) => self.ask_one_to_give_up(runtime::time::cached_now()),
             };
             tokio::select! {
                 permit = Arc::clone(&self.free).acquire_owned() => {
@@ -109,7 +109,7 @@ impl Slots {
 
     fn occupy(self: &Arc<Slots>, permit: OwnedSemaphorePermit) -> Slot {
         let taken = Arc::new(TakenSlot {
-            since: runtime::time::now(),
+            since: runtime::time::cached_now(),
             has_failed: AtomicBool::new(false),
             is_giving_up: AtomicBool::new(false),
             give_up: Notify::new(),
@@ -151,9 +151,10 @@ impl Slots {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use futures::FutureExt as _;
+    use rustbalance_types::clock;
     use rustbalance_types::counters::InstanceCounters;
 
     use super::{Slot, Slots};
@@ -187,7 +188,7 @@ mod tests {
         assert_eq!(told(&taken), [0; 0]);
         drop(taken.remove(20));
         taken.push(slots.take().now_or_never().expect("the place is free"));
-        let now = Instant::now();
+        let now = clock::now();
         let time_limit = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
         let wait = slots.ask_one_to_give_up(now);
         assert!(wait <= time_limit && told(&taken).is_empty(), "all of them are new");

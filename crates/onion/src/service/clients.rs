@@ -19,8 +19,8 @@ mod form;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
+use rustbalance_types::clock;
 use rustbalance_types::{file_version, whole_file};
 use rustbalance_vault::client_keys::{self, ClientEntries, ClientEntry, ClientKey};
 use serde::{Deserialize, Serialize};
@@ -111,7 +111,7 @@ impl ClientBook {
     /// Authorizes the client `name` with `key`, or removes it if `key` is `None`. With
     /// `disconnects`, a removal also closes all circuits.
     fn set(&mut self, name: &str, key: Option<ClientKey>, disconnects: bool) {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        let now = clock::unix_time().as_millis();
         // The new entry must be later than the one that it replaces, even if the clock is behind.
         let earliest_ms = self.entries.get(name).map_or(0, |entry| entry.at_ms.saturating_add(1));
         let at_ms = u64::try_from(now).unwrap_or(0).max(earliest_ms);

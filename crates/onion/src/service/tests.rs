@@ -1,8 +1,8 @@
 //! Which core gets a client.
 
 use std::sync::Arc;
-use std::time::Instant;
 
+use rustbalance_types::clock;
 use tor_linkspec::{CircTarget as _, OwnedCircTarget};
 use tor_netdir::testnet::construct_netdir;
 
@@ -49,7 +49,7 @@ impl Clients {
             client: handshake(),
             cookie: cookie.into(),
             congestion_control: true,
-            received: Instant::now(),
+            received: clock::now(),
             tag_write: Default::default(),
         }
     }

@@ -7,6 +7,7 @@
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -34,7 +35,7 @@ impl AcceptedLists {
     /// Call with a list's old and new content.
     fn note_change(&mut self, before: &[u32], ids: &[u32]) {
         if !ids.is_empty() && before != ids {
-            self.last = Some((ids.to_vec(), Instant::now()));
+            self.last = Some((ids.to_vec(), clock::now()));
         }
     }
 }
@@ -120,7 +121,9 @@ fn short_ids(points: &[IntroPointDesc]) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use crate::descriptor::short_point_id;
     use crate::descriptor::tests::point;
@@ -130,7 +133,7 @@ mod tests {
     fn hsdirs_list_a_point_after_its_publisher_has_gone_until_it_closes_or_they_drop_it() {
         let service = service(1);
         let local = &service.local_instances()[0];
-        let after_hours = |hours: u64| Instant::now() + Duration::from_secs(3600 * hours);
+        let after_hours = |hours: u64| clock::now() + Duration::from_secs(3600 * hours);
         let listed = point(0);
         service.set_points(local, vec![listed.clone()]);
         assert!(!service.do_hsdirs_list_a_point(after_hours(0)));

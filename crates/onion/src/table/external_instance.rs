@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::SystemTime;
 
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -122,7 +123,7 @@ impl ExternalInstance {
         congestion_control: Option<NonZeroU8>,
     ) -> bool {
         let mut report = self.report.lock();
-        let time = SystemTime::now();
+        let time = clock::wall();
         report.received_at = Some(time);
         if !points.is_empty() {
             (report.state, report.reason) = (ExternalState::Serving, None);
@@ -143,7 +144,7 @@ impl ExternalInstance {
         (report.state, report.reason) = (state, reason);
         let loses_points = state == ExternalState::Failed && !report.points.is_empty();
         if loses_points {
-            report.changed_at = Some(SystemTime::now());
+            report.changed_at = Some(clock::wall());
             report.points = Arc::default();
         }
         loses_points

@@ -43,8 +43,9 @@ impl DailyRelays {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
 
+    use rustbalance_types::clock;
     use tor_linkspec::OwnedCircTarget;
     use tor_netdir::testnet::construct_netdir;
 
@@ -71,7 +72,7 @@ mod tests {
         assert_eq!(change(0, &[0, 1]), 2);
         assert_eq!(change(1, &[1, 2]), 3);
         assert_eq!(change(0, &[3]), 4);
-        let day = |days: u64| SystemTime::now() + Duration::from_secs(days * 24 * 3600);
+        let day = |days: u64| clock::wall() + Duration::from_secs(days * 24 * 3600);
         assert_eq!(service.note_relays(day(1)), 3, "those that had points at midnight");
         assert_eq!(service.note_relays(day(2)), 3);
     }

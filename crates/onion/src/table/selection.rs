@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
@@ -123,7 +124,7 @@ impl InstanceTable {
             }
         }
         if roles.iter().any(|(_, role)| *role == Role::Replaced) {
-            *self.swapped_at.lock() = Some(Instant::now());
+            *self.swapped_at.lock() = Some(clock::now());
         }
         // `Named` adds an instance to the descriptors, and `Replaced` takes it out. The other roles
         // do not change the descriptors.

@@ -187,13 +187,15 @@ impl PeerState {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{NodeStanding, PeerState};
 
     #[test]
     fn what_a_dead_node_has_said_holds_for_half_an_hour() {
-        let (peer_state, begun) = (PeerState::default(), Instant::now());
+        let (peer_state, begun) = (PeerState::default(), clock::now());
         let at = |minutes: u64| begun + Duration::from_secs(minutes * 60);
         assert_eq!(peer_state.baseline(), None);
         for (minute, baseline, known) in [(0, 64, 64), (10, 0, 64), (20, 128, 128), (49, 1, 128)] {
@@ -206,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_replaced_node_is_out_of_use_for_half_a_minute_after_each_swap() {
-        let (peer_state, begun) = (PeerState::default(), Instant::now());
+        let (peer_state, begun) = (PeerState::default(), clock::now());
         let replaced = NodeStanding::Replaced { is_auto: false };
         for (second, standing, is_out) in [
             (0, NodeStanding::Selected, false),
@@ -224,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_round_counts_from_the_moment_at_which_it_was_new() {
-        let (peer_state, begun) = (PeerState::default(), Instant::now());
+        let (peer_state, begun) = (PeerState::default(), clock::now());
         let at = |seconds| begun + Duration::from_secs(seconds);
         // Round 7 was announced before this process started.
         for (second, index, announced) in [

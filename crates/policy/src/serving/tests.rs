@@ -4,6 +4,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 use rustbalance_types::serving::ServingLevel::{self, Degraded, Down, Up};
 use rustbalance_types::serving::ServingStep::{self, Backend, Descriptor, Guards, Memory, Points};
 
@@ -18,7 +19,7 @@ struct CheckedService {
 
 impl CheckedService {
     fn serving() -> CheckedService {
-        let mut service = CheckedService { state: ServingState::default(), now: Instant::now() };
+        let mut service = CheckedService { state: ServingState::default(), now: clock::now() };
         assert_eq!(service.check(&[]), Up);
         service
     }
@@ -51,7 +52,7 @@ fn each_step_takes_the_service_down_after_its_delay_and_one_good_check_brings_it
 
 #[test]
 fn a_start_and_a_recovery_wait_for_every_step() {
-    let mut service = CheckedService { state: ServingState::default(), now: Instant::now() };
+    let mut service = CheckedService { state: ServingState::default(), now: clock::now() };
     for step in [Guards, Points, Descriptor] {
         assert_eq!(service.check(&[(Memory, All), (step, All)]), Down);
         assert_eq!(service.state.status().cause, Some(format!("{step} fails")));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use rustbalance_types::clock;
 use rustbalance_types::stream::{CircuitId, Party};
 
 use super::{Queue, QueueEntry, Verdict, WaitState};
@@ -143,7 +144,7 @@ async fn one_that_was_called_and_does_not_try_holds_up_others_for_a_second_only(
     let _hangs = in_line(&queue, 1, 10).await.expect("there is room");
     let mut other = in_line(&queue, 2, 10).await.expect("there is room");
     queue.note_free();
-    let begun = std::time::Instant::now();
+    let begun = clock::now();
     assert!(other.wait(false).await);
-    assert!(begun.elapsed() >= Duration::from_millis(limits::BACKEND_QUEUE_POLL_MS));
+    assert!(clock::since(begun) >= Duration::from_millis(limits::BACKEND_QUEUE_POLL_MS));
 }

@@ -1,8 +1,9 @@
 //! Limits, queues, backup backends, commands, and what a backend receives first.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::EndReason;
 use tokio::io::AsyncReadExt as _;
@@ -178,11 +179,11 @@ async fn backends_that_were_all_out_share_the_load_again_soon_after_they_are_bac
         assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     }
     let listeners = bound.map(|(socket, _)| socket.listen(64).expect("it is bound"));
-    let (back, mut served) = (Instant::now(), [0; 3]);
+    let (back, mut served) = (clock::now(), [0; 3]);
     while served.contains(&0) {
         served[open_anywhere(&proxy, &listeners).await] += 1;
         // A wait of 1 s, on a machine that may be slow; it was one of 30 s.
-        assert!(back.elapsed() < Duration::from_secs(15), "served so far: {served:?}");
+        assert!(clock::since(back) < Duration::from_secs(15), "served so far: {served:?}");
     }
     let mut shares = [0; 3];
     for _ in 0..30 {

@@ -6,10 +6,11 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustbalance_runtime::testing::engines;
 use rustbalance_runtime::{Driver, Io, ring, spawn};
+use rustbalance_types::clock;
 use rustbalance_types::stream::CircuitId;
 use tokio::sync::watch;
 
@@ -147,9 +148,9 @@ impl Drop for Served {
 
 /// Wait until it is so.
 pub(super) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
+    let begun = clock::now();
     while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
+        assert!(clock::since(begun) < PATIENCE, "never: {what}");
         std::thread::yield_now();
     }
 }
@@ -306,10 +307,10 @@ fn who_brings_no_header_is_reset() {
         }
         until("all are refused", || served.status().headers_refused_total == 4);
         // A client that sends nothing at all.
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut silent = served.connect();
         silent.read_to_end(&mut Vec::new()).expect_err("it is reset");
-        assert!(begun.elapsed() >= Duration::from_secs(2), "{:?}", begun.elapsed());
+        assert!(clock::since(begun) >= Duration::from_secs(2), "{:?}", clock::since(begun));
     }
 }
 
@@ -479,14 +480,14 @@ fn a_stream_without_bytes_ends_when_it_is_to_and_one_with_some_does_not() {
         let served = Served::start(io, port, false, (1, 1));
         let mut client = served.connect();
         client.read_exact(&mut [0; 1]).expect("it is served");
-        let (begun, mut quiet) = (Instant::now(), Instant::now());
-        while begun.elapsed() < idle * 3 / 2 {
-            quiet = Instant::now();
+        let (begun, mut quiet) = (clock::now(), clock::now());
+        while clock::since(begun) < idle * 3 / 2 {
+            quiet = clock::now();
             client.write_all(b"x").expect("it is open");
             client.read_exact(&mut [0; 1]).expect("it is open");
         }
         assert_eq!(read_to_reset(client), b"");
-        assert!(quiet.elapsed() >= idle * 9 / 10, "{:?}", quiet.elapsed());
+        assert!(clock::since(quiet) >= idle * 9 / 10, "{:?}", clock::since(quiet));
     }
 }
 

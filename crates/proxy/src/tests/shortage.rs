@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustbalance_runtime::Io;
 use rustbalance_runtime::testing::engines;
+use rustbalance_types::clock;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::listener::{PATIENCE, Served, backend, check_echo, greet, until};
@@ -201,13 +202,13 @@ fn no_descriptor_is_left() {
         assert!(is_greeted(&open));
         let clients: Vec<TcpStream> = (0..CLIENTS).map(|_| subject.connect()).collect();
         let mut counts = (0, 0);
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut more = begun + EVEN;
         // Some are served, some refused, the others wait in the kernel's queue.
         while counts.0 < 2 || counts.1 == 0 {
-            assert!(begun.elapsed() < PATIENCE, "{counts:?}");
+            assert!(clock::since(begun) < PATIENCE, "{counts:?}");
             counts = subject.counts();
-            if Instant::now() > more {
+            if clock::now() > more {
                 subject.asked(b"more\n");
                 more += EVEN;
             }
@@ -256,7 +257,7 @@ fn check_warnings(subject: &mut Subject, begun: Instant) {
         subject.asked(b"all\n");
         assert!(is_greeted(&waiting), "the client that waited is served");
     }
-    let ((warned, _), seconds) = (subject.failed, begun.elapsed().as_secs());
+    let ((warned, _), seconds) = (subject.failed, clock::since(begun).as_secs());
     let most = 1 + seconds / limits::REPEAT_SECONDS;
     assert!((1..=most).contains(&warned), "{warned} warnings in {seconds} s");
 }

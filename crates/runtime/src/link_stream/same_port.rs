@@ -26,7 +26,7 @@ pub(super) async fn connect(
 }
 
 fn bind(group: &CoreGroup, peer: SocketAddr, source: Option<Ipv4Addr>) -> Option<socket2::Socket> {
-    let mut half_open = group.guard_history.half_open.to_reset(time::now());
+    let mut half_open = group.guard_history.half_open.to_reset(time::cached_now());
     half_open.retain(|ends| ends.peer == peer);
     if half_open.is_empty() {
         return None;
@@ -58,7 +58,7 @@ impl LinkStream {
         let Some(record) = self.record.as_ref().filter(|record| !record.is_direct) else { return };
         let local = self.socket.options().local_addr().ok().and_then(|local| local.as_socket());
         if let Some(ends) = local.map(|local| LinkEnds::new(local, record.peer)) {
-            record.guard_history.half_open.note_connected(ends, time::now());
+            record.guard_history.half_open.note_connected(ends, time::cached_now());
             let _ = record.ends.set(ends);
         }
     }

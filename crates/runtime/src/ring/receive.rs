@@ -91,7 +91,7 @@ thread_local! {
 /// previous one quickly, and largest if the reader also takes whole pieces out of the queue, as a
 /// link to a relay does.
 fn next_piece(state: &mut SocketState) -> Vec<u8> {
-    let now = time::now();
+    let now = time::cached_now();
     let previous_at = state.piece_begun_at.replace(now);
     let is_quick =
         previous_at.is_some_and(|at| now < at + Duration::from_millis(limits::PIECE_QUICK_MS));

@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 
 use super::Socket;
 use super::buffers::PoolSize;
@@ -379,9 +380,9 @@ fn a_ring_that_is_rung_while_it_ends_does_not_wait_for_its_bell() {
     for io in engines().into_iter().cycle().take(40) {
         let ring = super::Ring::new(io).expect("descriptors are left");
         ring.waker().wake();
-        let before = std::time::Instant::now();
+        let before = clock::now();
         drop(ring);
-        let took = before.elapsed();
+        let took = clock::since(before);
         assert!(took < Duration::from_millis(limits::RING_END_MS / 2), "{took:?}");
     }
 }

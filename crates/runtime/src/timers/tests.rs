@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Wake, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 
 use super::Wheel;
 
@@ -31,7 +32,7 @@ struct Known {
 fn timers_are_woken_once_in_their_millisecond_and_never_when_cancelled() {
     for seed in 0..50 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let epoch = Instant::now();
+        let epoch = clock::now();
         let mut wheel = Wheel::new(epoch);
         let mut known: Vec<Known> = Vec::new();
         let mut cancelled: Vec<Arc<Count>> = Vec::new();
@@ -78,7 +79,7 @@ fn timers_are_woken_once_in_their_millisecond_and_never_when_cancelled() {
 
 #[test]
 fn a_place_that_is_used_again_is_not_cancelled_by_its_last_owner() {
-    let epoch = Instant::now();
+    let epoch = clock::now();
     let mut wheel = Wheel::new(epoch);
     let first = wheel.set(epoch + Duration::from_millis(5), Waker::noop().clone());
     assert!(wheel.cancel(first).is_some());

@@ -52,7 +52,7 @@ impl Keepalives {
         let mut schedules = self.0.lock();
         schedules.get(&link).and_then(Weak::upgrade).unwrap_or_else(|| {
             schedules.retain(|_, schedule| schedule.strong_count() > 0);
-            let schedule = Arc::new(Schedule(Mutex::new(time::now() + INTERVAL)));
+            let schedule = Arc::new(Schedule(Mutex::new(time::cached_now() + INTERVAL)));
             schedules.insert(link, Arc::downgrade(&schedule));
             schedule
         })
@@ -64,7 +64,7 @@ impl Schedule {
     /// task then waits for the answer, so it leaves at most one circuit pending at a silent relay.
     async fn run(&self, channel: &Arc<Channel>, params: &CircParameters) {
         loop {
-            match self.claim(time::now()) {
+            match self.claim(time::cached_now()) {
                 Err(due) => runtime::sleep_until(due).await,
                 Ok(()) => {
                     let Some(pending) = pending_tunnel(channel).await else { continue };

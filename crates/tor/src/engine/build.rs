@@ -72,7 +72,7 @@ impl StemBuilder {
         }
         extended?;
         monitor.into_iter().for_each(GuardMonitor::succeeded);
-        let build_time = time::now().saturating_duration_since(observer.started_at);
+        let build_time = time::cached_now().saturating_duration_since(observer.started_at);
         Ok(Stem { circuit, observer, build_time })
     }
 

@@ -194,7 +194,9 @@ impl NativeCircuit {
     ) -> Result<(), NativeError> {
         let parameters = relays::parameters(params, congestion_control, self.is_direct);
         let client = Rendezvous { cookie, answer, keys, parameters, streams_max };
-        Ok(self.driver.with(|state| state.engine.join_client(self.key, &client, time::now()))?)
+        Ok(self
+            .driver
+            .with(|state| state.engine.join_client(self.key, &client, time::cached_now()))?)
     }
 
     /// Wait for the next stream that the client begins; `None` once the circuit has closed.
@@ -231,7 +233,7 @@ impl Drop for NativeCircuit {
         self.driver.with(|state| {
             state.engine.close(self.key);
             for (stream, _) in new_streams {
-                state.engine.end(stream, reason::MISC, time::now());
+                state.engine.end(stream, reason::MISC, time::cached_now());
             }
         });
     }
@@ -253,7 +255,8 @@ impl NativeStream {
     /// # Errors
     /// If the circuit has closed.
     pub fn accept(&self) -> io::Result<()> {
-        let accepted = self.circuit.driver.with(|state| state.engine.accept(self.key, time::now()));
+        let accepted =
+            self.circuit.driver.with(|state| state.engine.accept(self.key, time::cached_now()));
         accepted.map_err(to_io_error)
     }
 
@@ -261,7 +264,7 @@ impl NativeStream {
     pub fn end(&mut self, reason: u8) {
         if !std::mem::replace(&mut self.is_ended, true) {
             let _waiters = self.circuit.driver.with(|state| {
-                state.engine.end(self.key, reason, time::now());
+                state.engine.end(self.key, reason, time::cached_now());
                 [StreamSide::Reader, StreamSide::Writer]
                     .map(|side| state.waiter(self.key, side).take())
             });
@@ -275,13 +278,13 @@ impl NativeStream {
         bytes: &Bytes,
     ) -> Poll<io::Result<usize>> {
         self.poll_io(StreamSide::Writer, cx, |state| {
-            state.engine.write_shared(self.key, bytes, time::now())
+            state.engine.write_shared(self.key, bytes, time::cached_now())
         })
     }
 
     /// Take all unread bytes without a copy; `None` if the caller has to use `poll_read` instead.
     pub fn take_unread(&self) -> Option<Vec<u8>> {
-        self.circuit.driver.with(|state| state.engine.take_unread(self.key, time::now()))
+        self.circuit.driver.with(|state| state.engine.take_unread(self.key, time::cached_now()))
     }
 
     /// Run `call`, which reads or writes the stream. If the stream is blocked, register the task as
@@ -327,7 +330,7 @@ impl AsyncRead for NativeStream {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         self.poll_io(StreamSide::Reader, cx, |state| {
-            state.engine.read(self.key, buffer, time::now())
+            state.engine.read(self.key, buffer, time::cached_now())
         })
     }
 }
@@ -339,7 +342,7 @@ impl AsyncWrite for NativeStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.poll_io(StreamSide::Writer, cx, |state| {
-            state.engine.write(self.key, bytes, time::now())
+            state.engine.write(self.key, bytes, time::cached_now())
         })
     }
 

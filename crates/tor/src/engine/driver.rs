@@ -108,7 +108,7 @@ impl EngineDriver {
             ports: BTreeMap::new(),
             ready: Arc::default(),
             sendable: VecDeque::new(),
-            gathers_until: time::now(),
+            gathers_until: time::cached_now(),
             batches: Vec::new(),
             received: Vec::new(),
             circuits: Vec::new(),
@@ -184,7 +184,7 @@ impl EngineDriver {
     ) -> Poll<()> {
         let Some(driver) = driver.upgrade() else { return Poll::Ready(()) };
         let deadline = driver.with_lock(|state, to_wake| {
-            state.exchange_cells(cx.waker(), time::now());
+            state.exchange_cells(cx.waker(), time::cached_now());
             state.dispatch_events(to_wake);
             (state.task, state.deadline) = (Some(cx.waker().clone()), state.next_deadline());
             state.deadline

@@ -52,7 +52,7 @@ impl GuardChoice {
         avoided: Option<RelayIdSet>,
         rank: impl Fn(&Ed25519Identity) -> Rank,
     ) -> Result<ChosenGuard, NativeError> {
-        let now = time::now();
+        let now = time::cached_now();
         let mut link_cores = self.link_cores(paths);
         // A guard without an open link will be dialled. The stem that dials it needs an unused
         // monitor, to report the result to arti. So refill the cache in that case too.

@@ -52,7 +52,7 @@ impl BuildObserver {
             relays,
             is_trial,
             late_after: health.late_after().min(HOP_TIME_MAX),
-            started_at: time::now(),
+            started_at: time::cached_now(),
             is_slow: false,
             hop: 0,
             last_judged_hop,
@@ -82,7 +82,7 @@ impl BuildObserver {
         match &answered {
             Ok(Ok(_)) if hop < last_judged_hop => self.last_judged_hop = Some(last_judged_hop),
             Ok(Ok(_)) => {
-                let time = time::now().saturating_duration_since(self.started_at);
+                let time = time::cached_now().saturating_duration_since(self.started_at);
                 self.is_slow = health.note_built(&self.relays, time, self.is_trial);
                 self.paths.load.note_built();
             }

@@ -310,8 +310,9 @@ fn middle_usage() -> RelayUsage {
 mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
 
+    use rustbalance_types::clock;
     use serde_json::json;
     use tor_linkspec::RelayIds;
     use tor_netdir::testnet::construct_custom_netdir;
@@ -352,7 +353,7 @@ mod tests {
         let netdir = Arc::new(netdir.unwrap_if_sufficient().expect("no microdescriptor lacks"));
         let stored = |number: u8| {
             let id = RelayIds::builder().ed_identity(identity(number)).build();
-            json!({ "id": id.expect("one identity suffices"), "when": SystemTime::now() })
+            json!({ "id": id.expect("one identity suffices"), "when": clock::wall() })
         };
         let vanguards = StoredVanguards::default();
         let second = [1, 2, 3, 4].map(stored);
@@ -380,7 +381,7 @@ mod tests {
 
     #[test]
     fn a_vanguard_that_has_lost_a_flag_has_one_substitute_also_after_a_restart() {
-        let expiry = SystemTime::now() + Duration::from_secs(3600);
+        let expiry = clock::wall() + Duration::from_secs(3600);
         println!("the vanguards expire from {expiry:?} on");
         let stored = |number: u8| {
             let id = RelayIds::builder().ed_identity(identity(number)).build();

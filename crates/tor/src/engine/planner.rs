@@ -143,10 +143,10 @@ impl PathPlanner {
         channel: &Channel,
         relay: Ed25519Identity,
     ) -> Option<Arc<SharedLink>> {
-        let deadline = time::now() + Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
+        let deadline = time::cached_now() + Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
         loop {
             match SharedLink::find(self.paths.stack, &relay.into()) {
-                None if !channel.is_closing() && time::now() <= deadline => {
+                None if !channel.is_closing() && time::cached_now() <= deadline => {
                     runtime::sleep(LINK_POLL_INTERVAL).await;
                 }
                 found => return found,

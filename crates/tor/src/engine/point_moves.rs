@@ -30,7 +30,7 @@ impl PathPlanner {
     ) {
         let health = &self.paths.guards.health;
         let mut changes = health.changes();
-        runtime::sleep_until(slot.next_move_at(time::now())).await;
+        runtime::sleep_until(slot.next_move_at(time::cached_now())).await;
         while !self.has_better_path(path, point, slot).await {
             tokio::select! {
                 // Cannot fail: `self` holds the sender.
@@ -38,7 +38,7 @@ impl PathPlanner {
                 () = runtime::sleep(RETRY_INTERVAL), if health.verdicts().harm(path) => {}
             }
         }
-        slot.note_move(time::now());
+        slot.note_move(time::cached_now());
     }
 
     async fn has_better_path(

@@ -98,12 +98,14 @@ impl PathSlot<'_> {
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_types::clock;
+
     use super::{Duration, Instant, PointPath, PointPaths, limits};
 
     #[test]
     fn a_point_that_always_wants_to_move_does_so_once_in_five_minutes() {
         let paths = PointPaths::default();
-        let start = Instant::now();
+        let start = clock::now();
         let mut now = start;
         for _ in 0..limits::POINT_MOVES_BURST + 12 {
             now = now.max(paths.slot(Some(1)).next_move_at(now));

@@ -188,7 +188,7 @@ impl CoreEngine {
     pub(crate) fn start(planner: Arc<PathPlanner>) -> CoreEngine {
         let paths = &planner.paths;
         let driver = EngineDriver::start(Arc::clone(&paths.counts), core_memory_bytes_max(paths));
-        let demand = StemDemand::new(time::now());
+        let demand = StemDemand::new(time::cached_now());
         let (ready, ready_count, waiting, builds) = Default::default();
         let state = Mutex::new(Stems {
             ready,
@@ -247,7 +247,7 @@ impl CoreEngine {
         let needs =
             StemNeeds { slot: Some(slot), ..StemNeeds::new(StemKind::Introduction, Some(&relay)) };
         // A further build must still end before the caller's timeout.
-        let last_start = time::now() + Duration::from_millis(limits::POINT_BUILD_MS_MAX / 4);
+        let last_start = time::cached_now() + Duration::from_millis(limits::POINT_BUILD_MS_MAX / 4);
         let mut rejections = 0;
         loop {
             let Stem { circuit, mut observer, .. } = self.0.builder.build(needs).await?;
@@ -256,8 +256,8 @@ impl CoreEngine {
                 NativeError::Stem(cause) => NativeError::Closed(cause),
                 other => other,
             })?;
-            let may_reject =
-                rejections < limits::health::POINT_REJECTIONS_MAX && time::now() < last_start;
+            let may_reject = rejections < limits::health::POINT_REJECTIONS_MAX
+                && time::cached_now() < last_start;
             if !(observer.is_slow && may_reject && self.0.has_time_to_spare()) {
                 return Ok((self.count_open(circuit), observer.relays));
             }
@@ -299,7 +299,7 @@ impl StemPool {
         let StackPaths { chooser, guards, .. } = &*self.builder.planner.paths;
         let verdicts = guards.health.verdicts();
         let mut state = lock(&self.state);
-        state.demand.note_client(time::now());
+        state.demand.note_client(time::cached_now());
         // All stems on a link close with it, so if the first stem is closed, others probably are
         // too.
         if state.ready.first().is_some_and(|ready| !ready.stem.circuit.is_open()) {
@@ -331,7 +331,7 @@ impl StemPool {
     fn refill(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         state.waiting.retain(|request| !request.answer.is_canceled());
-        let target = state.demand.target_size(time::now());
+        let target = state.demand.target_size(time::cached_now());
         let missing = state.builds.builds_to_start(target, state.ready.len(), state.waiting.len());
         let paths = &self.builder.planner.paths;
         if missing > 0 && paths.direct.is_none() && !paths.load.is_rate_limited() {
@@ -377,7 +377,8 @@ impl StemPool {
     /// client whose rendezvous point it can lead to, or else into the pool, unless it is slow. An
     /// error goes only to the request that started the build.
     fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>) {
-        let (paths, mut state, now) = (&self.builder.planner.paths, lock(&self.state), time::now());
+        let (paths, mut state, now) =
+            (&self.builder.planner.paths, lock(&self.state), time::cached_now());
         state.waiting.retain(|request| !request.answer.is_canceled());
         let requester = state.waiting.iter().position(|request| Some(request.number) == number);
         let stem = match built {
@@ -452,7 +453,7 @@ impl StemPool {
     /// Also drop stems beyond the target size, once they are [`limits::STEM_SURPLUS_SECONDS`] old.
     fn drop_unneeded_stems(&self) {
         let verdicts = self.builder.planner.paths.guards.health.verdicts();
-        let (mut state, now) = (lock(&self.state), time::now());
+        let (mut state, now) = (lock(&self.state), time::cached_now());
         state.ready.retain(|ready| !verdicts.harm(&ready.stem.observer.relays));
         let mut surplus = state.ready.len().saturating_sub(state.demand.target_size(now));
         state.ready.retain(|ready| {
@@ -473,7 +474,9 @@ fn core_memory_bytes_max(paths: &StackPaths) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{StemBuilds, StemDemand};
     use crate::limits::{STEMS_BUILDING_MAX, STEMS_MAX, STEMS_MIN};
@@ -503,7 +506,7 @@ mod tests {
 
     #[test]
     fn stems_follow_the_rate_of_clients_and_the_time_of_a_build() {
-        let start = Instant::now();
+        let start = clock::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut demand = StemDemand::new(start);
         assert_eq!(demand.target_size(start), STEMS_MIN);
@@ -517,7 +520,7 @@ mod tests {
 
     #[test]
     fn stems_are_kept_for_the_next_burst_of_clients() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut demand = StemDemand::new(start);
         (0..24).for_each(|_| demand.note_client(start));
         demand.note_client(start + Duration::from_secs(10));

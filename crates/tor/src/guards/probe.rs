@@ -227,7 +227,7 @@ impl Probe {
         // The non-primary guards that earlier rounds have dialled.
         let mut others_tried = RelayIdSet::new();
         while self.primary_link.is_none() && self.guards.netdir(Timeliness::Timely).is_some() {
-            let begun = time::now();
+            let begun = time::cached_now();
             let Some((link, guard)) = self.run_round(&mut others_tried).await else {
                 if self.down_since.is_none() {
                     self.down_since = Some(begun);
@@ -238,7 +238,7 @@ impl Probe {
                 continue;
             };
             if let Some(since) = self.down_since.take() {
-                let seconds = time::now().saturating_duration_since(since).as_secs();
+                let seconds = time::cached_now().saturating_duration_since(since).as_secs();
                 tracing::info!("a guard is reachable again, after {seconds} s");
             }
             self.primary_link = match guard.is_primary {
@@ -284,9 +284,9 @@ impl Probe {
         // Only a new link proves that the network is up: a link from before an outage stays open
         // while packets are dropped.
         let had_link = self.has_link(&other);
-        let dialled = time::now();
+        let dialled = time::cached_now();
         if self.dial(&mut other).await.is_none() || had_link {
-            let now = time::now();
+            let now = time::cached_now();
             let is_silent = now.saturating_duration_since(dialled) >= PROBE_PAUSE;
             let down_for = now.saturating_duration_since(self.down_since.unwrap_or(now));
             if is_silent && others_tried.len() >= silent_guards_max(down_for) {

@@ -244,15 +244,16 @@ impl GuardRecords {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use rustbalance_runtime::first_hop::FirstHop;
+    use rustbalance_types::clock;
 
     use super::{GuardLink, GuardRecords};
 
     #[test]
     fn beside_a_silent_guard_only_a_new_circuit_shows_that_another_one_works() {
-        let start = Instant::now();
+        let start = clock::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let link = |guard, created, silent_since| {
             let hop = FirstHop {

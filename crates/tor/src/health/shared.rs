@@ -36,7 +36,8 @@ struct HealthState {
 impl StackHealth {
     pub(crate) fn new(stack: u16, vanguard_layers: usize, chooses_guards: bool) -> StackHealth {
         let record = RelayHealth::new(vanguard_layers);
-        let state = HealthState { record, polled_at: time::now(), are_guards_refusing: false };
+        let state =
+            HealthState { record, polled_at: time::cached_now(), are_guards_refusing: false };
         StackHealth {
             stack,
             chooses_guards,
@@ -54,7 +55,7 @@ impl StackHealth {
             hop: link.first_hop(),
             second_link: link_record::second_link(link),
         });
-        let now = time::now();
+        let now = time::cached_now();
         state.record.note_links(&Vec::from_iter(guard_links), now);
         state.polled_at = now;
         let are_refusing = state.record.guards.are_refusing(now);
@@ -72,7 +73,7 @@ impl StackHealth {
     /// Reads the state of the links, unless another core has just done so.
     pub(crate) fn poll_links_if_due(&self) {
         let polled_at = self.state().polled_at;
-        if polled_at + Duration::from_millis(limits::POLL_MS / 2) <= time::now() {
+        if polled_at + Duration::from_millis(limits::POLL_MS / 2) <= time::cached_now() {
             self.poll_links();
         }
     }
@@ -83,12 +84,12 @@ impl StackHealth {
     }
 
     pub(crate) fn verdicts(&self) -> Verdicts {
-        self.state().record.verdicts(time::now())
+        self.state().record.verdicts(time::cached_now())
     }
 
     /// Returns the pace to which the guards keep all new circuits, if any.
     pub(crate) fn pace(&self) -> Option<CircuitPace> {
-        self.state().record.guards.pace(self.chooses_guards, time::now())
+        self.state().record.guards.pace(self.chooses_guards, time::cached_now())
     }
 
     /// Whether a guard has refused all circuits for some seconds, and no other takes them.
@@ -98,7 +99,7 @@ impl StackHealth {
 
     /// Whether a guard is silent, and no other has created a circuit since.
     pub(crate) fn are_guards_silent(&self) -> bool {
-        self.state().record.guards.are_silent(time::now())
+        self.state().record.guards.are_silent(time::cached_now())
     }
 
     /// Returns the time after which a build is late.
@@ -110,19 +111,19 @@ impl StackHealth {
     /// the index of the last hop whose outcome the caller reports.
     pub(crate) fn begin_build(&self, guard: &Ed25519Identity) -> Option<usize> {
         let record = &mut self.state().record;
-        record.guards.take_circuit(guard, time::now()).then(|| record.hops.last_judged_hop())
+        record.guards.take_circuit(guard, time::cached_now()).then(|| record.hops.last_judged_hop())
     }
 
     pub(crate) fn note_unreachable(&self, guard: Ed25519Identity) {
-        self.state().record.guards.note_unreachable(guard, time::now());
+        self.state().record.guards.note_unreachable(guard, time::cached_now());
     }
 
     pub(crate) fn note_overdue(&self, path: &[Ed25519Identity], hop: usize) {
-        self.state().record.hops.note_overdue(path, hop, time::now());
+        self.state().record.hops.note_overdue(path, hop, time::cached_now());
     }
 
     pub(crate) fn note_failed(&self, path: &[Ed25519Identity], hop: usize) {
-        self.state().record.note_failed(path, hop, time::now());
+        self.state().record.note_failed(path, hop, time::cached_now());
     }
 
     /// Returns whether the circuit is among the slowest through its guard, and should be given up.
@@ -132,12 +133,12 @@ impl StackHealth {
         time: Duration,
         is_trial: bool,
     ) -> bool {
-        self.state().record.hops.note_built(path, time, is_trial, time::now())
+        self.state().record.hops.note_built(path, time, is_trial, time::cached_now())
     }
 
     /// Returns a relay that is due for a trial. A healthy guard sends something within `quiet_max`.
     pub(crate) fn take_trial(&self, quiet_max: Duration) -> Option<HopPosition> {
-        self.state().record.take_trial(quiet_max, time::now())
+        self.state().record.take_trial(quiet_max, time::cached_now())
     }
 
     fn state(&self) -> MutexGuard<'_, HealthState> {

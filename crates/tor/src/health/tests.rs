@@ -9,6 +9,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_runtime::first_hop::FirstHop;
 use rustbalance_runtime::half_open::SecondLink;
+use rustbalance_types::clock;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::guards::GuardLink;
@@ -69,7 +70,7 @@ fn each_seed(test: impl Fn(&mut World)) {
         std::env::var("RUSTBALANCE_TEST_SEED").map_or(0, |seed| seed.parse().unwrap_or(0));
     for seed in first..first + 12 {
         println!("seed {seed}");
-        let now = Instant::now();
+        let now = clock::now();
         let hop =
             |guard| FirstHop { relay: Some([guard; 32]), is_guard: true, ..FirstHop::default() };
         let mut world = World {
@@ -323,7 +324,7 @@ fn a_hop_that_a_client_has_named_counts_against_no_relay() {
     for (layers, stem) in [(0, &[0, 30, 31][..]), (1, &[0, 10, 30]), (2, &[0, 10, 20, 30])] {
         let stem: Vec<_> = stem.iter().copied().map(id).collect();
         let mut health = RelayHealth::new(layers);
-        let now = Instant::now();
+        let now = clock::now();
         assert!(health.hops.last_judged_hop() < stem.len());
         for _ in 0..100 {
             health.hops.note_overdue(&stem, stem.len(), now);

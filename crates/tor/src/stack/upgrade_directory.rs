@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use rustbalance_link::CoreRuntime;
 use rustbalance_runtime::{self as runtime, open_links};
+use rustbalance_types::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tor_chanmgr::ChanMgr;
@@ -151,9 +152,9 @@ async fn fetch(fetcher: &Directory) -> Result<(), DownloadError> {
         }
     };
     let completion = async {
-        let mut progress = DownloadProgress::new(received_bytes(), Instant::now());
+        let mut progress = DownloadProgress::new(received_bytes(), clock::now());
         while !fetcher.is_complete() {
-            if let Some(problem) = progress.check(received_bytes(), Instant::now()) {
+            if let Some(problem) = progress.check(received_bytes(), clock::now()) {
                 let failures = runtime::connect_attempts().failures;
                 return Err(
                     network::unreachable(failures).map_or(problem, DownloadError::Unreachable)
@@ -243,12 +244,14 @@ impl StateMgr for NoStorage {
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_types::clock;
+
     use super::{DownloadError, DownloadProgress, Duration, Instant};
 
     /// Returns the second in which a download is given up, and the reason. `bytes` gives the bytes
     /// that the open links have received by each second.
     fn end(bytes: impl Fn(u64) -> u64) -> (u64, DownloadError) {
-        let start = Instant::now();
+        let start = clock::now();
         let mut progress = DownloadProgress::new(bytes(0), start);
         let check = |second| {
             Some((second, progress.check(bytes(second), start + Duration::from_secs(second))?))

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use rustbalance_types::clock;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -27,7 +28,7 @@ fn backed_off(now: Instant) -> Turns {
 
 #[test]
 fn polls_come_last_and_one_has_its_turn_after_so_many_others() {
-    let start = Instant::now();
+    let start = clock::now();
     let mut turns = backed_off(start);
     let mut poll = wait(&mut turns, Purpose::Look, start);
     let mut clients = vec![wait(&mut turns, Purpose::Rendezvous, start)];
@@ -50,7 +51,7 @@ fn polls_come_last_and_one_has_its_turn_after_so_many_others() {
 
 #[test]
 fn points_come_first_then_uploads_each_in_order_then_the_newest_rendezvous() {
-    let start = Instant::now();
+    let start = clock::now();
     let mut turns = backed_off(start);
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
     // The requests of a loaded service that loses a point, in order.
@@ -79,7 +80,7 @@ fn points_come_first_then_uploads_each_in_order_then_the_newest_rendezvous() {
 
 #[test]
 fn a_full_row_of_clients_drops_the_oldest_and_the_others_go_on() {
-    let start = Instant::now();
+    let start = clock::now();
     let at = |ms: usize| start + Duration::from_millis(ms as u64);
     let mut turns = backed_off(start);
     let mut waiting: Vec<_> = (1..=limits::RENDEZVOUS_TURNS_MAX + 1)
@@ -101,7 +102,7 @@ fn a_full_row_of_clients_drops_the_oldest_and_the_others_go_on() {
 /// Five clients a second for a minute, during an upgrade, and then none.
 #[test]
 fn no_turn_goes_to_a_client_that_has_left() {
-    let (start, mut turns) = (Instant::now(), Turns::default());
+    let (start, mut turns) = (clock::now(), Turns::default());
     turns.set_share(Some(GuardShare::Old(0)), start);
     let (mut waiting, mut waited) = (Vec::new(), Vec::new());
     for ms in (0..120_000).step_by(10) {
@@ -119,7 +120,7 @@ fn no_turn_goes_to_a_client_that_has_left() {
 
 #[test]
 fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
-    let (start, mut turns) = (Instant::now(), Turns::default());
+    let (start, mut turns) = (clock::now(), Turns::default());
     turns.set_share(Some(GuardShare::New(0)), start);
     let mut uploads: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
     let _polls: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Look, start)).collect();
@@ -137,7 +138,7 @@ fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
 
 #[test]
 fn clients_delay_the_uploads_of_many_services_by_a_bounded_number_of_turns() {
-    let (start, mut turns) = (Instant::now(), Turns::default());
+    let (start, mut turns) = (clock::now(), Turns::default());
     turns.set_share(Some(GuardShare::New(0)), start);
     let _uploads: Vec<_> = (0..400).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
     let mut clients = Vec::new();
@@ -152,7 +153,7 @@ fn clients_delay_the_uploads_of_many_services_by_a_bounded_number_of_turns() {
 
 #[test]
 fn a_longer_pause_gives_no_new_turn_and_the_end_of_the_pace_lets_all_go() {
-    let start = Instant::now();
+    let start = clock::now();
     let mut turns = backed_off(start);
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX);
     turns.set_guard_pace(Some(CircuitPace { burst: 1, pause }), start);
@@ -178,7 +179,7 @@ fn greedy(pace: &mut CircuitRate, from: Instant, seconds: u64) -> Vec<Instant> {
 
 #[test]
 fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
-    let start = Instant::now();
+    let start = clock::now();
     let burst = (limits::GUARD_CREATES_BURST - limits::GUARD_CREATES_RESERVE) / 2;
     let [mut old, mut new] = [GuardShare::Old(burst), GuardShare::New(burst)]
         .map(|share| CircuitRate::new(CircuitPace { burst, pause: share.pause() }, start));
@@ -204,7 +205,7 @@ fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
 
 #[test]
 fn what_a_guard_allows_comes_back_and_is_not_known_after_another_process() {
-    let start = Instant::now();
+    let start = clock::now();
     let at = |seconds| start + Duration::from_secs(seconds);
     let mut allowance = GuardAllowance::new(start);
     allowance.update(50, start);
@@ -221,7 +222,7 @@ fn what_a_guard_allows_comes_back_and_is_not_known_after_another_process() {
 
 #[test]
 fn a_share_that_ends_lets_all_go_that_wait() {
-    let start = Instant::now();
+    let start = clock::now();
     let mut turns = Turns::default();
     turns.set_share(Some(GuardShare::Old(1)), start);
     assert!(matches!(turns.ask(Purpose::Rendezvous, start, start), Turn::Now));

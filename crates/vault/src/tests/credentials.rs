@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use rustbalance_types::clock;
 use tor_cert::Ed25519Cert;
 use tor_checkable::{SelfSigned as _, Timebound as _};
 use tor_hscrypto::time::TimePeriod;
@@ -190,8 +191,8 @@ fn files_that_are_changed_at_random_do_no_harm() {
     let seed = if seconds.is_some() { rand::random() } else { 1 };
     let mut random = rand::rngs::SmallRng::seed_from_u64(seed);
     let good = file(&MasterKey::generate());
-    let (begun, mut tried, mut taken) = (std::time::Instant::now(), 0_u32, 0_u32);
-    while begun.elapsed() < span {
+    let (begun, mut tried, mut taken) = (clock::now(), 0_u32, 0_u32);
+    while clock::since(begun) < span {
         let mut bytes = good[..good.len() - 32].to_vec();
         for _ in 0..random.random_range(1..4) {
             // Mostly the header, which is the part that has a meaning.

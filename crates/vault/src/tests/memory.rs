@@ -12,8 +12,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::SystemTime;
 
+use rustbalance_types::clock;
 use tor_hscrypto::time::TimePeriod;
 use zeroize::Zeroizing;
 
@@ -122,7 +122,7 @@ fn publish(key: &MasterKey) {
     for period in periods() {
         let public = PublicPeriod::of(key.onion_address(), period).expect("it is an address");
         let credentials = key.period(public).expect("it can be blinded");
-        credentials.certificate(SystemTime::now()).expect("a certificate");
+        credentials.certificate(clock::wall()).expect("a certificate");
     }
     let from = periods().nth(1).and_then(|period| period.range().ok()).expect("a range").start;
     let window = Window::new(from, 3, 1440, 720).expect("it is in range");

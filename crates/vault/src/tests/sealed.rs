@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_types::testing::skipped;
 
 use super::private_directory;
@@ -116,10 +117,10 @@ fn too_much_work_is_refused_before_memory_is_taken() {
     let more = format!("{} 21", line.strip_suffix(" 4").expect("2^4"));
     let at = text.find(line).expect("it is there");
     let bytes = [&sealed[..at], more.as_bytes(), &sealed[at + line.len()..]].concat();
-    let before = std::time::Instant::now();
+    let before = clock::now();
     assert_eq!(open("right", &bytes), Err(SealedError::Work(21)));
     // 2^21 takes five seconds on a fast machine.
-    assert!(before.elapsed() < Duration::from_secs(1));
+    assert!(clock::since(before) < Duration::from_secs(1));
 }
 
 /// A file for us alone.

@@ -4,6 +4,8 @@
 //!   Engine <-- Link: a delay each way --> Path: Relay, Relay, ..., Client
 //! ```
 
+#![expect(clippy::disallowed_methods, reason = "the simulated clock needs an origin")]
+
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

@@ -10,12 +10,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::{Form, FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
+use rustbalance_types::clock;
 
 use super::refusal::Refusal;
 use super::site::Site;
@@ -68,7 +68,7 @@ impl FromRequestParts<Arc<Site>> for Operator {
                 false => Err(site.guesses.refuse_after_delay().await),
             };
         }
-        let now = Instant::now();
+        let now = clock::now();
         let key = site.login_key(&parts.headers).ok_or_else(Refusal::unauthorized)?;
         // `touch` marks the login as used. It returns the login's CSRF token, or `None` if the
         // login is unknown or has expired.
@@ -88,7 +88,7 @@ impl FromRequestParts<Arc<Site>> for Browser {
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Redirect> {
         let browser = site.login_key(&parts.headers).and_then(|key| {
-            let csrf = site.logins.touch(&key, Instant::now())?;
+            let csrf = site.logins.touch(&key, clock::now())?;
             Some(Browser { key, csrf })
         });
         browser.ok_or_else(|| Redirect::to("/login"))
@@ -107,7 +107,7 @@ impl FromRequest<Arc<Site>> for FormFields {
         let fields = parse_form(Request::from_parts(parts, body)).await;
         let fields = fields.map_err(|refusal| refusal.into_response())?;
         let sent = sent.as_ref().or_else(|| fields.get(CSRF_FIELD)).map_or("", String::as_str);
-        match site.logins.is_valid_csrf(&browser.key, sent, Instant::now()) {
+        match site.logins.is_valid_csrf(&browser.key, sent, clock::now()) {
             true => Ok(FormFields { browser, fields }),
             false => Err(csrf_refusal().into_response()),
         }
@@ -148,7 +148,7 @@ impl Site {
     pub(super) async fn authorize_metrics(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         if bearer_token(headers).is_none() {
             let key = self.login_key(headers);
-            let login = key.and_then(|key| self.logins.touch(&key, Instant::now()));
+            let login = key.and_then(|key| self.logins.touch(&key, clock::now()));
             return login.map(drop).ok_or_else(Refusal::unauthorized);
         }
         match self.has_token(headers) {
@@ -212,14 +212,16 @@ impl FromRequestParts<Arc<Site>> for LocalRequest {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use crate::limits;
     use crate::serving::http::guesses::Guesses;
 
     #[test]
     fn wrong_tokens_wait_longer_and_longer_and_time_makes_good() {
-        let (guesses, start) = (Guesses::default(), Instant::now());
+        let (guesses, start) = (Guesses::default(), clock::now());
         for _ in 0..limits::HTTP_GUESSES_BURST {
             assert_eq!(guesses.next_delay(start), Some(Duration::ZERO));
         }

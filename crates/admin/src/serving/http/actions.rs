@@ -5,10 +5,10 @@
 //! does not repeat the command.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::State;
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use rustbalance_types::clock;
 
 use super::access::FormFields;
 use super::pages::{self, ActionNotice, Confirmation};
@@ -170,6 +170,6 @@ fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
 
 /// Store `notice` with the browser's login, and redirect to the dashboard, which shows it.
 fn redirect(site: &Site, fields: &FormFields, notice: ActionNotice) -> Response {
-    site.logins.set_notice(&fields.browser.key, notice, Instant::now());
+    site.logins.set_notice(&fields.browser.key, notice, clock::now());
     Redirect::to("/").into_response()
 }

@@ -21,6 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
+use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::socket_file::SocketFile;
 use rustbalance_types::sync::Mutex;
@@ -76,7 +77,7 @@ pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<Op
     loop {
         let stream =
             next_connection(|| listener.accept(), "the dashboard's address", &repeats).await;
-        match open.register(Instant::now(), &close_all) {
+        match open.register(clock::now(), &close_all) {
             Some(guard) => {
                 runtime::spawn(serve_connection(stream, routes.clone(), guard));
             }
@@ -207,7 +208,7 @@ async fn answer_requests(
         let answer = async move {
             let Ok::<Response, Infallible>(response) = response_future.await;
             if response.extensions().get::<EndlessBody>().is_none() {
-                guard.set_idle_since(Some(Instant::now()));
+                guard.set_idle_since(Some(clock::now()));
             }
             Ok::<_, Infallible>(response)
         };
@@ -267,8 +268,9 @@ async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<(
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
+    use rustbalance_types::clock;
     use tokio_util::sync::CancellationToken;
 
     use super::{ConnectionGuard, OpenConnections};
@@ -278,7 +280,7 @@ mod tests {
     fn the_longest_idle_connection_makes_room_and_one_with_a_request_never() {
         let open = Arc::new(OpenConnections::default());
         let end = CancellationToken::new();
-        let start = Instant::now();
+        let start = clock::now();
         let at = |n: usize| start + Duration::from_millis(n as u64);
         let enter = |n| open.register(at(n), &end);
         let connections: Vec<ConnectionGuard> =

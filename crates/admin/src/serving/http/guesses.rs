@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 
 use super::refusal::Refusal;
@@ -25,7 +26,7 @@ impl Guesses {
     /// Count a wrong token, wait for its delay, and return a 401 answer. If the delay would be too
     /// long, return a 429 answer at once.
     pub(super) async fn refuse_after_delay(&self) -> Refusal {
-        match self.next_delay(Instant::now()) {
+        match self.next_delay(clock::now()) {
             Some(wait) => {
                 tokio::time::sleep(wait).await;
                 tracing::debug!("a wrong token was shown to the dashboard");

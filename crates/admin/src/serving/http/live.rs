@@ -9,12 +9,13 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use rustbalance_types::clock;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -37,7 +38,7 @@ pub(super) async fn refresh(site: &Site) {
         if sampled_at.is_none_or(|at| now.saturating_duration_since(at) >= sample_interval) {
             let status = site.source.full_status();
             let mut history = site.history.lock();
-            history.note_full(SystemTime::now(), &status.process, &status.extension);
+            history.note_full(clock::wall(), &status.process, &status.extension);
             sampled_at = Some(now);
         }
         if site.live.snapshot.receiver_count() > 0 {
@@ -73,7 +74,7 @@ impl PageFeed {
         self.site.live.shutdown.run_until_cancelled(self.snapshots.changed()).await?.ok()?;
         if let Some(key) = &self.login {
             // Counts as a use of the login, and ends the stream if the login has ended.
-            self.site.logins.touch(key, Instant::now())?;
+            self.site.logins.touch(key, clock::now())?;
         }
         let snapshot = self.snapshots.borrow_and_update().clone();
         Some((Ok(snapshot), self))

@@ -116,6 +116,8 @@ impl Logins {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rustbalance_types::clock;
+
     use super::Logins;
     use crate::limits;
     use crate::serving::http::pages::ActionNotice;
@@ -128,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_login_ends_when_it_is_not_used_and_at_its_greatest_age() {
-        let (logins, start) = (Logins::default(), Instant::now());
+        let (logins, start) = (Logins::default(), clock::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let key = begin(&logins, start);
         let idle = limits::HTTP_LOGIN_IDLE_SECONDS;
@@ -142,7 +144,7 @@ mod tests {
 
     #[test]
     fn one_more_login_than_there_may_be_ends_the_one_that_was_not_used_for_longest() {
-        let (logins, start) = (Logins::default(), Instant::now());
+        let (logins, start) = (Logins::default(), clock::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let first = begin(&logins, start);
         let second = begin(&logins, at(1));
@@ -158,7 +160,7 @@ mod tests {
 
     #[test]
     fn each_login_has_a_csrf_token_and_notices_of_its_own_and_ends_alone() {
-        let (logins, now) = (Logins::default(), Instant::now());
+        let (logins, now) = (Logins::default(), clock::now());
         let (one, other) = (begin(&logins, now), begin(&logins, now));
         let csrf = logins.touch(&one, now).expect("it has begun");
         assert!(logins.is_valid_csrf(&one, &csrf, now));

@@ -26,6 +26,7 @@ mod words;
 use std::time::SystemTime;
 
 use maud::{DOCTYPE, Markup, html};
+use rustbalance_types::clock;
 
 use self::csrf::csrf_field;
 pub use self::history::History;
@@ -129,7 +130,7 @@ fn dashboard_page(
             }
             None => {}
         }
-        main #live .reloads[reloads] { (content(view, extension, csrf, SystemTime::now())) }
+        main #live .reloads[reloads] { (content(view, extension, csrf, clock::wall())) }
     };
     page("Dashboard", &head, &body)
 }
@@ -141,7 +142,7 @@ pub fn live(view: &PageView<'_>) -> String {
 
 /// As [`live`], with the parts that need the further fields of the status.
 pub(super) fn full_live(view: &PageView<'_>, extension: &StatusExtension) -> String {
-    content(view, extension, "", SystemTime::now()).into_string()
+    content(view, extension, "", clock::wall()).into_string()
 }
 
 /// Renders the login page, which asks for the admin token. `problem` says why the last attempt

@@ -11,6 +11,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use futures::FutureExt as _;
+use rustbalance_types::clock;
 
 use super::access::{Browser, FormFields, parse_form};
 use super::frame::{self, ListenerKind};
@@ -74,7 +75,7 @@ pub(super) async fn catch_panic(request: Request, next: Next) -> Response {
 
 /// `GET /`
 async fn dashboard(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
-    let notice = site.logins.take_notice(&browser.key, Instant::now());
+    let notice = site.logins.take_notice(&browser.key, clock::now());
     site.with_view(|view, extension| {
         Html(pages::full_dashboard(view, extension, &browser.csrf, notice.as_ref()).into_string())
     })
@@ -103,7 +104,7 @@ async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
     };
     let presented = fields.get("token").map_or("", |text| text.trim());
     if Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
-        let cookie = site.set_cookie_value(&site.logins.begin(Instant::now()));
+        let cookie = site.set_cookie_value(&site.logins.begin(clock::now()));
         return ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response();
     }
     let refusal = site.guesses.refuse_after_delay().await;
@@ -124,7 +125,7 @@ async fn logout(State(site): State<Arc<Site>>, fields: FormFields) -> impl IntoR
 
 /// `GET /readyz`: whether a new client gets through to every service. The answer names no cause.
 async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
-    match site.is_ready(Instant::now()) {
+    match site.is_ready(clock::now()) {
         true => (StatusCode::OK, "ready\n"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
     }

@@ -2,7 +2,7 @@
 //! replies to the three questions, the total traffic, details of the process and its cluster, and
 //! current problems.
 
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
@@ -12,6 +12,7 @@ use rustbalance_admin::status::{
     ClusterStatus, KeysState, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
     ServiceStatusExtension,
 };
+use rustbalance_types::clock;
 
 use crate::limits;
 use crate::status::bytes;
@@ -93,7 +94,7 @@ fn truncated_line(text: &str, columns: usize, style: Style, palette: Palette) ->
 fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width).saturating_sub(QUESTION_COLUMNS);
     let replies_max = if area.height >= LARGE_SCREEN_LINES { 3 } else { 1 };
-    let replies = questions::replies(&sample.status, &sample.extension, SystemTime::now());
+    let replies = questions::replies(&sample.status, &sample.extension, clock::wall());
     let mut lines = Vec::new();
     for reply in replies.iter().take(replies_max) {
         let style = palette.tone(match reply.grade {

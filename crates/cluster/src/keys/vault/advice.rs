@@ -21,7 +21,7 @@ fn is_locked(service: &LocalService) -> bool {
 impl ClusterVault {
     /// Whether this process has just started, and another node may be about to send it keys for a
     /// locked service. If that node were restarted meanwhile, the cluster could lose those keys.
-    /// `now` is the time of [`crate::clock::now`].
+    /// `now` is the time of [`rustbalance_types::clock::boot_time`].
     pub fn expects_keys(&self, now: Duration) -> bool {
         let services = self.keys.local_services();
         let me = self.me();

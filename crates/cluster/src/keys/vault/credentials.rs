@@ -11,16 +11,16 @@
 //! A node whose own sealed master key is locked *borrows* such credentials: it keeps them in
 //! memory, and goes on asking for the master key.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rustbalance_types::clock;
 use rustbalance_vault::transfer::{ReceiverKey, seal};
 use rustbalance_vault::{Credentials, KeysKind};
 
 use super::record::Applicant;
 use super::{ClusterVault, LocalService, VaultState};
-use crate::clock;
 use crate::command::Name32;
 use crate::keys::{Handed, NotGiven};
 use crate::protocol::vault::{
@@ -37,7 +37,7 @@ impl VaultState {
         }
         let until = service.keys.until().and_then(|until| until.duration_since(UNIX_EPOCH).ok());
         let until_ms = until.and_then(|until| u64::try_from(until.as_millis()).ok()).unwrap_or(0);
-        if until_ms > clock::wall_ms() && !self.record.is_locked_by_command(&service.onion) {
+        if until_ms > clock::unix_ms() && !self.record.is_locked_by_command(&service.onion) {
             HeldKeys::Credentials(until_ms)
         } else {
             HeldKeys::Nothing
@@ -111,7 +111,7 @@ impl ClusterVault {
             return false;
         }
         // With credentials for later periods only, this node would neither publish nor ask again.
-        let now = SystemTime::now();
+        let now = clock::wall();
         let mut ranges = credentials.window().periods().filter_map(|period| period.range().ok());
         if !ranges.any(|range| range.contains(&now)) {
             return false;

@@ -20,14 +20,13 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::seal;
 use rustbalance_vault::{KeysKind, ServiceKeys};
 
 use super::record::Applicant;
 use super::{ClusterVault, LocalService, VaultState};
-use crate::clock;
 use crate::command::Name32;
 use crate::keys::{Handed, NotGiven};
 use crate::limits::{
@@ -52,7 +51,7 @@ const LONG_PAUSE: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
 
 /// Whether a timestamp from another node is plausible: not too far ahead of our clock.
 pub(super) fn is_plausible(at_ms: u64) -> bool {
-    at_ms <= clock::wall_ms().saturating_add(VAULT_CLOCK_AHEAD_MS_MAX)
+    at_ms <= clock::unix_ms().saturating_add(VAULT_CLOCK_AHEAD_MS_MAX)
 }
 
 impl ClusterVault {
@@ -62,7 +61,7 @@ impl ClusterVault {
         let is_strict = self.keys.is_strict();
         let (me, state) = (self.me(), self.state());
         let record = &state.record;
-        let now = SystemTime::now();
+        let now = clock::wall();
         let held = |service: &LocalService| (service.onion.clone(), state.held_keys(service));
         VaultReport {
             name: self.host.name.clone(),
@@ -148,7 +147,7 @@ impl ClusterVault {
                     1 => Duration::ZERO,
                     4.. => LONG_PAUSE,
                     _ if result.is_err() || state.request.is_some() => SHORT_PAUSE,
-                    _ => clock::until_next(Duration::from_secs(VAULT_REPORT_SECONDS)),
+                    _ => crate::ticks::until_next(Duration::from_secs(VAULT_REPORT_SECONDS)),
                 }
             };
             let _ = tokio::time::timeout(pause, call_now.notified()).await;
@@ -484,7 +483,7 @@ impl VaultState {
         let request = theirs.request.as_ref()?;
         let address = theirs.address;
         let peer = self.peers.get_mut(&machine)?;
-        let now = clock::now();
+        let now = clock::boot_time();
         // The code identifies the request. The operator enters it to approve the request.
         let code = request.code(machine, address);
         let pause = |sent_code: &String| if *sent_code == code { LONG_PAUSE } else { SHORT_PAUSE };

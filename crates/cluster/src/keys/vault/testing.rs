@@ -3,10 +3,11 @@
 //! another node had an effect.
 
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::{ClientEntries, ClientEntry, generate};
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
@@ -14,7 +15,6 @@ use rustbalance_vault::transfer::{ReceiverKey, seal};
 use rustbalance_vault::{KeysKind, Locked, MasterKey, ServiceKeys};
 
 use super::{ClusterVault, LocalKeys, LocalService, LockOrWipe, VaultHost};
-use crate::clock;
 use crate::command::Name32;
 use crate::keys::join::Keeper;
 use crate::keys::join::tests::Shop;
@@ -113,7 +113,7 @@ impl TestVault {
             false => ServiceKeys::Locked(Locked {
                 address: master.onion_address(),
                 kind: KeysKind::Master,
-                since: SystemTime::now(),
+                since: clock::wall(),
                 all: true,
                 stored: None,
             }),
@@ -142,7 +142,7 @@ impl TestVault {
     /// `receiver` has acted on the message. `row` selects the message: it names a row of the table
     /// "Who may send what" in `docs/cluster.md`.
     pub(crate) async fn has_effect(&self, row: &str, receiver: &TestVault) -> bool {
-        let at_ms = receiver.vault.state().timestamp().max(clock::wall_ms()) + 1;
+        let at_ms = receiver.vault.state().timestamp().max(clock::unix_ms()) + 1;
         // A client name or machine key that the receiver can learn only from this message.
         let marker = Name32(rand::random());
         match row {

@@ -3,9 +3,9 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
@@ -126,7 +126,7 @@ fn derived_from(master: &MasterKey, window: Window) -> ServiceKeys {
 }
 
 fn window() -> Window {
-    Window::new(SystemTime::now(), 2, 1440, 720).expect("it is in range")
+    Window::new(clock::wall(), 2, 1440, 720).expect("it is in range")
 }
 
 fn start_vault(number: u8, state_dir: &TempDir, keys: &Arc<MemoryKeys>) -> ClusterVault {
@@ -193,7 +193,7 @@ impl TestNode {
         self.keys.set(ServiceKeys::Locked(Locked {
             address: before.onion_address(),
             kind: before.kind(),
-            since: SystemTime::now(),
+            since: clock::wall(),
             all: true,
             stored: None,
         }));
@@ -259,7 +259,7 @@ fn credentials_outlive_a_rolling_restart_and_all_nodes_ask_for_an_unlock() {
         call_all(&nodes);
         assert!(nodes[at].has_credentials() && !nodes[at].expects_keys(0), "{at}");
     }
-    assert!(nodes[0].keys.get().has_borrowed_credentials(SystemTime::now()));
+    assert!(nodes[0].keys.get().has_borrowed_credentials(clock::wall()));
     assert_eq!(nodes[1].vault.is_peer_locked(nodes[0].me()), Some(false));
     for node in &nodes {
         assert_eq!(node.vault.unlock_deadline(&onion), Some(until));
@@ -327,7 +327,7 @@ fn credentials_of_another_key_or_another_time_are_not_taken() {
     };
     assert!(!is_taken(derived_from(&MasterKey::generate(), window())));
     let week = Duration::from_secs(7 * 24 * 3600);
-    for from in [SystemTime::now() - week, SystemTime::now() + week] {
+    for from in [clock::wall() - week, clock::wall() + week] {
         let window = Window::new(from, 2, 1440, 720).expect("it is in range");
         assert!(!is_taken(derived_from(&master, window)), "{from:?}");
     }
@@ -343,7 +343,7 @@ fn a_node_vouches_for_no_later_credentials_than_it_has_sent() {
     first.restart();
     second.call(&first);
     assert!(first.has_credentials());
-    let longer = Window::new(SystemTime::now(), 5, 1440, 720).expect("it is in range");
+    let longer = Window::new(clock::wall(), 5, 1440, 720).expect("it is in range");
     first.keys.set(derived_from(&master, longer));
     second.restart();
     first.call(&second);
@@ -421,6 +421,6 @@ fn a_record_that_cannot_be_written_is_warned_of_once() {
     std::fs::remove_dir_all(node.state_dir.path()).expect("the directory is ours");
     node.vault.note_evicted(identity(2).public());
     (0..3).for_each(|_| node.vault.store());
-    let later = std::time::Instant::now() + Duration::from_secs(3600);
+    let later = clock::now() + Duration::from_secs(3600);
     assert_eq!(node.vault.store_failures.say_at(later).map(|left_out| left_out.0), Some(2));
 }

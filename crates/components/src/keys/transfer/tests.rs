@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use rustbalance_cluster::keys::Handed;
 use rustbalance_onion::ServiceSettings;
 use rustbalance_proxy::config::CircuitLimits;
 use rustbalance_proxy::passed::PassedSockets;
+use rustbalance_types::clock;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{Credentials, KeysKind, MasterKey, Window};
 use tokio::sync::watch;
@@ -56,7 +57,7 @@ fn master(key: &MasterKey) -> Handed {
 
 /// Credentials for so many time periods, as they come.
 fn credentials(key: &MasterKey, periods: u32) -> Handed {
-    let window = Window::new(SystemTime::now(), periods, 1440, 720).expect("it is in range");
+    let window = Window::new(clock::wall(), periods, 1440, 720).expect("it is in range");
     let credentials = Credentials::derive(key, window).expect("they can be derived");
     let contents = Zeroizing::new(credentials.as_bytes().to_vec());
     Handed { service: "shop".to_owned(), kind: KeysKind::Credentials, contents }
@@ -121,14 +122,14 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
     keys.served()[0].set_keys(Arc::new(ServiceKeys::Locked(Locked {
         address: own.onion_address(),
         kind: KeysKind::Master,
-        since: SystemTime::now(),
+        since: clock::wall(),
         all: true,
         stored: None,
     })));
     let local = || keys.local_services().remove(0);
     assert!(local().takes_credentials);
     take(&keys, &credentials(&own, 30)).expect("they are right");
-    assert!(local().keys.has_borrowed_credentials(SystemTime::now()));
+    assert!(local().keys.has_borrowed_credentials(clock::wall()));
     assert!(local().needs_keys && !local().takes_credentials, "it asks for the master key alone");
     assert!(!directory.path().join("shop.periods").exists());
     keys.vault.drop_handed_over();

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rustbalance_types::clock;
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::sealed::{SealTo, seal_at_cost};
 use rustbalance_vault::unlock::Found;
@@ -82,7 +83,7 @@ fn credentials_are_kept_until_everything_is_locked() {
     let service = shut(&registry);
     let keys = Arc::clone(&service.keys.borrow());
     let address = keys.onion_address();
-    let window = Window::new(std::time::SystemTime::now(), 3, 1440, 720).expect("it is in range");
+    let window = Window::new(clock::wall(), 3, 1440, 720).expect("it is in range");
     let is_stored = || stored_credentials::load(directory.path(), "shut", address).is_some();
     vault.store_credentials(&service, &keys, Some(window));
     assert!(is_stored());

@@ -97,8 +97,8 @@ impl LinkConnection {
         connection.forwarding.framer = Framer::after_versions();
         connection.forwarding.tcp_fd = Some(tcp_fd);
         connection.multiplexer = Multiplexer::inherited();
-        connection.multiplexer.receive(&offer.cells, time::now(), &mut connection.parties);
-        connection.parties.transcript.ended_at = time::now().checked_sub(offer.age);
+        connection.multiplexer.receive(&offer.cells, time::cached_now(), &mut connection.parties);
+        connection.parties.transcript.ended_at = time::cached_now().checked_sub(offer.age);
         if offer.is_guard {
             connection.parties.observer.note_guard();
         }
@@ -288,7 +288,7 @@ impl LinkConnection {
             (command::PADDING | command::VERSIONS | command::VARIABLE.., _) => {}
             _ if is_guest => {
                 self.parties.observer.note_alive();
-                self.multiplexer.receive(cell.bytes, time::now(), &mut self.parties);
+                self.multiplexer.receive(cell.bytes, time::cached_now(), &mut self.parties);
             }
             (_, HandoverStep::Idle) => for_relay.extend_from_slice(cell.bytes),
             _ => return None,
@@ -302,7 +302,7 @@ impl LinkConnection {
         let mut state = Reader::from_slice(state);
         let length = state.take_u16().ok()?;
         let layer = RecordLayer::import(state.take(length.into()).ok()?)?;
-        self.multiplexer.import(state, GUEST, time::now(), &mut self.parties).ok()?;
+        self.multiplexer.import(state, GUEST, time::cached_now(), &mut self.parties).ok()?;
         let socket = self.stream.ring_socket().ok()?;
         let adopted = socket.adopt_beside(self.forwarding.tcp_fd.take()?).ok()?;
         self.forwarding.guest_socket = Some(std::mem::replace(socket, adopted));

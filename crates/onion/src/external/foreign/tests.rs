@@ -1,7 +1,8 @@
 //! What is taken from a descriptor that another service has signed.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_vault::MasterKey;
 use tor_linkspec::{EncodedLinkSpec, LinkSpecType};
 use tor_netdir::params::NetParameters;
@@ -48,7 +49,7 @@ fn a_descriptor_is_read_by_its_address_alone_and_nobody_elses_is() {
     let points: Vec<_> = (0..3).map(|number| (0, point(number))).collect();
     let address = master.onion_address();
     let own = PeriodKeys::derive(&master.into(), period).expect("any key can be blinded");
-    let now = SystemTime::now();
+    let now = clock::wall();
     let params = NetParameters::default();
     let keys = ForeignKeys::derive(address, period).expect("an address");
     for congestion_control in [Some(31), None] {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use rustbalance_types::clock;
 use rustbalance_types::counters::InstanceCounters;
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::extend::{CcRequest, CircRequestExt, SubprotocolRequest};
@@ -55,7 +56,7 @@ impl Served {
             directory: TestNetDirProvider::from(netdir),
             point: PointKeys::with_limit(introductions_max),
             relay: relay.expect("it has relays"),
-            now: Instant::now(),
+            now: clock::now(),
         }
     }
 

@@ -3,10 +3,9 @@
 //! was already replaced, or if its slot or its instance no longer exists. Such a point *lingers*:
 //! it stays open for clients that have an older descriptor.
 
-use std::time::Instant;
-
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 
 use super::Points;
@@ -59,7 +58,7 @@ impl Points {
     /// fails too often, or its time runs out first.
     async fn establish_lingering(&self, claim: PointClaim) {
         let mut retry = RetryState::new();
-        while !retry.gives_up_relay() && Instant::now() < claim.place().ends {
+        while !retry.gives_up_relay() && clock::now() < claim.place().ends {
             let established = async {
                 let relay = self.current_relay(&claim)?;
                 self.establish(None, &claim, &relay).await

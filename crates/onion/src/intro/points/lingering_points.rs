@@ -102,6 +102,8 @@ mod tests {
     use std::sync::Arc;
     use std::time::{Duration, Instant};
 
+    use rustbalance_types::clock;
+
     use super::LingeringPoints;
     use crate::intro_point::PointKeys;
     use crate::limits;
@@ -129,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_point_answers_until_no_descriptor_names_it() {
-        let (points, start) = (none(), Instant::now());
+        let (points, start) = (none(), clock::now());
         let (circuit, keys) = replace(&points, start);
         let end = start + Duration::from_secs(limits::POINT_LINGER_SECONDS);
         let before = end - Duration::from_millis(1);
@@ -143,7 +145,7 @@ mod tests {
 
     #[test]
     fn one_that_is_closed_or_can_tell_no_replay_is_of_no_use() {
-        let (points, now) = (none(), Instant::now());
+        let (points, now) = (none(), clock::now());
         let (closed, of_closed) = replace(&points, now);
         let (full, of_full) = replace(&points, now);
         let (other, of_other) = replace(&points, now);
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_grace_shortens_the_time_of_all_that_linger_and_never_lengthens_it() {
-        let (points, now) = (none(), Instant::now());
+        let (points, now) = (none(), clock::now());
         let retired = [replace(&points, now), replace(&points, now)];
         let end = now + Duration::from_secs(60);
         retired.iter().for_each(|(_, keys)| keys.end_by(end));
@@ -180,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_oldest_makes_room_when_there_are_too_many() {
-        let (points, now) = (none(), Instant::now());
+        let (points, now) = (none(), clock::now());
         let all: Vec<_> =
             (0..limits::POINTS_LINGERING_MAX).map(|_| replace(&points, now)).collect();
         assert!(all.iter().all(|(circuit, _)| is_held(circuit)));
@@ -194,7 +196,7 @@ mod tests {
 
     #[test]
     fn they_close_one_after_another_the_oldest_first() {
-        let (points, now) = (none(), Instant::now());
+        let (points, now) = (none(), clock::now());
         let all: Vec<_> = (0..3).map(|_| replace(&points, now)).collect();
         for closed in 1..=3 {
             assert!(points.close_oldest());

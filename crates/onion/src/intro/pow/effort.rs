@@ -189,7 +189,9 @@ fn needed_effort(suggested: u32, load: QueueLoad) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{EffortControl, QueueLoad, needed_effort};
     use crate::intro::pow::queue::{Priority, SharedEffortQueue};
@@ -198,7 +200,7 @@ mod tests {
     /// Returns the effort in each of `seconds` seconds, at a queue rate of 20 a second. `flood`
     /// maps the second and the suggested effort to the number of new clients and their effort.
     fn efforts(seconds: u64, flood: impl Fn(u64, u32) -> (u32, u32)) -> Vec<u32> {
-        let start = Instant::now();
+        let start = clock::now();
         let queue = SharedEffortQueue::new(20, 20, start);
         let mut control = EffortControl::new(0, start);
         let mut effort = 0;

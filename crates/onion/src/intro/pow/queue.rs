@@ -288,6 +288,8 @@ fn has_waited(arrived: Instant, ms: u64, now: Instant) -> bool {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rustbalance_types::clock;
+
     use super::{POW_QUEUE_MIN, POW_WAIT_MS_MAX, Priority, SharedEffortQueue};
 
     fn drain<T>(queue: &SharedEffortQueue<T>, now: Instant) -> Vec<T> {
@@ -296,7 +298,7 @@ mod tests {
 
     #[test]
     fn the_highest_effort_leaves_first_and_the_oldest_unless_its_client_is_about_to_leave() {
-        let start = Instant::now();
+        let start = clock::now();
         let queue = SharedEffortQueue::new(2, 3, start);
         for (client, effort) in [0, 8, 0, 100, 8, 0, 0].into_iter().enumerate() {
             queue.with(|queue| queue.push(client, Priority::of_claim(effort, 0), start));
@@ -310,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_refuses_without_its_lock_and_no_claim_evicts_a_verified_solution() {
-        let start = Instant::now();
+        let start = clock::now();
         let queue = SharedEffortQueue::new(1, 1, start);
         let paid = Priority::of_claim(8, 8);
         queue.with(|queue| (0..POW_QUEUE_MIN).for_each(|_| queue.push("flood", paid, start)));
@@ -332,7 +334,7 @@ mod tests {
     /// Returns how many clients of each kind are served in the last of some seconds, with a rate of
     /// 100 that is then set to `rate`.
     fn served(rate: u32, suggested: u32, paying: usize, unpaid: usize) -> [usize; 2] {
-        let start = Instant::now();
+        let start = clock::now();
         let queue = SharedEffortQueue::new(100, 100, start);
         queue.with(|queue| queue.set_rate(rate, start));
         let mut served = Vec::new();

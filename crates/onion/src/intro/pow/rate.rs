@@ -84,7 +84,9 @@ pub(super) fn next_auto_rate(rate: u32, carriers: u32, completions: Completions)
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use rustbalance_types::clock;
 
     use super::{Completions, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN, TokenBucket, next_auto_rate};
 
@@ -149,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_change_of_the_rate_neither_refills_a_bucket_nor_leaves_a_debt() {
-        let now = Instant::now();
+        let now = clock::now();
         let turns = |bucket: &mut TokenBucket| {
             std::iter::from_fn(|| (bucket.next_turn(now) == now).then(|| bucket.take(now))).count()
         };

@@ -65,11 +65,13 @@ impl PointRenewal {
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_types::clock;
+
     use super::{Duration, FloodSigns, Instant, PointRenewal};
 
     #[test]
     fn points_are_renewed_whenever_a_held_effort_is_outbid_and_a_new_descriptor_helps() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut renewal = PointRenewal::new(0);
         for (second, suggested, stuck_effort_max, can_renew, is_due, why) in [
             (0, 8, None, true, false, "another node is flooded"),
@@ -89,7 +91,7 @@ mod tests {
 
     #[test]
     fn after_a_swap_only_a_flood_that_goes_on_has_the_other_points_renewed() {
-        let start = Instant::now();
+        let start = clock::now();
         let at = |second| start + Duration::from_secs(second);
         // The effort leaves 0 in second 100.
         for (swapped, congested_until, due) in

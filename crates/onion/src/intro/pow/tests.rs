@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use rustbalance_types::clock;
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_cell::relaycell::hs::pow::ProofOfWork;
@@ -64,14 +65,7 @@ impl<'a> PowProcess<'a> {
         let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));
         let relay = OwnedCircTarget::from_circ_target(&netdir.relays().next().expect("a relay"));
         let control = PowControl::new("main", state.join("pow-main"), crate::FileMask::default());
-        PowProcess {
-            service,
-            control,
-            period,
-            directory: netdir.into(),
-            relay,
-            now: Instant::now(),
-        }
+        PowProcess { service, control, period, directory: netdir.into(), relay, now: clock::now() }
     }
 
     /// Its defence.
@@ -174,7 +168,7 @@ fn a_client_reads_the_puzzle_and_the_highest_effort_of_all_nodes() {
     drop(process);
     period.puzzle = Some(puzzle);
     let (offer, params) = (Offer { congestion_control: None }, NetParameters::default());
-    let (points, now) = ([(0, point(1))], SystemTime::now());
+    let (points, now) = ([(0, point(1))], clock::wall());
     let built = build(&period, &points, 1, &offer, &params, now, &mut rand::rng());
     let read = period.read_keys().decrypt(built.expect("it is built").text());
     let read = read.expect("it is ours").dangerously_assume_timely();

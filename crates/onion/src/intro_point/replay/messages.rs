@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use digest::Digest as _;
 use futures::channel::oneshot;
 use rustbalance_runtime::{self as runtime, blocking};
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tor_llcrypto::d::Sha3_256;
@@ -132,7 +133,7 @@ impl SeenMessages {
     /// Records a message, and blocks until its tag is written. Returns whether it may be served.
     #[cfg(test)]
     pub(crate) fn accepts(&self, encrypted_body: &[u8]) -> bool {
-        self.insert(encrypted_body, Instant::now()).is_ok_and(TagWrite::block)
+        self.insert(encrypted_body, clock::now()).is_ok_and(TagWrite::block)
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -220,7 +221,7 @@ impl TagWrite {
     pub(crate) async fn allows_serving(&mut self) -> bool {
         let Some(write) = self.0.take() else { return true };
         let (may_serve, deadline) = *write;
-        let wait_max = deadline.saturating_duration_since(runtime::time::now());
+        let wait_max = deadline.saturating_duration_since(runtime::time::cached_now());
         !matches!(runtime::timeout(wait_max, may_serve).await, Ok(Ok(false)))
     }
 
@@ -292,9 +293,10 @@ mod tests {
     use std::io::Write as _;
     use std::path::Path;
     use std::sync::Arc;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use rustbalance_runtime::blocking;
+    use rustbalance_types::clock;
     use rustbalance_types::no_follow;
     use rustbalance_vault::point_record::ENCRYPTED_BYTES;
 
@@ -355,7 +357,7 @@ mod tests {
         let file = empty_log();
         let seen = with_log(file.path());
         let stall = seen.cache.log();
-        let begun = Instant::now();
+        let begun = clock::now();
         let late = begun + Duration::from_millis(limits::TAG_WRITE_MS_MAX);
         let first = seen.insert(&message(0), begun).expect("the message is new");
         assert_eq!(first.0.map(|write| write.1), Some(late));
@@ -377,7 +379,7 @@ mod tests {
         let [old, new] = [(); 2].map(|()| with_log(file.path()));
         assert!(old.accepts(&message(1)));
         let stall = new.cache.log();
-        let now = Instant::now();
+        let now = clock::now();
         let writes = [0, 1, 2].map(|number| new.insert(&message(number), now).expect("new here"));
         drop(stall);
         assert_eq!(writes.map(super::TagWrite::block), [true, false, true]);

@@ -8,6 +8,7 @@ use std::sync::{Arc, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::RelayIds;
 
@@ -120,7 +121,7 @@ impl KnownPoint {
         }
         let state = self.state();
         let linger_time = if state.place.slot.is_some() { LINGER_TIME } else { Duration::ZERO };
-        !state.has_ended && !state.is_replaced && Instant::now() < state.place.ends + linger_time
+        !state.has_ended && !state.is_replaced && clock::now() < state.place.ends + linger_time
     }
 
     /// Takes the point out of its slot. It keeps answering at `instance` for [`LINGER_TIME`].
@@ -128,7 +129,7 @@ impl KnownPoint {
         let place = &mut self.state().place;
         place.instance = instance;
         if place.slot.take().is_some() {
-            place.ends = Instant::now() + LINGER_TIME;
+            place.ends = clock::now() + LINGER_TIME;
         }
     }
 

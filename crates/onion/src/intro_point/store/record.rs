@@ -13,8 +13,9 @@
 //! | 4 | the number of introductions after which the point is replaced |
 //! | 32, 32 | [`RecordTerms`] |
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::point_record::PLAIN_BYTES;
 use tor_bytes::Reader;
@@ -37,13 +38,13 @@ pub(super) struct RecordTerms {
 }
 
 fn now_seconds() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+    clock::unix_time().as_secs()
 }
 
 /// Returns the record of a point; `None` if the relay lacks an identity.
 pub(super) fn encode(point: &KnownPoint, terms: RecordTerms) -> Option<SecretBytes<PLAIN_BYTES>> {
     let PointPlace { instance, slot, ends } = point.place();
-    let ends_seconds = now_seconds() + ends.saturating_duration_since(Instant::now()).as_secs();
+    let ends_seconds = now_seconds() + ends.saturating_duration_since(clock::now()).as_secs();
     let fields: [&[u8]; 9] = [
         point.keys.seed.expose(),
         point.relay.ed_identity()?.as_bytes(),
@@ -78,7 +79,7 @@ pub(super) fn decode(record: &SecretBytes<PLAIN_BYTES>) -> Option<(KnownPoint, R
         ends_seconds += POINT_LINGER_SECONDS;
     }
     let longest = if slot.is_some() { POINT_LIFETIME_SECONDS_MAX } else { POINT_LINGER_SECONDS };
-    let ends = Instant::now() + Duration::from_secs(ends_seconds.checked_sub(now)?.min(longest));
+    let ends = clock::now() + Duration::from_secs(ends_seconds.checked_sub(now)?.min(longest));
     let keys = PointKeys::from_seed(SecretBytes::copied_from(seed), reader.take_u32().ok()?);
     keys.set_published();
     let terms = RecordTerms { boot: reader.extract().ok()?, clients: reader.extract().ok()? };

@@ -5,8 +5,9 @@ mod released;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 use rustbalance_vault::client_keys::generate;
 use rustbalance_vault::{Credentials, KeysKind, Locked, MasterKey, ServiceKeys, Window};
@@ -85,7 +86,7 @@ impl TestMachine {
 
     fn locked(&self) -> TestMachine {
         let address = self.keys.onion_address();
-        let since = SystemTime::now();
+        let since = clock::wall();
         let locked = Locked { address, kind: KeysKind::Master, since, all: true, stored: None };
         TestMachine { keys: Arc::new(ServiceKeys::Locked(locked)), ..self.clone() }
     }
@@ -119,7 +120,7 @@ impl TestProcess {
         let mut relay = RelayIds::builder();
         relay.ed_identity([7; 32].into()).rsa_identity([8; 20].into());
         let relay = relay.build().expect("both identities are set");
-        let ends = Instant::now() + Duration::from_secs(3600);
+        let ends = clock::now() + Duration::from_secs(3600);
         let place = PointPlace { instance: 0, slot: Some(slot), ends };
         let point = KnownPoint::new(PointKeys::with_limit(1000), relay, place);
         point.keys.set_published();
@@ -249,7 +250,7 @@ fn a_copy_has_no_points_and_a_backup_leaves_them_out() {
 fn a_point_that_has_ended_is_erased() {
     let reasons: [fn(&Service, &PointClaim); 5] = [
         |_, point| point.end(),
-        |service, _| service.retire_points(Instant::now() + Duration::from_secs(60)),
+        |service, _| service.retire_points(clock::now() + Duration::from_secs(60)),
         |service, _| service.set_roles(&[(service.local_instances()[0].clone(), Role::Replaced)]),
         |service, _| service.set_roles(&[(service.local_instances()[0].clone(), Role::Closed)]),
         |service, _| service.end_points().expect("the files can be removed"),
@@ -340,7 +341,7 @@ fn locked_keys_delay_reading_and_writing() {
 fn renewed_credentials_open_the_records_and_an_excerpt_does_not() {
     let (machine, _root) = machine();
     let ServiceKeys::Master(master) = &*machine.keys else { panic!("a machine has a master key") };
-    let now = SystemTime::now();
+    let now = clock::wall();
     let with = |periods| {
         let window = Window::new(now, periods, 1440, 720).expect("the numbers are in range");
         let credentials = Credentials::derive(master, window).expect("the key can be blinded");
@@ -368,7 +369,7 @@ fn in_an_upgrade_one_process_is_active_and_one_serves_a_message() {
         (by_old.join().expect("no panic"), by_new)
     });
     assert!(by_old.iter().zip(by_new).all(|(old, new)| *old != new));
-    old.service.retire_points(Instant::now());
+    old.service.retire_points(clock::now());
     old.stop();
     assert_eq!(machine.files().len(), 1, "the old process changes no file");
 }

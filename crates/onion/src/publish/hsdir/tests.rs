@@ -1,7 +1,8 @@
 //! Possible answers of HSDirs, and how each is classified.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use tor_hscrypto::Subcredential;
 use tor_netdir::params::NetParameters;
 
@@ -15,7 +16,7 @@ use crate::{descriptor, limits};
 /// A document of ours with two points.
 fn document(keys: &PeriodKeys, revision: u64) -> String {
     let points = [(0, point(1)), (1, point(2))];
-    let (params, now) = (NetParameters::default(), SystemTime::now());
+    let (params, now) = (NetParameters::default(), clock::wall());
     let offer = descriptor::Offer { congestion_control: Some(31) };
     let built = descriptor::build(keys, &points, revision, &offer, &params, now, &mut rand::rng());
     built.expect("it can be built").text().to_owned()
@@ -25,7 +26,7 @@ fn document(keys: &PeriodKeys, revision: u64) -> String {
 fn a_descriptor_of_the_key_is_read_whoever_signed_it() {
     let keys = keys();
     let text = document(&keys, 7);
-    match read(&text, &keys.read_keys(), SystemTime::now()) {
+    match read(&text, &keys.read_keys(), clock::wall()) {
         Held::Descriptor(held) => {
             assert_eq!((held.revision, held.points.len()), (Some(7), 2));
             assert_eq!(held.digest, Digest::of(&text));
@@ -34,7 +35,7 @@ fn a_descriptor_of_the_key_is_read_whoever_signed_it() {
     }
     // A document whose inner layers our clients cannot read is signed by the key all the same.
     let wrong = ReadKeys { subcredential: Subcredential::from([0; 32]), ..keys.read_keys() };
-    match read(&text, &wrong, SystemTime::now()) {
+    match read(&text, &wrong, clock::wall()) {
         Held::Descriptor(held) => assert_eq!((held.revision, held.points.len()), (Some(7), 0)),
         other => panic!("{other:?}"),
     }
@@ -43,7 +44,7 @@ fn a_descriptor_of_the_key_is_read_whoever_signed_it() {
 #[test]
 fn what_the_key_did_not_sign_is_nobodys_descriptor() {
     let (keys, others) = (keys(), keys());
-    let (text, now) = (document(&keys, 7), SystemTime::now());
+    let (text, now) = (document(&keys, 7), clock::wall());
     let later = now + Duration::from_secs(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS + 7200);
     let changed = text.replace("revision-counter 7", "revision-counter 9");
     let cases = [

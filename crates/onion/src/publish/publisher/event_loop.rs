@@ -9,11 +9,12 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::stack::{CircuitPool, TorStack};
+use rustbalance_types::clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
@@ -41,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(limits::PUBLISHER_POLL_SECON
 
 impl Now {
     fn read() -> Now {
-        Now { instant: Instant::now(), wall: SystemTime::now() }
+        Now { instant: clock::now(), wall: clock::wall() }
     }
 }
 
@@ -89,7 +90,7 @@ impl Publisher {
         // Introduction points from before a reload or restart get clients without any new upload.
         // So these two calls first give the data cores the subcredentials and the proof-of-work
         // seeds.
-        self.note_directory(&network.view(), Instant::now());
+        self.note_directory(&network.view(), clock::now());
         self.follow_puzzles(Now::read());
         // Saves the introduction points, so that they survive a restart.
         let mut writer = self.service.begin_point_writer(self.keys.clone(), self.fence.is_some());

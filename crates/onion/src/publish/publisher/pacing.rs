@@ -167,6 +167,8 @@ impl Pacing {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rustbalance_types::clock;
+
     use super::Pacing;
 
     /// Requests rounds continuously for `seconds`; returns the second at which each begins.
@@ -184,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_burst_of_four_and_then_one_a_minute() {
-        let start = Instant::now();
+        let start = clock::now();
         let begun = rounds(&mut Pacing::new(start), start, 600);
         let early = begun.iter().filter(|at| **at < 10.0).count();
         assert_eq!(early, 4, "{begun:?}");
@@ -196,7 +198,7 @@ mod tests {
 
     #[test]
     fn changes_are_collected_for_a_second() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut pacing = Pacing::new(start);
         pacing.want(start);
         assert!(!pacing.take(start + Duration::from_millis(900)));
@@ -207,7 +209,7 @@ mod tests {
 
     #[test]
     fn an_instance_that_is_gone_does_not_wait_behind_other_changes() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut pacing = Pacing::new(start);
         assert_eq!(rounds(&mut pacing, start, 10).len(), 4);
         // A change waits for its minute; then an instance dies.
@@ -225,7 +227,7 @@ mod tests {
 
     #[test]
     fn losses_each_half_minute_use_up_no_round_of_a_change() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut pacing = Pacing::new(start);
         let mut now = start;
         for _ in 0..40 {
@@ -238,7 +240,7 @@ mod tests {
 
     #[test]
     fn another_effort_waits_behind_no_change_and_uses_up_no_round_of_a_loss() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut pacing = Pacing::new(start);
         assert_eq!(rounds(&mut pacing, start, 10).len(), 4);
         let at = |seconds| start + Duration::from_secs(seconds);
@@ -254,7 +256,7 @@ mod tests {
 
     #[test]
     fn when_every_point_is_gone_the_rate_does_not_hold() {
-        let start = Instant::now();
+        let start = clock::now();
         let mut pacing = Pacing::new(start);
         let begun = rounds(&mut pacing, start, 10);
         assert_eq!(begun.len(), 4);

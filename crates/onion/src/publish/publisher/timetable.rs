@@ -135,6 +135,8 @@ fn republish_time(others: &[Instant], now: Instant, rng: &mut dyn CryptoRng) -> 
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rustbalance_types::clock;
+
     use super::{ROUND_GAP_MIN, Timetable, Urgency};
     use crate::limits;
 
@@ -151,7 +153,7 @@ mod tests {
     impl Clock {
         /// Two periods that have just begun.
         fn new() -> Clock {
-            let now = Instant::now();
+            let now = clock::now();
             Clock { now, periods: [Timetable::new(now), Timetable::new(now)], begun: Vec::new() }
         }
 
@@ -230,7 +232,7 @@ mod tests {
 
     #[test]
     fn times_are_apart_even_where_the_rng_would_not_find_one() {
-        let now = Instant::now();
+        let now = clock::now();
         let every = (0..3 * 3600).step_by(60).map(|second| now + Duration::from_secs(second));
         let others: Vec<Instant> = every.collect();
         let at = super::republish_time(&others, now, &mut rand::rng());
@@ -239,7 +241,7 @@ mod tests {
 
     #[test]
     fn refusals_bring_the_next_round_forward_ever_less() {
-        let now = Instant::now();
+        let now = clock::now();
         let mut times = Timetable::new(now);
         let rng = &mut rand::rng();
         times.note_begun(false, &[], now, rng);

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use rustbalance_types::clock;
 use rustbalance_types::file_version;
 use rustbalance_vault::client_keys::{ClientEntries, ClientKey, read_directory};
 
@@ -99,7 +100,8 @@ impl AddressClients {
     /// without `[service.clients]` uses the clients that other nodes have recently sent, because
     /// its descriptors list those nodes' introduction points too.
     pub(super) fn descriptor_readers(&self) -> Option<Vec<ClientKey>> {
-        let is_recent = |at: Instant| at.elapsed() < Duration::from_secs(OTHERS_CLIENTS_SECONDS);
+        let is_recent =
+            |at: Instant| clock::since(at) < Duration::from_secs(OTHERS_CLIENTS_SECONDS);
         let is_private =
             self.directory.is_some() || self.peer_list_received_at.is_some_and(is_recent);
         is_private.then(|| self.keys())
@@ -148,7 +150,7 @@ impl AddressClients {
         let before = self.descriptor_readers();
         self.change(|address| {
             address.merge_in_memory(theirs);
-            address.peer_list_received_at = Some(Instant::now());
+            address.peer_list_received_at = Some(clock::now());
         });
         if self.descriptor_readers() == before { Ok(()) } else { Err(ClientsError::Off) }
     }

@@ -11,6 +11,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
+use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientKey;
 use tor_llcrypto::d::Sha3_256;
@@ -144,7 +145,7 @@ impl ServiceForm {
 
     /// Retires the published points. With `disconnects`, all circuits close after the grace period.
     pub(super) fn revoke(&self, disconnects: bool) {
-        let end = Instant::now() + GRACE;
+        let end = clock::now() + GRACE;
         if disconnects {
             let mut pending = lock(&self.pending_disconnects);
             *pending = Some((pending.map_or(end, |(first, _)| first), end));

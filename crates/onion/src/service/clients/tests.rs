@@ -2,8 +2,9 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use rustbalance_types::clock;
 use rustbalance_vault::client_keys::generate;
 
 use super::{CLIENTS_MAX, ClientsError};
@@ -110,7 +111,7 @@ fn form(name: &str, clients_directory: Option<std::path::PathBuf>) -> Arc<Servic
 
 /// Whether a form closes its circuits once the grace of a revocation is over.
 fn disconnects(form: &Service) -> bool {
-    form.disconnect_if_due(Instant::now() + Duration::from_secs(2 * CLIENT_GRACE_SECONDS))
+    form.disconnect_if_due(clock::now() + Duration::from_secs(2 * CLIENT_GRACE_SECONDS))
 }
 
 #[test]
@@ -122,7 +123,7 @@ fn a_removal_reaches_an_older_form_of_another_name_and_directory() {
     std::fs::create_dir(&moved).expect("there is room");
     std::fs::write(moved.join("bob.auth"), key.to_string()).expect("there is room");
     let newer = form("renamed", Some(moved));
-    let (retirements, arrived) = (older.retirements(), Instant::now());
+    let (retirements, arrived) = (older.retirements(), clock::now());
     newer.configure_clients(&older, place.path()).expect("all files are right");
     assert!(!retirements.has_changed().expect("the form lives"), "no client is gone");
 

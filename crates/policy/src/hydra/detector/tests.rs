@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 
 use super::{Counts, Detector};
 use crate::hydra::Hydra;
@@ -41,7 +42,7 @@ struct Instance {
 impl Instance {
     /// For which so many introductions a second are usual.
     fn new(baseline: f64) -> Instance {
-        let (detector, now) = (Detector::new(baseline), Instant::now());
+        let (detector, now) = (Detector::new(baseline), clock::now());
         Instance { detector, counts: Counts::default(), rules: Hydra::default(), now }
     }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 
 use super::{LocalSnapshot, Refused, RoleChanges, Swaps, UpdatedHsDirs};
@@ -47,7 +48,7 @@ impl World {
     fn new(instances: usize, standby_wanted: u16) -> World {
         let rules = Hydra { mode: HydraMode::Auto, standby: standby_wanted, ..Hydra::default() };
         let seen = (0..instances).map(standby).collect();
-        let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), UpdatedHsDirs::All);
+        let (swaps, now, hsdirs) = (Swaps::default(), clock::now(), UpdatedHsDirs::All);
         World { swaps, seen, rules, now, hsdirs, turn: NodeStanding::Selected }
     }
 

@@ -2,9 +2,10 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use rustbalance_types::clock;
 
 use super::{Served, answer, while_served};
 use crate::limits;
@@ -30,11 +31,12 @@ fn a_thousand_idle_connections_keep_no_health_check_out() {
 #[test]
 fn a_request_that_comes_too_slowly_is_cut() {
     while_served(|served| {
-        let begun = Instant::now();
+        let begun = clock::now();
         let mut slow = served.connect();
         slow.write_all(b"GET /healthz HTTP/1.1\r\nHost: ").expect("it reads");
         let _ = slow.read(&mut [0; 1024]);
-        let (took, limit) = (begun.elapsed(), Duration::from_secs(limits::HTTP_HEAD_SECONDS_MAX));
+        let (took, limit) =
+            (clock::since(begun), Duration::from_secs(limits::HTTP_HEAD_SECONDS_MAX));
         assert!(took >= limit && took < limit * 10, "{took:?}");
         assert!(is_well(served));
     });

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use rustbalance_link::CoreRuntime;
 use rustbalance_runtime::{self as runtime, Driver};
 use rustbalance_tor::{GuardPlan, TorStack};
+use rustbalance_types::clock;
 use serde_json::Value;
 use support::directory::{Directory, PROTOCOLS, add_to_cache, folder_of_2019};
 use tor_dirmgr::DirMgr;
@@ -73,7 +74,7 @@ fn the_ring_of_2019_is_whole_after_a_warm_start() {
 /// The reference is arti's ring of a directory that had all microdescriptors from the beginning.
 #[test]
 fn microdescriptors_that_reach_the_cache_of_a_running_stack_enter_the_ring() {
-    let directory = Directory::generate(10_000, SystemTime::now(), PROTOCOLS);
+    let directory = Directory::generate(10_000, clock::wall(), PROTOCOLS);
     let whole = usable(directory.partial(&directory.microdescs));
     let differing = |netdir: &Arc<NetDir>| {
         let mut differing = 0;

@@ -3,6 +3,7 @@
 use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
 
+use rustbalance_types::clock;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{Foreign, LIFETIME, Presence, RemoteView};
@@ -21,7 +22,7 @@ fn published(view: &RemoteView, failures: u32, now: Instant) -> usize {
 
 #[test]
 fn an_older_copy_says_nothing_and_a_newer_one_brings_news() {
-    let (now, mut view) = (Instant::now(), RemoteView::default());
+    let (now, mut view) = (clock::now(), RemoteView::default());
     let old: Vec<IntroPointDesc> = (0..3).map(point).collect();
     let new: Vec<IntroPointDesc> = (3..6).map(point).collect();
     assert!(view.publishable_points(0, now).is_err());
@@ -41,7 +42,7 @@ fn an_older_copy_says_nothing_and_a_newer_one_brings_news() {
 
 #[test]
 fn points_that_are_gone_leave_and_come_back_when_their_relay_has_them_again() {
-    let (now, mut view) = (Instant::now(), RemoteView::default());
+    let (now, mut view) = (clock::now(), RemoteView::default());
     let points: Vec<IntroPointDesc> = (0..3).map(point).collect();
     view.note_descriptor(1, found(10, &points), now);
     assert!(view.note_presence(&points[0], Presence::Gone));
@@ -63,7 +64,7 @@ fn points_that_are_gone_leave_and_come_back_when_their_relay_has_them_again() {
 
 #[test]
 fn without_a_fresh_descriptor_it_serves_while_relays_confirm_its_points() {
-    let (now, mut view) = (Instant::now(), RemoteView::default());
+    let (now, mut view) = (clock::now(), RemoteView::default());
     let points: Vec<IntroPointDesc> = (0..3).map(point).collect();
     view.note_descriptor(1, found(10, &points), now);
     let enough = limits::REMOTE_FAILURES_MAX;
@@ -78,7 +79,7 @@ fn without_a_fresh_descriptor_it_serves_while_relays_confirm_its_points() {
 
 #[test]
 fn every_point_has_its_turn_and_no_more_are_asked_for_at_a_time() {
-    let (now, mut view) = (Instant::now(), RemoteView::default());
+    let (now, mut view) = (clock::now(), RemoteView::default());
     assert!(view.next_points_to_probe().is_empty());
     let points: Vec<IntroPointDesc> = (0..20).map(point).collect();
     view.note_descriptor(1, found(10, &points), now);

@@ -7,10 +7,11 @@
 mod clients;
 mod service;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 
 use self::clients::Population;
 use self::service::{Sender, SimulatedService};
@@ -52,7 +53,7 @@ fn simulate(name: &str, minutes: u64, flood: impl Fn(u64, u32) -> Flood) -> Outc
     let seed = setting("RUSTBALANCE_TEST_SEED").unwrap_or(1);
     let seconds = 60 * setting("RUSTBALANCE_TEST_FLOOD_MINUTES").unwrap_or(minutes);
     let mut rng = StdRng::seed_from_u64(seed);
-    let start = Instant::now();
+    let start = clock::now();
     let mut service = SimulatedService::new(start, seed);
     let mut population = Population::new(start + Duration::from_secs(CALM_SECONDS));
     let mut effort_max = 0;

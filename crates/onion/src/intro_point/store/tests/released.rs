@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use rustbalance_types::clock;
 use rustbalance_vault::MasterKey;
 use rustbalance_vault::point_record::{ENCRYPTED_BYTES, decrypt, encrypt};
 
@@ -46,7 +47,7 @@ fn the_points_of_a_release_are_inherited_with_their_replay_logs() {
         let (record, log) = bytes.split_first_chunk::<ENCRYPTED_BYTES>().expect("a whole record");
         let context = format!("{directory_inode}{file_inode}anonymous-");
         let mut plain = decrypt(&machine.keys, context.as_bytes(), record).expect("it opens");
-        let ends = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs() + 3600;
+        let ends = clock::unix_time().as_secs() + 3600;
         plain.expose_mut()[ENDS_AT..][..8].copy_from_slice(&ends.to_be_bytes());
         let path = root.path().join(name);
         std::fs::write(&path, []).expect("there is room");

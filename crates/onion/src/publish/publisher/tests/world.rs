@@ -5,10 +5,11 @@ mod weather;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 use rustbalance_vault::{Credentials, MasterKey, ServiceKeys, Window};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tor_hscrypto::Subcredential;
@@ -196,7 +197,7 @@ impl World {
         let mut rng = StdRng::seed_from_u64(seed);
         let state = tempfile::tempdir().expect("a temporary directory can be made");
         let into = DAY * 20_000 + HOUR * rng.random_range(0..48) + MINUTE * 10;
-        let start = Now { instant: Instant::now(), wall: SystemTime::UNIX_EPOCH + into };
+        let start = Now { instant: clock::now(), wall: SystemTime::UNIX_EPOCH + into };
         let keys = watch::channel(Arc::new(ServiceKeys::from(master(&mut rng)))).0;
         let mut world = World {
             weather,

@@ -1,8 +1,9 @@
 //! Checks of HSDirs that keep a descriptor, lose it, or got another one.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
+use rustbalance_types::clock;
 use rustbalance_vault::{MasterKey, ServiceKeys};
 use tor_netdir::NetDir;
 use tor_netdir::testnet::{construct_custom_netdir_with_params, simple_net_func};
@@ -26,13 +27,13 @@ use crate::status::HeldState;
 
 /// This moment, by both clocks.
 fn at(instant: Instant) -> Now {
-    Now { instant, wall: SystemTime::now() }
+    Now { instant, wall: clock::wall() }
 }
 
 /// A directory that is valid from now on, for as long as the public network's. Periods begin at
 /// other times where consensuses follow each other as slowly as in arti's own test network.
 fn netdir() -> Arc<NetDir> {
-    let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
+    let (now, hour) = (clock::wall(), Duration::from_secs(3600));
     let lifetime = Lifetime::new(now, now + hour, now + hour * 3).expect("its times are in order");
     let none = std::iter::empty::<(&str, i32)>();
     let netdir = construct_custom_netdir_with_params(simple_net_func, none, Some(lifetime));
@@ -83,7 +84,7 @@ impl Bench {
 
     /// Every HSDir takes what is due.
     fn upload(&mut self) {
-        let now = Instant::now();
+        let now = clock::now();
         let rng = &mut rand::rng();
         for round in &mut self.rounds {
             self.published.record(round.digests(), 1);
@@ -106,7 +107,7 @@ impl Bench {
 
     /// Ask all HSDirs; `answer` returns what each holds.
     fn check(&self, verifier: &mut Verifier, answer: impl FnMut(&Question) -> Held) -> Vec<Remedy> {
-        self.ask(verifier, Scope::All, Instant::now(), answer)
+        self.ask(verifier, Scope::All, clock::now(), answer)
     }
 
     /// Ask these HSDirs; `answer` returns what each holds.
@@ -145,7 +146,7 @@ fn build(periods: &[Period], revisions: &mut Revisions, netdir: &Arc<NetDir>) ->
         share: 1,
     };
     let layout = SetLayout { replicas: 2, asked: 3, points_max: 16, may_differ: true };
-    let now = Now { instant: Instant::now(), wall: netdir.lifetime().valid_after() };
+    let now = Now { instant: clock::now(), wall: netdir.lifetime().valid_after() };
     let offer = Offer { congestion_control: Some(31) };
     let mut round = |period| {
         let spread = spread(&[entry(0), entry(1)], layout, |_, _| false);
@@ -185,7 +186,7 @@ fn an_hsdir_that_lost_the_descriptor_gets_it_again() {
     });
     let [Remedy::Upload(name)] = remedies[..] else { panic!("{remedies:?}") };
     assert!(!verifier.last_full_check().expect("a check was made").is_good());
-    let now = Instant::now();
+    let now = clock::now();
     let lose = |bench: &mut Bench| {
         bench.rounds.iter_mut().for_each(|round| round.note_lost(name, now));
         let due = bench.rounds.iter_mut().filter_map(|round| round.take_due(now));
@@ -256,7 +257,7 @@ fn while_a_node_is_silent_a_foreign_descriptor_may_be_its_own_for_an_hour() {
         |verifier: &Verifier, state| verifier.last_full_check().expect("it ended").count(state);
     for comes_back in [true, false] {
         let mut verifier = Verifier::new(None, None);
-        let begun = Instant::now();
+        let begun = clock::now();
         verifier.set_all_nodes_answer(false);
         let remedies = bench.ask(&mut verifier, Scope::All, begun, |_| foreign(high));
         assert!(matches!(remedies[0], Remedy::ExceedCounter(_, counter) if counter == high));
@@ -289,7 +290,7 @@ fn what_the_key_did_not_sign_is_the_hsdirs_own_and_no_alarm() {
 #[test]
 fn checks_of_all_come_where_it_is_configured_sooner_during_an_alarm_and_at_once_when_asked() {
     let bench = Bench::new();
-    let now = Instant::now();
+    let now = clock::now();
     let hour = Duration::from_secs(3600);
     let mut verifier = Verifier::new(Some(hour), None);
     assert!(verifier.next_check().is_none() && verifier.due_scope(0, now + hour * 2).is_none());
@@ -322,7 +323,7 @@ fn checks_of_all_come_where_it_is_configured_sooner_during_an_alarm_and_at_once_
 /// often as a single machine.
 #[test]
 fn the_time_to_the_next_theft_check_is_counted_while_this_node_publishes() {
-    let (start, hour) = (Instant::now(), Duration::from_secs(3600));
+    let (start, hour) = (clock::now(), Duration::from_secs(3600));
     let mut verifier = Verifier::new(None, Some(hour * 4));
     verifier.note_published(start, &mut rand::rng());
     let left = verifier.next_check().expect("it is due some time") - start;
@@ -339,7 +340,7 @@ fn the_time_to_the_next_theft_check_is_counted_while_this_node_publishes() {
 #[test]
 fn by_default_one_hsdir_of_the_current_period_is_asked_every_few_hours() {
     let bench = Bench::new();
-    let start = Instant::now();
+    let start = clock::now();
     let every = Duration::from_secs(limits::THEFT_CHECK_SECONDS_DEFAULT);
     let mut verifier = Verifier::new(None, Some(every));
     verifier.note_published(start, &mut rand::rng());
@@ -368,7 +369,7 @@ fn by_default_one_hsdir_of_the_current_period_is_asked_every_few_hours() {
 #[test]
 fn one_foreign_answer_is_an_alarm_and_all_are_asked_until_it_is_over() {
     let bench = Bench::new();
-    let start = Instant::now();
+    let start = clock::now();
     let mut verifier = Verifier::new(None, Some(Duration::from_secs(4 * 3600)));
     verifier.note_published(start, &mut rand::rng());
     let mut now = verifier.next_check().expect("it is due some time");
@@ -395,7 +396,7 @@ fn an_hsdir_that_held_a_higher_counter_is_checked_once_later_and_no_other_is() {
     let mut bench = Bench::new();
     let mut verifier = Verifier::new(None, None);
     bench.rounds = build(&bench.periods, &mut bench.revisions, &bench.netdir);
-    let mut now = Instant::now();
+    let mut now = clock::now();
     let attempt = bench.rounds[0].take_due(now).expect("uploads are due");
     let Held::Descriptor(other) = foreign(u64::from(u32::MAX)) else { panic!("it is one") };
     let end = UploadEnd::Refused(Some((attempt.keys.blinded, other)));
@@ -431,7 +432,7 @@ fn an_hsdir_that_held_a_higher_counter_is_checked_once_later_and_no_other_is() {
 fn a_lost_receipt_is_made_up_for_by_what_the_hsdir_holds() {
     let mut bench = Bench::new();
     bench.rounds = build(&bench.periods, &mut bench.revisions, &bench.netdir);
-    let now = Instant::now();
+    let now = clock::now();
     let round = &mut bench.rounds[0];
     let digest = round.digests().next().expect("there is one");
     let ours = HeldDescriptor { digest, revision: Some(round.status().revision), points: vec![] };

@@ -2,9 +2,9 @@
 //! there, with the style sheet, to be opened in a browser.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use rustbalance_types::clock::rfc3339;
+use rustbalance_types::clock::{self, rfc3339};
 use serde_json::{Value, json};
 
 use crate::serving::http::pages::{History, ICON, PageView, STYLE, full_dashboard};
@@ -14,7 +14,7 @@ use crate::status::{FullStatus, PublishedStatus};
 const GREEN: &str = "class=\"state good\"";
 
 fn ago(seconds: u64) -> String {
-    rfc3339(SystemTime::now() - Duration::from_secs(seconds))
+    rfc3339(clock::wall() - Duration::from_secs(seconds))
 }
 
 fn times(median_ms: u64, p99_ms: u64) -> Value {

@@ -1,29 +1,15 @@
-//! The two clocks of a cluster's node: the wall clock, and the time since boot. The time since boot
-//! decides when a timeout ends, and when the permission to publish descriptors expires. This file
-//! also detects jumps of the wall clock.
+//! The pace of a node's polling loops, and the poll that detects jumps of the wall clock.
 
 use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
+use rustbalance_types::clock;
 
 use crate::limits::{CLUSTER_CLOCK_JUMP_SECONDS, CLUSTER_POLL_MS};
 
-/// Returns the wall clock time, in milliseconds since the Unix epoch.
-pub(crate) fn wall_ms() -> u64 {
-    u64::try_from(read(ClockId::CLOCK_REALTIME).as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Returns the time since boot. This clock cannot be set, and unlike [`std::time::Instant`] it
-/// advances during suspend. So a node that was suspended notices that its permission to publish has
-/// expired.
-pub fn now() -> Duration {
-    read(ClockId::CLOCK_BOOTTIME)
-}
-
-/// Returns the time until [`now`] reaches the next multiple of `interval`. Polling loops sleep for
+/// Returns the time until [`clock::boot_time`] reaches the next multiple of `interval`. Polling loops sleep for
 /// this time, so that their wake-ups coincide and their thread wakes less often.
 pub fn until_next(interval: Duration) -> Duration {
-    until_next_after(now(), interval)
+    until_next_after(clock::boot_time(), interval)
 }
 
 fn until_next_after(now: Duration, interval: Duration) -> Duration {
@@ -31,17 +17,13 @@ fn until_next_after(now: Duration, interval: Duration) -> Duration {
     interval.saturating_sub(Duration::from_nanos(u64::try_from(elapsed).unwrap_or_default()))
 }
 
-/// Reads a clock. This does not fail: Linux has had both clocks of this file since 2.6.39.
-fn read(clock: ClockId) -> Duration {
-    clock_gettime(clock).map(Duration::from).unwrap_or_default()
-}
-
 /// Completes when the wall clock jumps, as it does when a virtual machine resumes from a snapshot.
-/// [`now`] does not count the time that the machine has spent in the snapshot.
-pub(crate) async fn jumped() {
+/// [`clock::boot_time`] does not count the time that the machine has spent in the snapshot.
+pub(crate) async fn wall_clock_jump() {
     let mut booted_at = None;
     loop {
-        let (wall, since_boot) = (read(ClockId::CLOCK_REALTIME), now());
+        let wall = clock::unix_time();
+        let since_boot = clock::boot_time();
         if is_jump(booted_at.replace(wall.saturating_sub(since_boot)), wall, since_boot) {
             return;
         }
