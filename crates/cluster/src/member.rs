@@ -14,8 +14,8 @@ mod reports;
 mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use rustbalance_types::clock;
@@ -291,7 +291,7 @@ impl Member {
 
     fn start_listening(&self, listener: TcpListener) {
         let task = tokio::spawn(self.clone().answer_links(listener)).abort_handle();
-        *lock(&self.listener_task) = Some(task);
+        *self.listener_task.lock() = Some(task);
     }
 
     /// Stops answering, frees the listening address, and shuts Raft down.
@@ -301,7 +301,7 @@ impl Member {
     }
 
     pub(crate) fn stop_listening(&self) {
-        if let Some(task) = lock(&self.listener_task).take() {
+        if let Some(task) = self.listener_task.lock().take() {
             task.abort();
         }
     }
@@ -422,7 +422,7 @@ impl Member {
 
     /// Returns the other members' reports that have arrived within the last `max_age`.
     pub fn heard(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
-        let mut heard = lock(&self.last_reports);
+        let mut heard = self.last_reports.lock();
         let now = clock::boot_time();
         let state = self.log.current();
         heard.retain(|id, _| !state.has_removed(*id));
@@ -433,20 +433,20 @@ impl Member {
     /// Returns for each other member the age of its last report, and how many milliseconds its
     /// clock is ahead of ours.
     pub fn clocks(&self) -> BTreeMap<MemberId, (Duration, i64)> {
-        let heard = lock(&self.last_reports);
+        let heard = self.last_reports.lock();
         let now = clock::boot_time();
         heard.iter().map(|(id, last)| (*id, (now.saturating_sub(last.at), last.skew_ms))).collect()
     }
 
     /// Returns the members whose address refuses connections, which shows that they have ended.
     pub(crate) fn ended_members(&self) -> BTreeSet<MemberId> {
-        lock(&self.ended_members).clone()
+        self.ended_members.lock().clone()
     }
 
     /// Whether member `id` has recently answered a request of this member.
     pub(crate) fn can_reach(&self, id: MemberId) -> bool {
         let silence = self.pace.ms(CLUSTER_SILENCE_MS);
-        let last = lock(&self.answered_at).get(&id).copied();
+        let last = self.answered_at.lock().get(&id).copied();
         last.is_some_and(|at| clock::boot_time().saturating_sub(at) < silence)
     }
 
@@ -470,7 +470,7 @@ impl Member {
 
     /// Returns the protections that member `id`, which may be this member, has reported last.
     pub fn protections(&self, id: MemberId) -> Arc<ServiceProtections> {
-        lock(&self.protections).get(&id).cloned().unwrap_or_default()
+        self.protections.lock().get(&id).cloned().unwrap_or_default()
     }
 
     /// Records a member's protections. Returns whether they have changed.
@@ -482,7 +482,7 @@ impl Member {
     /// this member. The result is empty for a member of an earlier release.
     #[doc(hidden)]
     pub fn accepted_points(&self, id: MemberId) -> Arc<AcceptedPointNames> {
-        lock(&self.accepted_points).get(&id).cloned().unwrap_or_default()
+        self.accepted_points.lock().get(&id).cloned().unwrap_or_default()
     }
 
     /// Records a member's [`Member::accepted_points`]. Returns whether they have changed.
@@ -499,7 +499,7 @@ impl Member {
         value: T,
     ) -> bool {
         let state = self.log.current();
-        let mut entries = lock(entries);
+        let mut entries = entries.lock();
         entries.retain(|id, _| !state.has_removed(*id));
         let value = Arc::new(value);
         entries.insert(id, Arc::clone(&value)).unwrap_or_default() != value
@@ -542,12 +542,12 @@ impl Member {
             Wrote::Committed(index, outcome) => Some((index, outcome)),
             Wrote::Elsewhere(Some((leader, peer))) => {
                 // Reuse the connection to the leader, unless a concurrent command has taken it.
-                let cached = lock(&self.to_leader).take().filter(|(id, _)| *id == leader);
+                let cached = self.to_leader.lock().take().filter(|(id, _)| *id == leader);
                 let (_, mut client) =
                     cached.unwrap_or_else(|| (leader, self.client_for(leader, peer)));
                 let request = Request::Propose(written);
                 let committed = client.ask::<Option<Committed>>(&request, REQUEST_TIMEOUT).await?;
-                *lock(&self.to_leader) = Some((leader, client));
+                *self.to_leader.lock() = Some((leader, client));
                 committed
             }
             Wrote::Elsewhere(None) => None,
@@ -581,11 +581,6 @@ impl Drop for JoinGuard {
             member.stop_listening();
         }
     }
-}
-
-/// Poisoning is ignored: no code panics while it holds one of these locks.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 fn peer(machine: Name32, addresses: &[String]) -> Peer {

@@ -85,10 +85,6 @@ pub(crate) struct CheckedService {
     extension: ServiceExtension,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl ServiceDefinition {
     /// Check that a process with this configuration can serve the service. `handlers` are the
     /// in-process backends that an embedding program has registered.
@@ -146,7 +142,7 @@ impl AddedServices {
     /// `[arti]` and `[cluster]` keep their earlier values, since only a restart changes them.
     pub(crate) fn set_config(&self, config: &FullConfig) {
         let mut config = config.clone();
-        let mut current = lock(&self.config);
+        let mut current = self.config.lock();
         if let Some(before) = current.as_deref() {
             config.admin = before.admin.clone();
             config.arti = before.arti.clone();
@@ -168,7 +164,7 @@ impl AddedServices {
     pub(crate) fn add(&self, service: NewService) -> Result<AddedService, ServiceError> {
         let NewService { mut table, key, clients, is_bound } = service;
         let _one_at_a_time = self.lock_changes()?;
-        let config = lock(&self.config).clone().ok_or(ServiceError::NoInstance)?;
+        let config = self.config.lock().clone().ok_or(ServiceError::NoInstance)?;
         let common = self.registry.common();
         let id = RandomState::new().hash_one(());
         let directory = files::directory(&common.state_dir, id);
@@ -223,7 +219,7 @@ impl AddedServices {
         let removed = self.take_out(service)?;
         removed.finishes_streams.store(true, Ordering::Relaxed);
         drain(&removed);
-        let config = lock(&self.config).clone();
+        let config = self.config.lock().clone();
         let count_max = config.map_or(0, |config| config.extension.added_services_max());
         let services = self.registry.all();
         let waiting =
@@ -242,7 +238,7 @@ impl AddedServices {
                 || shared.onion == service
                 || shared.onion.strip_suffix(".onion") == Some(service)
         };
-        let found = lock(&self.entries).iter().find(|entry| is_target(&entry.shared)).cloned();
+        let found = self.entries.lock().iter().find(|entry| is_target(&entry.shared)).cloned();
         let Some(AddedEntry { shared, .. }) = found else {
             let is_configured = self.registry.configured().iter().any(|shared| is_target(shared));
             return Err(if is_configured {
@@ -251,13 +247,13 @@ impl AddedServices {
                 ServiceError::Unknown
             });
         };
-        lock(&self.entries).retain(|entry| !Arc::ptr_eq(&entry.shared, &shared));
+        self.entries.lock().retain(|entry| !Arc::ptr_eq(&entry.shared, &shared));
         Ok(shared)
     }
 
     /// Returns the added services, the oldest first.
     pub(crate) fn list(&self) -> Vec<AddedService> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         entries.iter().map(|entry| AddedService::new(&entry.shared, &self.command)).collect()
     }
 
@@ -265,7 +261,8 @@ impl AddedServices {
     /// connection.
     pub(crate) fn addresses(&self) -> Vec<(OnionAddress, bool)> {
         let address = |entry: &AddedEntry| entry.shared.keys.borrow().onion_address();
-        lock(&self.entries)
+        self.entries
+            .lock()
             .iter()
             .map(|entry| (address(entry), entry.definition.is_bound))
             .collect()
@@ -278,7 +275,7 @@ impl AddedServices {
         &self,
         is_bound: bool,
     ) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let handed_over = entries.iter().filter(|entry| entry.definition.is_bound == is_bound);
         let keys = |entry: &AddedEntry| Arc::clone(&entry.shared.keys.borrow());
         handed_over.map(|entry| (entry.definition.clone(), keys(entry))).collect()
@@ -287,7 +284,7 @@ impl AddedServices {
     /// Returns an error message for each configured service that has the name or the key of an
     /// added service.
     pub(crate) fn conflicts(&self, configured: &[ServiceOptions]) -> Vec<String> {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let conflict = |options: &ServiceOptions| {
             let name = &options.settings.name;
             let onion = options.keys.onion_address().to_string();
@@ -355,7 +352,7 @@ impl AddedServices {
     /// Check that fewer than `count_max` added services run, and that at most `count_max` removed
     /// services still drain.
     fn check_count(&self, count_max: usize) -> Result<(), ServiceError> {
-        let running = lock(&self.entries).len();
+        let running = self.entries.lock().len();
         let added_count = self.registry.all().iter().filter(|shared| shared.is_added).count();
         match () {
             () if running >= count_max => Err(ServiceError::Full(count_max)),
@@ -378,7 +375,7 @@ impl AddedServices {
         })?;
         self.registry.add(vec![Arc::clone(&shared)]);
         let added = AddedService::new(&shared, &self.command);
-        lock(&self.entries).push(AddedEntry { shared, definition });
+        self.entries.lock().push(AddedEntry { shared, definition });
         Ok(added)
     }
 }

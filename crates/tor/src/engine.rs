@@ -21,7 +21,6 @@ mod driver;
 mod error;
 mod guard_choice;
 mod held_link;
-mod mutex;
 mod observer;
 mod path_bias;
 mod paths;

@@ -28,7 +28,7 @@ use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
@@ -94,10 +94,6 @@ pub struct Unlocker {
     is_locked: AtomicBool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl KeySource {
     /// The file.
     pub fn path(&self) -> &Path {
@@ -161,14 +157,14 @@ impl Unlocker {
     /// Set the function that asks the operator for a passphrase.
     #[must_use]
     pub fn with_prompt(self, prompt: Prompt) -> Unlocker {
-        *lock(&self.prompt) = Some(prompt);
+        *self.prompt.lock() = Some(prompt);
         self
     }
 
     /// Set a passphrase for every sealed file.
     #[must_use]
     pub fn with_passphrase(self, passphrase: Passphrase) -> Unlocker {
-        *lock(&self.passphrase) = Some(passphrase);
+        *self.passphrase.lock() = Some(passphrase);
         self
     }
 
@@ -189,7 +185,7 @@ impl Unlocker {
                 Some((*digest, contents, after))
             });
             let (digest, contents, after) = entry.ok_or(std::io::ErrorKind::InvalidData)?;
-            lock(&self.inherited).push((digest, SecretSlice::copied_from(contents)));
+            self.inherited.lock().push((digest, SecretSlice::copied_from(contents)));
             rest = after;
         }
         Ok(self)
@@ -197,22 +193,22 @@ impl Unlocker {
 
     /// Replace the configured way to open sealed files, after `[vault] unlock` has changed.
     pub fn follow(&self, unlock: &Unlock) {
-        *lock(&self.unlock) = Some(unlock.clone());
+        *self.unlock.lock() = Some(unlock.clone());
     }
 
     /// Wipe the passphrase and the inherited contents, and stop prompting. Call once all files are
     /// read.
     pub fn forget(&self) {
-        *lock(&self.passphrase) = None;
-        *lock(&self.prompt) = None;
-        lock(&self.inherited).clear();
+        *self.passphrase.lock() = None;
+        *self.prompt.lock() = None;
+        self.inherited.lock().clear();
     }
 
     /// Open no sealed file until [`Unlocker::unlock`] succeeds. The caller must drop the keys that
     /// are already open.
     pub fn lock(&self) {
         self.forget();
-        lock(&self.handed_over).clear();
+        self.handed_over.lock().clear();
         self.is_locked.store(true, Ordering::Relaxed);
     }
 
@@ -232,9 +228,9 @@ impl Unlocker {
         passphrase: Option<Passphrase>,
     ) -> Result<Found, KeyError> {
         let was_locked = self.is_locked.swap(false, Ordering::Relaxed);
-        *lock(&self.passphrase) = passphrase;
+        *self.passphrase.lock() = passphrase;
         let found = self.load(source);
-        *lock(&self.passphrase) = None;
+        *self.passphrase.lock() = None;
         if !matches!(found, Ok(Found::Keys(_))) {
             self.is_locked.store(was_locked, Ordering::Relaxed);
         }
@@ -244,7 +240,7 @@ impl Unlocker {
     /// Whether this unlocker has opened `keys` from a sealed file.
     pub fn has_opened(&self, keys: &Arc<ServiceKeys>) -> bool {
         let is_same = |entry: &Weak<ServiceKeys>| std::ptr::eq(entry.as_ptr(), Arc::as_ptr(keys));
-        lock(&self.opened).iter().any(|(_, entry)| is_same(entry))
+        self.opened.lock().iter().any(|(_, entry)| is_same(entry))
     }
 
     /// Returns a file descriptor with the contents of all open sealed files, for the new process of
@@ -254,7 +250,7 @@ impl Unlocker {
     /// # Errors
     /// The error of the system call that has failed.
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
-        let entries = lock(&self.opened).clone();
+        let entries = self.opened.lock().clone();
         let open: Vec<(SealedDigest, Arc<ServiceKeys>)> =
             entries.iter().filter_map(|(digest, keys)| Some((*digest, keys.upgrade()?))).collect();
         let contents: Vec<_> =
@@ -273,7 +269,7 @@ impl Unlocker {
         }
         let (file, mapping) = memory::share(&bytes)?;
         let until = clock::now() + Duration::from_secs(SHARED_SECONDS_MAX);
-        lock(&self.handed_over).extend(mapping.map(|mapping| (until, mapping)));
+        self.handed_over.lock().extend(mapping.map(|mapping| (until, mapping)));
         Ok(Some(file))
     }
 
@@ -281,7 +277,7 @@ impl Unlocker {
     /// should have read them by now.
     #[doc(hidden)]
     pub fn expire_handed_over(&self, now: Instant) {
-        lock(&self.handed_over).retain(|(until, _)| now < *until);
+        self.handed_over.lock().retain(|(until, _)| now < *until);
     }
 
     /// Load the keys in a file.
@@ -302,14 +298,16 @@ impl Unlocker {
             return Ok(Found::Keys(Arc::new(source.parse(bytes, file_protection)?)));
         }
         let digest: SealedDigest = Sha3_256::digest(&*bytes).into();
-        let entry = lock(&self.opened).iter().find(|(stored, _)| *stored == digest).cloned();
+        let entry = self.opened.lock().iter().find(|(stored, _)| *stored == digest).cloned();
         let open_keys = entry.and_then(|(_, keys)| keys.upgrade());
         // Once the operator has locked the keys, do not reuse them: another component may still
         // hold them, but is about to drop them.
         if let Some(keys) = open_keys.filter(|_| !self.is_locked.load(Ordering::Relaxed)) {
             return Ok(Found::Keys(keys));
         }
-        let inherited = lock(&self.inherited)
+        let inherited = self
+            .inherited
+            .lock()
             .iter()
             .find(|(stored, _)| *stored == digest)
             .map(|(_, contents)| Zeroizing::new(contents.to_vec()));
@@ -327,7 +325,7 @@ impl Unlocker {
 
     /// Record that `keys` come from the sealed file with this digest.
     fn note_opened(&self, digest: SealedDigest, keys: &Arc<ServiceKeys>) {
-        let mut opened = lock(&self.opened);
+        let mut opened = self.opened.lock();
         opened.retain(|(_, keys)| keys.strong_count() > 0);
         // Insert at the front, so that a search finds the newest entry. A digest can occur twice:
         // when credentials that are kept in memory only are renewed, their placeholder file stays
@@ -360,16 +358,16 @@ impl Unlocker {
         sealed_version(sealed).map_or(Ok(()), file_version::check).map_err(|error| {
             KeyError::io("read", path, error, "run that RustBalance, or seal the key with this one")
         })?;
-        let Some(unlock) = lock(&self.unlock).clone() else { return Ok(None) };
+        let Some(unlock) = self.unlock.lock().clone() else { return Ok(None) };
         if self.is_locked.load(Ordering::Relaxed) || sealed.starts_with(PLACEHOLDER_HEADER) {
             return Ok(None);
         }
-        let remembered = lock(&self.passphrase).clone();
+        let remembered = self.passphrase.lock().clone();
         if let Some(passphrase) = remembered {
             match Opener::Passphrase(passphrase).open(sealed) {
                 // The passphrase may belong to another service's key, so go on to ask for this
                 // file's passphrase.
-                Err(SealedError::Wrong) if lock(&self.prompt).is_some() => {}
+                Err(SealedError::Wrong) if self.prompt.lock().is_some() => {}
                 opened => return opened.map(Some).map_err(failed),
             }
         }
@@ -386,14 +384,14 @@ impl Unlocker {
     /// Ask the operator for the passphrase and decrypt `sealed` with it. After a wrong passphrase,
     /// ask again, up to [`PASSPHRASE_TRIES_MAX`] times in all.
     fn ask(&self, path: &Path, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealedError> {
-        let prompt = lock(&self.prompt).ok_or(SealedError::NoTerminal)?;
+        let prompt = self.prompt.lock().ok_or(SealedError::NoTerminal)?;
         let mut last_error = SealedError::Wrong;
         for _ in 0..PASSPHRASE_TRIES_MAX {
             let passphrase = prompt(path)?;
             match Opener::Passphrase(passphrase.clone()).open(sealed) {
                 Err(error @ SealedError::Wrong) => last_error = error,
                 opened => {
-                    *lock(&self.passphrase) = Some(passphrase);
+                    *self.passphrase.lock() = Some(passphrase);
                     return opened;
                 }
             }
@@ -438,6 +436,6 @@ pub fn is_in_memory(path: &Path) -> bool {
 
 impl fmt::Debug for Unlocker {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "Unlocker({:?})", lock(&self.unlock))
+        write!(formatter, "Unlocker({:?})", self.unlock.lock())
     }
 }

@@ -23,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::{
-    Member, MemberError, NON_MEMBER_BYTES_MAX, REQUEST_TIMEOUT, RETRY_PAUSE, ReceivedReport, lock,
+    Member, MemberError, NON_MEMBER_BYTES_MAX, REQUEST_TIMEOUT, RETRY_PAUSE, ReceivedReport,
 };
 use crate::access::{Access, Caller, access};
 use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
@@ -88,7 +88,7 @@ impl LinkSlot {
             false => (&slots.non_members, CLUSTER_STRANGERS_MAX / 8),
         };
         let permit = Arc::clone(semaphore).try_acquire_owned().ok()?;
-        let mut by_address = lock(&slots.by_address);
+        let mut by_address = slots.by_address.lock();
         let links = by_address.entry((address, is_member)).or_default();
         if *links >= per_address_max {
             return None;
@@ -121,7 +121,7 @@ impl LinkSlot {
             return;
         }
         let (mut by_address, key) =
-            (lock(&self.slots.by_address), (self.address, self.is_member_slot));
+            (self.slots.by_address.lock(), (self.address, self.is_member_slot));
         if let Some(links) = by_address.get_mut(&key) {
             *links -= 1;
             if *links == 0 {
@@ -263,7 +263,7 @@ impl Member {
                             clients,
                             traffic,
                         };
-                        lock(&self.last_reports).insert(route.from, heard);
+                        self.last_reports.lock().insert(route.from, heard);
                     }
                     link.write(reply, &self.answer_report(route.from, last, is_granted)).await?;
                 }
@@ -400,7 +400,7 @@ impl Member {
     /// Whether any member satisfies `is_match`. Searches the replicated state, unless another
     /// member has sent a list of members (`peer_list`) that is newer than the local log.
     pub(super) fn has_member(&self, is_match: impl Fn(MemberId, Name32) -> bool) -> bool {
-        let (state, peer_list) = (self.log.current(), lock(&self.peer_list));
+        let (state, peer_list) = (self.log.current(), self.peer_list.lock());
         let (peer_list, sender) = &*peer_list;
         // Ignore the list if its sender has been removed since.
         let is_trusted = sender.is_none_or(|sender| !state.has_removed(sender));
@@ -412,7 +412,7 @@ impl Member {
 
     /// Whether this member's log is older than the member list that another member has sent.
     fn is_log_behind(&self) -> bool {
-        lock(&self.peer_list).0.at > self.log.current().last()
+        self.peer_list.lock().0.at > self.log.current().last()
     }
 
     /// Answers the status report of member `id`, whose log is at index `last`: tells it whether it

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Member, lock, peer};
+use super::{Member, peer};
 use crate::command::MemberId;
 use crate::protocol::Request;
 
@@ -33,7 +33,7 @@ impl Member {
         let mut links = self.referral_links.lock().await;
         links.retain(|id, _| candidates.contains(id));
         let mut by_load: Vec<(Reverse<u64>, MemberId)> = {
-            let reports = lock(&self.last_reports);
+            let reports = self.last_reports.lock();
             let load = |id: &MemberId| reports.get(id).map_or(u64::MAX, |last| last.clients);
             let candidates = candidates.iter().filter(|id| self.can_reach(**id));
             candidates.map(|id| (Reverse(load(id)), *id)).collect()
@@ -55,7 +55,7 @@ impl Member {
             }
             let taken: Vec<bool> = answer.unwrap_or_default();
             // Add the taken clients to the peer's load, until its next report has the true number.
-            if let Some(last_report) = lock(&self.last_reports).get_mut(&id) {
+            if let Some(last_report) = self.last_reports.lock().get_mut(&id) {
                 last_report.clients += taken.iter().filter(|taken| **taken).count() as u64;
             }
             let mut taken = taken.into_iter();

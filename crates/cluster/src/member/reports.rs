@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustbalance_types::clock;
 use tokio::sync::watch;
 
-use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves, lock, peer};
+use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves, peer};
 use crate::command::MemberId;
 use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS};
 use crate::link::LinkError;
@@ -39,7 +39,7 @@ impl Member {
             let current_report = report.borrow_and_update().clone();
             let clients = self.clients.load(Ordering::Relaxed);
             let clock_ms = clock::unix_ms();
-            let traffic = *lock(&self.traffic);
+            let traffic = *self.traffic.lock();
             let request = Request::Report {
                 report: current_report,
                 last: last_index,
@@ -53,7 +53,7 @@ impl Member {
                 Ok(ReportAnswer::Removed) => return true,
                 // This member's Raft log is behind. Use the peer's list of members meanwhile.
                 Ok(ReportAnswer::Behind(members)) => {
-                    *lock(&self.peer_list) = (members, Some(id));
+                    *self.peer_list.lock() = (members, Some(id));
                     interval
                 }
                 Ok(ReportAnswer::Member) => interval,
@@ -105,15 +105,15 @@ impl Member {
     /// Records the outcome of a request to a member. A refused connection means that the member's
     /// process has ended.
     fn note_request_result(&self, id: MemberId, error: Option<&LinkError>) {
-        let mut gone = lock(&self.ended_members);
+        let mut gone = self.ended_members.lock();
         match error {
             None => {
-                lock(&self.answered_at).insert(id, clock::boot_time());
+                self.answered_at.lock().insert(id, clock::boot_time());
                 gone.remove(&id);
             }
             Some(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 gone.insert(id);
-                lock(&self.last_reports).remove(&id);
+                self.last_reports.lock().remove(&id);
             }
             Some(_) => {}
         }
@@ -137,22 +137,22 @@ impl Member {
 
     /// Returns the time since another member last reported or answered, or `None` if it never has.
     pub fn silence(&self, id: MemberId) -> Option<Duration> {
-        let reported_at = lock(&self.last_reports).get(&id).map(|received| received.at);
-        let last = reported_at.or_else(|| lock(&self.answered_at).get(&id).copied());
+        let reported_at = self.last_reports.lock().get(&id).map(|received| received.at);
+        let last = reported_at.or_else(|| self.answered_at.lock().get(&id).copied());
         last.map(|at| clock::boot_time().saturating_sub(at))
     }
 
     /// Records this member's traffic, in bytes per second: `(from clients, to clients)`.
     pub fn note_traffic(&self, traffic: (u64, u64)) {
-        *lock(&self.traffic) = Some(traffic);
+        *self.traffic.lock() = Some(traffic);
     }
 
     /// Returns the last reported traffic of member `id`, as in [`Self::note_traffic`]. `id` may be
     /// this member.
     pub fn traffic(&self, id: MemberId) -> Option<(u64, u64)> {
         match id == self.id() {
-            true => *lock(&self.traffic),
-            false => lock(&self.last_reports).get(&id)?.traffic,
+            true => *self.traffic.lock(),
+            false => self.last_reports.lock().get(&id)?.traffic,
         }
     }
 }

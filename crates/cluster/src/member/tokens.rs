@@ -6,7 +6,7 @@
 //! there for its token. From then on, a link counts as that member's only if it presents the
 //! confirmed token. A process of an earlier release presents no token and is never asked.
 
-use super::{Member, REQUEST_TIMEOUT, lock};
+use super::{Member, REQUEST_TIMEOUT};
 use crate::access::Caller;
 use crate::command::MemberId;
 use crate::link::{Link, Route};
@@ -47,7 +47,7 @@ impl Member {
         if id == self.asker.id {
             return presented == Some(self.asker.identity.token());
         }
-        let mut tokens = lock(&self.tokens);
+        let mut tokens = self.tokens.lock();
         match (tokens.get(&id), presented) {
             (Some(MemberToken::Confirmed(token)), _) => return presented == Some(token),
             (None, Some(_)) => {
@@ -63,13 +63,13 @@ impl Member {
     /// Asks member `id` for its token, if it is marked for confirmation. `client` must connect to
     /// the member's recorded address.
     pub(crate) async fn confirm_token(&self, id: MemberId, client: &mut MemberClient) {
-        if !matches!(lock(&self.tokens).get(&id), Some(MemberToken::Unconfirmed)) {
+        if !matches!(self.tokens.lock().get(&id), Some(MemberToken::Unconfirmed)) {
             return;
         }
         match client.ask(&Request::Token, REQUEST_TIMEOUT).await {
-            Ok(token) => lock(&self.tokens).insert(id, MemberToken::Confirmed(token)),
+            Ok(token) => self.tokens.lock().insert(id, MemberToken::Confirmed(token)),
             // The member's next request presents the token again, which leads to a retry.
-            Err(_) => lock(&self.tokens).remove(&id),
+            Err(_) => self.tokens.lock().remove(&id),
         };
     }
 }

@@ -18,7 +18,7 @@ mod error;
 mod files;
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use rustbalance_admin::ClusterGrant;
@@ -245,7 +245,7 @@ impl Keeper for Keys {
         let served = served.iter().filter(|form| is_cluster_wide(form));
         let mut services: Vec<Configured> =
             served.map(|form| common_settings(&form.service.settings, Some(&form.onion))).collect();
-        for receiver in lock(&self.receiving_services).iter() {
+        for receiver in self.receiving_services.lock().iter() {
             match services.iter().position(|listed| listed.name == receiver.settings.name) {
                 // A member that finds another address here then knows which advice to give.
                 Some(at) => {
@@ -312,7 +312,7 @@ impl Keys {
 
     /// Returns the service with this name, if it has `key = "cluster"`.
     fn receiving_service(&self, service: &str) -> Option<FromCluster> {
-        lock(&self.receiving_services).iter().find(|entry| entry.settings.name == service).cloned()
+        self.receiving_services.lock().iter().find(|entry| entry.settings.name == service).cloned()
     }
 
     /// Returns the total bytes received from all clients, and the total bytes sent to them.
@@ -330,7 +330,7 @@ impl Keys {
 
     /// Replace the list of services with `key = "cluster"`.
     pub(crate) fn set_receiving_services(&self, services: Vec<FromCluster>) {
-        *lock(&self.receiving_services) = services;
+        *self.receiving_services.lock() = services;
     }
 
     /// The running services, with one form of each.
@@ -367,7 +367,7 @@ impl Keys {
     /// The names of the services that do not run yet, because their keys have not arrived.
     pub(crate) fn services_without_keys(&self) -> Vec<String> {
         let served = self.registry.served();
-        let receivers = lock(&self.receiving_services);
+        let receivers = self.receiving_services.lock();
         let names = receivers.iter().map(|service| &service.settings.name);
         names.filter(|name| served.iter().all(|form| form.name() != *name)).cloned().collect()
     }
@@ -458,11 +458,6 @@ impl Keys {
         }
         Ok(Some(format!("service {name:?}: {how}")))
     }
-}
-
-/// Lock a mutex. No code that can panic runs under these locks.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 /// Serve a client whose introduction another node has received and passed on. Returns whether the

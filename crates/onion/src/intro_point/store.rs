@@ -21,7 +21,6 @@
 mod claim;
 mod files;
 mod known_point;
-mod mutex;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -41,7 +40,6 @@ pub(crate) use self::claim::PointClaim;
 pub use self::files::erase_unused_points;
 pub(crate) use self::files::{PointFiles, points_directory};
 pub(crate) use self::known_point::{KnownPoint, PointPlace};
-use self::mutex::lock;
 pub(crate) use self::writer::{PointOwner, PointWriter};
 use crate::descriptor::short_point_id;
 use crate::limits;
@@ -167,14 +165,14 @@ impl FormPoints {
     pub(crate) fn add(&self, point: KnownPoint) -> PointClaim {
         let point = Arc::new(point);
         let claim = PointClaim::new(self, &point);
-        lock(&self.store.points).push(point);
+        self.store.points.lock().push(point);
         claim
     }
 
     /// Claims an inheritable point that this form has not claimed yet. `fits` selects the point by
     /// its instance and slot.
     pub(crate) fn claim(&self, fits: impl Fn(&PointPlace) -> bool) -> Option<PointClaim> {
-        let points = lock(&self.store.points);
+        let points = self.store.points.lock();
         let is_free = |point: &&Arc<KnownPoint>| {
             let is_claimed = point.state().claims.contains(&self.form);
             !is_claimed && fits(&point.place()) && point.is_inheritable()
@@ -299,6 +297,6 @@ impl FormPoints {
     }
 
     fn all(&self) -> Vec<Arc<KnownPoint>> {
-        lock(&self.store.points).clone()
+        self.store.points.lock().clone()
     }
 }

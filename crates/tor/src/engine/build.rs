@@ -18,7 +18,6 @@ use tor_proto::channel::Channel;
 use super::driver::EngineDriver;
 use super::error::NativeError;
 use super::held_link::HeldLink;
-use super::mutex::lock;
 use super::observer::BuildObserver;
 use super::planner::{PathPlanner, StemNeeds, StemPlan};
 use super::{NativeCircuit, relays};
@@ -113,7 +112,7 @@ impl StemBuilder {
 
     /// Returns the open link to `relay`, if this core has circuits on it.
     fn existing_link(&self, relay: &Ed25519Identity) -> Option<Arc<HeldLink>> {
-        let link = lock(&self.links).get(relay)?.upgrade();
+        let link = self.links.lock().get(relay)?.upgrade();
         link.filter(|link| !link.channel.is_closing())
     }
 
@@ -141,7 +140,7 @@ impl StemBuilder {
         let driver = Arc::clone(&self.driver);
         let _reserved = Mutex::new(Box::new(reserved) as _);
         let link = Arc::new(HeldLink { key, driver, channel, _reserved });
-        lock(&self.links).insert(relay, Arc::downgrade(&link));
+        self.links.lock().insert(relay, Arc::downgrade(&link));
         Some(link)
     }
 
@@ -149,7 +148,7 @@ impl StemBuilder {
     /// limit, and free its spare memory.
     pub(super) fn trim(&self, memory_bytes_max: usize) {
         self.planner.forget_guards();
-        lock(&self.links).retain(|_, link| link.strong_count() > 0);
+        self.links.lock().retain(|_, link| link.strong_count() > 0);
         self.driver.with(|state| {
             state.engine.set_memory_bytes_max(memory_bytes_max);
             state.engine.trim();

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rustbalance_types::sync::Mutex;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
-use super::mutex::lock;
 use crate::limits;
 
 /// The counts for the guards of one Tor stack. Every core updates them, once for each stem.
@@ -37,7 +36,7 @@ impl PathBias {
     /// Record the outcome of a stem through `guard`: it was built, or it has failed at a later hop.
     /// Once the guard has enough outcomes, check its success rate and reset its counts.
     pub(super) fn note(&self, guard: Ed25519Identity, is_built: bool) {
-        let mut guards = lock(&self.guards);
+        let mut guards = self.guards.lock();
         if guards.len() >= limits::guards::PATH_BIAS_GUARDS_MAX && !guards.contains_key(&guard) {
             guards.clear();
         }

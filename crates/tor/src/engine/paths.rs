@@ -31,7 +31,6 @@ use tor_relay_selection::{LowLevelRelayPredicate as _, RelayUsage};
 
 use super::counts::EngineCounts;
 use super::error::NativeError;
-use super::mutex::lock;
 use super::substitutes::Substitutes;
 use super::vanguards::{StoredVanguard, StoredVanguards};
 use crate::config::ArtiSettings;
@@ -219,7 +218,7 @@ impl RelayChooser {
                 layer.iter().all(|relay| relay.id() != identity)
                     && netdir.by_id(identity).is_some_and(|relay| has_flags(&relay))
             };
-            let substitute = lock(&self.substitutes).choose(expires, weighted, is_usable);
+            let substitute = self.substitutes.lock().choose(expires, weighted, is_usable);
             layer.extend(substitute.and_then(|identity| netdir.by_id(&identity)));
         }
         layer

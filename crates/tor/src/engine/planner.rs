@@ -21,7 +21,6 @@ use tor_proto::channel::Channel;
 use super::StackPaths;
 use super::error::NativeError;
 use super::guard_choice::{GuardChoice, NO_GUARD};
-use super::mutex::lock;
 use super::paths::StemKind;
 use super::point_paths::{PathSlot, PointPath};
 use crate::guards::GuardAccess;
@@ -156,7 +155,7 @@ impl PathPlanner {
 
     /// Forgets the cached guards, so that the next stem asks arti again.
     pub(super) fn forget_guards(&self) {
-        lock(&self.guards).clear_cache();
+        self.guards.lock().clear_cache();
     }
 
     fn choose(&self, access: GuardAccess, needs: StemNeeds<'_>) -> Result<StemPlan, NativeError> {
@@ -171,7 +170,7 @@ impl PathPlanner {
         let (guard, monitor) = match (access, avoided) {
             (GuardAccess::Primary, avoided) => {
                 let rank = |guard: &_| rank((0, *guard));
-                lock(&self.guards).choose(&self.paths, &netdir, needs.kind, avoided, rank)?
+                self.guards.lock().choose(&self.paths, &netdir, needs.kind, avoided, rank)?
             }
             (GuardAccess::Only(guard), Some(avoided)) if avoided.contains(&guard) => {
                 return Err(NativeError::NoRelay("point"));

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use rustbalance_types::sync::Mutex;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
-use super::mutex::lock;
 use crate::circuit_rate::{CircuitPace, CircuitRate};
 use crate::limits::health as limits;
 
@@ -53,7 +52,7 @@ impl PathSlot<'_> {
     /// Returns two counts of the paths through `relay`: those of the points in other slots, and all
     /// paths. The caller prefers the vanguard with the lowest counts.
     pub(super) fn uses_of(self, relay: &Ed25519Identity) -> (usize, usize) {
-        let paths = lock(&self.paths.recorded);
+        let paths = self.paths.recorded.lock();
         let paths_through_relay = paths
             .iter()
             .filter(|(_, path)| path.upgrade().is_some_and(|path| path.contains(relay)));
@@ -65,7 +64,7 @@ impl PathSlot<'_> {
     /// Whether the instance has several points, all behind `guard`, and this one has the first
     /// slot.
     pub(super) fn is_first_of_all_behind(self, guard: &Ed25519Identity) -> bool {
-        let paths = lock(&self.paths.recorded);
+        let paths = self.paths.recorded.lock();
         let mut guards =
             paths.iter().filter_map(|(slot, path)| slot.and(path.upgrade()?.first().copied()));
         self.slot == Some(0) && guards.clone().count() > 1 && guards.all(|other| other == *guard)
@@ -73,19 +72,19 @@ impl PathSlot<'_> {
 
     /// Returns the earliest time at which the slot's point may move to another path.
     pub(super) fn next_move_at(self, now: Instant) -> Instant {
-        lock(&self.paths.moves).get(&self.slot).map_or(now, |rate| rate.next_turn_at(now))
+        self.paths.moves.lock().get(&self.slot).map_or(now, |rate| rate.next_turn_at(now))
     }
 
     pub(super) fn note_move(self, now: Instant) {
         let pause = Duration::from_secs(limits::POINT_MOVE_SECONDS);
         let new = || CircuitRate::new(CircuitPace { burst: limits::POINT_MOVES_BURST, pause }, now);
-        lock(&self.paths.moves).entry(self.slot).or_insert_with(new).note_turn(now);
+        self.paths.moves.lock().entry(self.slot).or_insert_with(new).note_turn(now);
     }
 
     /// Records `path` as the path of this slot. The slot's earlier path stays recorded without a
     /// slot, for as long as its circuit lives.
     pub(crate) fn record(self, path: &PointPath) {
-        let mut paths = lock(&self.paths.recorded);
+        let mut paths = self.paths.recorded.lock();
         paths.retain(|(_, recorded)| {
             recorded.upgrade().is_some_and(|recorded| !Arc::ptr_eq(&recorded, path))
         });

@@ -36,7 +36,6 @@ use tor_netdir::{NetDir, Timeliness};
 use super::build::{self, Stem, StemBuilder};
 use super::driver::EngineDriver;
 use super::error::NativeError;
-use super::mutex::lock;
 use super::paths::StemKind;
 use super::planner::{PathPlanner, StemNeeds};
 use super::point_paths::{PathSlot, PointPath};
@@ -207,7 +206,7 @@ impl CoreEngine {
 
     /// Keeps the number of ready stems in `count` from now on.
     pub fn report_ready_stems(&self, count: &Arc<AtomicUsize>) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         state.ready_count = Arc::clone(count);
         state.report_ready_count();
     }
@@ -298,7 +297,7 @@ impl StemPool {
         let (answer, answered) = oneshot::channel();
         let StackPaths { chooser, guards, .. } = &*self.builder.planner.paths;
         let verdicts = guards.health.verdicts();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.demand.note_client(time::cached_now());
         // All stems on a link close with it, so if the first stem is closed, others probably are
         // too.
@@ -329,7 +328,7 @@ impl StemPool {
 
     /// Start builds for the stems that the pool lacks.
     fn refill(self: &Arc<Self>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.waiting.retain(|request| !request.answer.is_canceled());
         let target = state.demand.target_size(time::cached_now());
         let missing = state.builds.builds_to_start(target, state.ready.len(), state.waiting.len());
@@ -354,13 +353,13 @@ impl StemPool {
             let built = match in_time {
                 Some(built) => built,
                 None => {
-                    lock(&pool.state).builds.note_late();
+                    pool.state.lock().builds.note_late();
                     pool.refill();
                     build.await
                 }
             };
             let is_built = built.is_ok();
-            lock(&pool.state).builds.note_ended(was_late, is_built);
+            pool.state.lock().builds.note_ended(was_late, is_built);
             pool.deliver(built, number);
             // Do not refill after a failure, or failing builds would loop. The next client or the
             // next periodic check starts another build.
@@ -378,7 +377,7 @@ impl StemPool {
     /// error goes only to the request that started the build.
     fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>) {
         let (paths, mut state, now) =
-            (&self.builder.planner.paths, lock(&self.state), time::cached_now());
+            (&self.builder.planner.paths, self.state.lock(), time::cached_now());
         state.waiting.retain(|request| !request.answer.is_canceled());
         let requester = state.waiting.iter().position(|request| Some(request.number) == number);
         let stem = match built {
@@ -453,7 +452,7 @@ impl StemPool {
     /// Also drop stems beyond the target size, once they are [`limits::STEM_SURPLUS_SECONDS`] old.
     fn drop_unneeded_stems(&self) {
         let verdicts = self.builder.planner.paths.guards.health.verdicts();
-        let (mut state, now) = (lock(&self.state), time::cached_now());
+        let (mut state, now) = (self.state.lock(), time::cached_now());
         state.ready.retain(|ready| !verdicts.harm(&ready.stem.observer.relays));
         let mut surplus = state.ready.len().saturating_sub(state.demand.target_size(now));
         state.ready.retain(|ready| {

@@ -9,9 +9,7 @@ use digest::Digest as _;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
 
-use super::{
-    KeyError, KeySource, PLACEHOLDER_HEADER, ServiceKeys, Unlocker, file, is_sealed, lock,
-};
+use super::{KeyError, KeySource, PLACEHOLDER_HEADER, ServiceKeys, Unlocker, file, is_sealed};
 
 impl Unlocker {
     /// Accept `contents` as the decrypted contents of the sealed file of `source`. This ends a lock
@@ -40,7 +38,7 @@ impl Unlocker {
     pub fn sealed_file(&self, source: &KeySource, keys: &Arc<ServiceKeys>) -> Option<Vec<u8>> {
         let (sealed, _) = file::read(source.path(), source.bytes_max()).ok()?;
         let digest: [u8; 32] = Sha3_256::digest(&*sealed).into();
-        let opened = lock(&self.opened);
+        let opened = self.opened.lock();
         let mut entries = opened.iter().filter(|(_, open)| open.as_ptr() == Arc::as_ptr(keys));
         entries.any(|(stored, _)| *stored == digest).then(|| sealed.to_vec())
     }

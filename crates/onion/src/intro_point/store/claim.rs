@@ -5,7 +5,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::known_point::KnownPoint;
-use super::mutex::lock;
 use super::{FormPhase, FormPoints};
 
 /// One form's reference to a point. When the claim is dropped, a published point stays in the
@@ -52,7 +51,7 @@ impl Drop for PointClaim {
         match self.keys.is_published() {
             // The task that writes the points' files removes the point, after erasing its file.
             true => self.form.note_change(),
-            false => lock(&self.form.store.points).retain(|known| !Arc::ptr_eq(known, &self.point)),
+            false => self.form.store.points.lock().retain(|known| !Arc::ptr_eq(known, &self.point)),
         }
     }
 }

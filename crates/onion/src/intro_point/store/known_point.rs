@@ -12,7 +12,6 @@ use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::RelayIds;
 
-use super::mutex::lock;
 use crate::intro_point::{EstablishedPoint, PointKeys};
 use crate::limits;
 
@@ -134,6 +133,6 @@ impl KnownPoint {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, KnownPointState> {
-        lock(&self.state)
+        self.state.lock()
     }
 }

@@ -16,7 +16,6 @@ use tokio::sync::watch;
 use tor_linkspec::RelayIds;
 
 use super::claim::PointClaim;
-use super::mutex::lock;
 use super::{
     FormPhase, KnownPoint, PointFiles, PointPlace, PointWriter, erase_unused_points,
     points_directory,
@@ -145,7 +144,7 @@ impl TestProcess {
 impl Drop for TestProcess {
     fn drop(&mut self) {
         let points = self.service.form_points();
-        *lock(&points.store.files) = None;
+        *points.store.files.lock() = None;
         points.all().iter().for_each(|point| drop(point.keys.replay_cache.close()));
     }
 }

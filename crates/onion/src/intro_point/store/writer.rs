@@ -20,7 +20,6 @@ use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
-use super::mutex::lock;
 use super::{FormPoints, KnownPoint, PointFiles};
 use crate::limits;
 
@@ -81,7 +80,7 @@ impl PointWriter {
                 Ok(()) = hand_overs.changed() => {}
                 Ok(()) = self.keys.changed() => {
                     // Have all records written again, with the new keys.
-                    if let Some(files) = lock(&self.points.store.files).as_mut() {
+                    if let Some(files) = self.points.store.files.lock().as_mut() {
                         files.written.values_mut().for_each(|record| *record = None);
                     }
                 }
@@ -98,7 +97,7 @@ impl PointWriter {
         let store = &self.points.store;
         let is_owner = !self.service.is_handed_over();
         let mut written = Ok(());
-        if let Some(files) = lock(&store.files).as_mut() {
+        if let Some(files) = store.files.lock().as_mut() {
             match is_owner {
                 true => written = self.write(files),
                 false => files.is_read = false,
@@ -106,7 +105,7 @@ impl PointWriter {
         }
         if is_owner {
             let is_claimed = |point: &KnownPoint| !point.state().claims.is_empty();
-            lock(&store.points).retain(|point| is_claimed(point) || point.is_inheritable());
+            store.points.lock().retain(|point| is_claimed(point) || point.is_inheritable());
         }
         if store.is_owner.swap(is_owner, Ordering::Relaxed) != is_owner {
             self.points.note_change();
@@ -200,7 +199,7 @@ impl Drop for PointWriter {
         if !std::thread::panicking()
             && self.points.owns_files()
             && self.poll()
-            && let Some(files) = lock(&self.points.store.files).as_ref()
+            && let Some(files) = self.points.store.files.lock().as_ref()
             && let Err(error) = files.close(&self.points.all())
         {
             self.warn(&error);
@@ -214,14 +213,14 @@ impl FormPoints {
     pub(crate) fn open(&self, mut files: PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {
         files.is_owner = Arc::clone(&self.store.is_owner);
         self.read(&mut files, keys, clients);
-        *lock(&self.store.files) = Some(files);
+        *self.store.files.lock() = Some(files);
     }
 
     /// Erases the files. With `ends_points`, the points also end: their circuits stay open, but are
     /// not rebuilt once they close. Blocks.
     pub(crate) fn erase(&self, ends_points: bool) -> io::Result<()> {
         self.all().iter().for_each(|point| point.state().has_ended |= ends_points);
-        lock(&self.store.files).as_mut().map_or(Ok(()), PointFiles::erase_all)
+        self.store.files.lock().as_mut().map_or(Ok(()), PointFiles::erase_all)
     }
 
     /// Reads the files into the store, and returns the number of unusable files. If another process
@@ -248,7 +247,7 @@ impl FormPoints {
                 None => {
                     let was_down = !stored.state().is_of_old_process;
                     down_instances.extend(was_down.then_some(place.instance));
-                    lock(&self.store.points).push(Arc::new(stored));
+                    self.store.points.lock().push(Arc::new(stored));
                 }
             }
         }

@@ -6,8 +6,8 @@
 //! introduction points: it replaces them, and the old points answer only for a grace period.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
@@ -47,10 +47,6 @@ pub(super) struct ServiceForm {
     pending_disconnects: Mutex<Option<(Instant, Instant)>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl ServiceClients {
     /// Creates the first form of an address. No client is authorized until the client list is read.
     pub(crate) fn new(settings: &ServiceSettings, dispatcher: Arc<Dispatcher>) -> ServiceClients {
@@ -67,8 +63,8 @@ impl ServiceClients {
 
     /// Run `work` on the clients of the address.
     pub(crate) fn with<T>(&self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
-        let address = Arc::clone(&lock(&self.address));
-        work(&mut lock(&address))
+        let address = Arc::clone(&self.address.lock());
+        work(&mut address.lock())
     }
 
     /// Switches this form to the client list of `other`, and applies the service name and client
@@ -79,8 +75,8 @@ impl ServiceClients {
         settings: &ServiceSettings,
         state_dir: &Path,
     ) -> Result<(), ClientsError> {
-        let address = Arc::clone(&lock(&other.address));
-        *lock(&self.address) = address;
+        let address = Arc::clone(&other.address.lock());
+        *self.address.lock() = address;
         self.with(|address| {
             let read = address.configure(settings, state_dir);
             // Added after `configure`, whose revocations must not affect the new form: it has not
@@ -124,7 +120,7 @@ impl ServiceClients {
     /// The time comes one and a half grace periods after the revocation. The extra half lets most
     /// rendezvous circuits that are being built finish first.
     pub(crate) fn disconnect_if_due(&self, now: Instant) -> bool {
-        let mut pending = lock(&self.form.pending_disconnects);
+        let mut pending = self.form.pending_disconnects.lock();
         let is_due = |grace_ends: Instant| grace_ends + GRACE / 2 <= now;
         let Some((first, last)) = pending.take_if(|(first, _)| is_due(*first)) else {
             return false;
@@ -147,7 +143,7 @@ impl ServiceForm {
     pub(super) fn revoke(&self, disconnects: bool) {
         let end = clock::now() + GRACE;
         if disconnects {
-            let mut pending = lock(&self.pending_disconnects);
+            let mut pending = self.pending_disconnects.lock();
             *pending = Some((pending.map_or(end, |(first, _)| first), end));
         }
         self.dispatcher.table.retire_points(end);
