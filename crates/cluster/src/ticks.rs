@@ -6,8 +6,8 @@ use rustbalance_types::clock;
 
 use crate::limits::{CLUSTER_CLOCK_JUMP_SECONDS, CLUSTER_POLL_MS};
 
-/// Returns the time until [`clock::boot_time`] reaches the next multiple of `interval`. Polling loops sleep for
-/// this time, so that their wake-ups coincide and their thread wakes less often.
+/// Returns the time until [`clock::boot_time`] reaches the next multiple of `interval`. Polling
+/// loops sleep for this time, so that their wake-ups coincide and their thread wakes less often.
 pub fn until_next(interval: Duration) -> Duration {
     until_next_after(clock::boot_time(), interval)
 }

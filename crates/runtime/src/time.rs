@@ -30,8 +30,8 @@ pub fn cached_now() -> Instant {
     NOW.get().unwrap_or_else(clock::now)
 }
 
-/// Returns the time from the first call of this function until [`cached_now`]. Unlike an `Instant`, the
-/// result can be stored in an atomic integer.
+/// Returns the time from the first call of this function until [`cached_now`]. Unlike an `Instant`,
+/// the result can be stored in an atomic integer.
 pub fn uptime() -> Duration {
     static FIRST_CALL_AT: LazyLock<Instant> = LazyLock::new(clock::now);
     cached_now().saturating_duration_since(*FIRST_CALL_AT)
@@ -62,8 +62,8 @@ impl Drop for Clock {
     }
 }
 
-/// A future that is ready at a deadline. On a data core it is not ready before the cached [`cached_now`]
-/// has reached the deadline. It may be polled and dropped on any core.
+/// A future that is ready at a deadline. On a data core it is not ready before the cached
+/// [`cached_now`] has reached the deadline. It may be polled and dropped on any core.
 #[derive(Debug)]
 pub struct Sleep(TimerKind);
 
@@ -176,8 +176,8 @@ mod tests {
     use crate::testing::{on_ring, spin_until};
     use crate::{Driver, Io};
 
-    /// A task that waits for [`cached_now`] in a loop around a sleep would wait for ever: the batch goes
-    /// on only when the loop has ended.
+    /// A task that waits for [`cached_now`] in a loop around a sleep would wait for ever: the batch
+    /// goes on only when the loop has ended.
     #[test]
     fn a_timer_is_not_ready_before_the_batchs_clock_is_there() {
         on_ring(|| async {

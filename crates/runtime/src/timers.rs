@@ -319,9 +319,10 @@ impl Future for Timer {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // Compare with the cached `time::cached_now`, which stands still while a batch of tasks runs. With
-        // the system's clock, a task that sleeps in a loop until `time::cached_now` reaches `at` would
-        // never yield: its timer would be ready each time, and the cached time would not advance.
+        // Compare with the cached `time::cached_now`, which stands still while a batch of tasks
+        // runs. With the system's clock, a task that sleeps in a loop until `time::cached_now`
+        // reaches `at` would never yield: its timer would be ready each time, and the cached time
+        // would not advance.
         if time::cached_now() >= self.at {
             self.cancel();
             return Poll::Ready(());

@@ -11,7 +11,6 @@
 
 mod advance_builds;
 pub mod attempts;
-mod circuit_rate;
 pub mod circuits;
 mod compat;
 pub mod config;

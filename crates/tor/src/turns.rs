@@ -21,9 +21,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 use tokio::sync::oneshot;
 
-use crate::circuit_rate::{CircuitPace, CircuitRate};
 use crate::limits;
 
 /// The purpose of a circuit, in order of priority.
@@ -108,9 +108,9 @@ struct TurnRequest {
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     /// Slows requests down while every guard refuses circuits, is silent, or is rationed.
-    guard_limit: Option<CircuitRate>,
+    guard_limit: Option<TokenBucket>,
     /// Slows requests down while another process has links to our guards.
-    share_limit: Option<CircuitRate>,
+    share_limit: Option<TokenBucket>,
     /// The waiting requests, by [`Purpose`].
     waiting: [VecDeque<TurnRequest>; 4],
     /// The number of turns given to other purposes since a poll last had one.
@@ -218,24 +218,27 @@ impl Turns {
     /// Returns the earliest time of the next turn.
     pub(crate) fn next_turn_at(&self, now: Instant) -> Instant {
         let limits = self.guard_limit.iter().chain(&self.share_limit);
-        limits.map(|limit| limit.next_turn_at(now)).fold(now, Instant::max)
+        limits.map(|limit| limit.next_token_at(now)).fold(now, Instant::max)
     }
 
     /// Record that a turn has been granted, which delays the next one.
     fn note_turn(&mut self, now: Instant) {
         for limit in self.guard_limit.iter_mut().chain(&mut self.share_limit) {
-            limit.note_turn(now);
+            limit.take(now);
         }
     }
 
     /// Sets the pace to which the guards keep all circuits; `None` lifts the limit.
-    pub(crate) fn set_guard_pace(&mut self, pace: Option<CircuitPace>, now: Instant) {
-        if pace == self.guard_limit.as_ref().map(CircuitRate::pace) {
+    pub(crate) fn set_guard_pace(&mut self, pace: Option<TokenRate>, now: Instant) {
+        if pace == self.guard_limit.as_ref().map(TokenBucket::pace) {
             return;
         }
         self.guard_limit = pace.map(|pace| match self.guard_limit.take() {
-            Some(limit) if limit.pace().burst == pace.burst => limit.with_pause(pace.pause, now),
-            _ => CircuitRate::new(pace, now),
+            Some(mut limit) if limit.pace().burst == pace.burst => {
+                limit.set_pace(pace, now);
+                limit
+            }
+            _ => TokenBucket::new(pace, now),
         });
         self.grant_due_turns(now);
     }
@@ -243,13 +246,14 @@ impl Turns {
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn set_share(&mut self, share: Option<GuardShare>, now: Instant) {
         self.share_limit = share.map(|share| match (self.share_limit.take(), share) {
-            (Some(share_limit), GuardShare::Serving | GuardShare::Leaving) => {
-                share_limit.with_pause(share.pause(), now)
+            (Some(mut limit), GuardShare::Serving | GuardShare::Leaving) => {
+                limit.set_pace(TokenRate { interval: share.pause(), ..limit.pace() }, now);
+                limit
             }
             (_, GuardShare::Old(burst) | GuardShare::New(burst)) => {
-                CircuitRate::new(CircuitPace { burst, pause: share.pause() }, now)
+                TokenBucket::new(TokenRate { burst, interval: share.pause() }, now)
             }
-            (None, _) => CircuitRate::new(CircuitPace { burst: 0, pause: share.pause() }, now),
+            (None, _) => TokenBucket::new(TokenRate { burst: 0, interval: share.pause() }, now),
         });
         self.grant_due_turns(now);
     }

@@ -3,26 +3,28 @@
 //! a test can control it.
 
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::token_bucket::{TokenBucket, TokenRate};
 
 /// The rate limit of one kind of action. Each `now` is the time since any fixed instant, by a
 /// monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Allowance {
-    /// How many actions may follow each other without a pause.
-    burst: u32,
-    /// The time between two actions after a burst.
-    interval: Duration,
+    /// The instant that stands for a `now` of zero.
+    origin: Instant,
+    bucket: TokenBucket,
     /// The times of the actions of the last hour.
     recent: VecDeque<Duration>,
-    /// When a whole burst is allowed again.
-    refilled_at: Duration,
 }
 
 impl Allowance {
     /// Allow `burst` actions at once, and then one every `interval`.
     pub fn new(burst: u32, interval: Duration) -> Allowance {
-        Allowance { burst, interval, recent: VecDeque::new(), refilled_at: Duration::ZERO }
+        let origin = clock::now();
+        let bucket = TokenBucket::new(TokenRate { burst: burst.max(1).into(), interval }, origin);
+        Allowance { origin, bucket, recent: VecDeque::new() }
     }
 
     /// Whether the action is allowed at `now`, given a maximum of `per_hour` actions in an hour.
@@ -31,13 +33,13 @@ impl Allowance {
         let hour = Duration::from_secs(3600);
         self.recent.retain(|at| now.saturating_sub(*at) < hour);
         let is_below_hourly_max = self.recent.len() < per_hour as usize;
-        is_below_hourly_max
-            && self.refilled_at.saturating_sub(now) <= self.interval * self.burst.saturating_sub(1)
+        let now = self.origin + now;
+        is_below_hourly_max && self.bucket.next_token_at(now) == now
     }
 
     /// Count an action at `now`.
     pub fn note(&mut self, now: Duration) {
-        self.refilled_at = self.refilled_at.max(now) + self.interval;
+        self.bucket.reserve(self.origin + now);
         self.recent.push_back(now);
     }
 }

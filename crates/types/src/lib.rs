@@ -4,7 +4,8 @@
 //! | topic | modules |
 //! |---|---|
 //! | streams and instances | [`stream`], [`circuit_number`], [`role`], [`stage`], [`name32`] |
-//! | counting and limiting | [`counters`], [`histogram`], [`overload`], [`allowance`], [`limits`] |
+//! | counting | [`counters`], [`histogram`], [`overload`] |
+//! | limiting | [`token_bucket`], [`allowance`], [`limits`] |
 //! | whether clients are served | [`serving`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
@@ -40,5 +41,6 @@ pub mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod timers;
+pub mod token_bucket;
 pub mod trusted_group;
 pub mod whole_file;

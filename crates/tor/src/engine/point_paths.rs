@@ -12,9 +12,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use rustbalance_types::sync::Mutex;
+use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
-use crate::circuit_rate::{CircuitPace, CircuitRate};
 use crate::limits::health as limits;
 
 /// The relays of a circuit, up to the hop before its introduction point. The circuit holds this
@@ -30,7 +30,7 @@ type RecordedPath = (Option<u8>, Weak<[Ed25519Identity]>);
 pub struct PointPaths {
     recorded: Mutex<Vec<RecordedPath>>,
     /// For each slot whose point has moved to another path: the limit on further moves.
-    moves: Mutex<BTreeMap<Option<u8>, CircuitRate>>,
+    moves: Mutex<BTreeMap<Option<u8>, TokenBucket>>,
 }
 
 /// A handle to one circuit's entry among the paths of its instance.
@@ -72,13 +72,15 @@ impl PathSlot<'_> {
 
     /// Returns the earliest time at which the slot's point may move to another path.
     pub(super) fn next_move_at(self, now: Instant) -> Instant {
-        self.paths.moves.lock().get(&self.slot).map_or(now, |rate| rate.next_turn_at(now))
+        self.paths.moves.lock().get(&self.slot).map_or(now, |rate| rate.next_token_at(now))
     }
 
     pub(super) fn note_move(self, now: Instant) {
         let pause = Duration::from_secs(limits::POINT_MOVE_SECONDS);
-        let new = || CircuitRate::new(CircuitPace { burst: limits::POINT_MOVES_BURST, pause }, now);
-        self.paths.moves.lock().entry(self.slot).or_insert_with(new).note_turn(now);
+        let new = || {
+            TokenBucket::new(TokenRate { burst: limits::POINT_MOVES_BURST, interval: pause }, now)
+        };
+        self.paths.moves.lock().entry(self.slot).or_insert_with(new).take(now);
     }
 
     /// Records `path` as the path of this slot. The slot's earlier path stays recorded without a

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use rustbalance_runtime::first_hop::FirstHop;
 use rustbalance_runtime::half_open::SecondLink;
+use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::verdict::{RelayFinding, RelayVerdict, back_off};
-use crate::circuit_rate::{CircuitPace, CircuitRate};
 use crate::limits::{self, health};
 
 /// An open link that may lead to a guard.
@@ -31,7 +31,7 @@ struct GuardRecord {
     since: Instant,
     next_trial_at: Instant,
     /// The circuits that the guard may get while it may count two links, and the end of that time.
-    ration: Option<(CircuitRate, Instant)>,
+    ration: Option<(TokenBucket, Instant)>,
 }
 
 /// The guards that have a link, or that have lost theirs in silence or taken none.
@@ -77,7 +77,7 @@ impl GuardRecord {
     }
 
     fn has_allowance(&self, now: Instant) -> bool {
-        self.ration.as_ref().is_none_or(|(rate, _)| rate.next_turn_at(now) <= now)
+        self.ration.as_ref().is_none_or(|(rate, _)| rate.next_token_at(now) <= now)
     }
 
     /// Whether circuits go to this guard. The link of a former guard may stay open for hours.
@@ -91,21 +91,21 @@ impl GuardRecord {
     }
 
     /// Returns the pace to which the guard's trouble keeps new circuits.
-    fn trouble_pace(&self, now: Instant) -> Option<CircuitPace> {
+    fn trouble_pace(&self, now: Instant) -> Option<TokenRate> {
         let is_slowed = self.verdict == RelayVerdict::Refusing
             || self.verdict == RelayVerdict::Silent && self.is_lasting(now);
-        is_slowed.then(|| CircuitPace { burst: 1, pause: self.refusal_pause(now) })
+        is_slowed.then(|| TokenRate { burst: 1, interval: self.refusal_pause(now) })
     }
 }
 
 /// Returns the ration of a guard whose allowance has been refilling since `unused_since`.
-fn ration(unused_since: Instant, now: Instant) -> CircuitRate {
+fn ration(unused_since: Instant, now: Instant) -> TokenBucket {
     let regained =
         limits::GUARD_CREATES_PER_SECOND * now.saturating_duration_since(unused_since).as_secs();
     let burst = regained.min(limits::GUARD_CREATES_BURST);
     let burst = burst.saturating_sub(limits::GUARD_CREATES_RESERVE);
-    CircuitRate::new(
-        CircuitPace { burst, pause: Duration::from_millis(health::RATION_PAUSE_MS) },
+    TokenBucket::new(
+        TokenRate { burst, interval: Duration::from_millis(health::RATION_PAUSE_MS) },
         now,
     )
 }
@@ -142,7 +142,7 @@ impl GuardRecords {
         let Some(record) = self.0.get_mut(guard) else { return true };
         let is_allowed = record.has_allowance(now);
         if let Some((rate, _)) = record.ration.as_mut().filter(|_| is_allowed) {
-            rate.note_turn(now);
+            rate.take(now);
         }
         is_allowed
     }
@@ -195,21 +195,21 @@ impl GuardRecords {
 
     /// Returns the pace for all new circuits, or `None` if a guard takes them at any rate. Unless
     /// we `choose_guards`, any circuit may go to a rationed guard.
-    pub(super) fn pace(&self, choose_guards: bool, now: Instant) -> Option<CircuitPace> {
+    pub(super) fn pace(&self, choose_guards: bool, now: Instant) -> Option<TokenRate> {
         let in_use = self.0.values().filter(|record| record.is_in_use(now));
         let working = in_use.clone().filter(|record| record.trouble_pace(now).is_none());
         let rations = working.clone().filter_map(|record| Some(record.ration.as_ref()?.0.pace()));
         let Some(smallest) = rations.clone().min_by_key(|pace| pace.burst) else {
             let slowed = in_use.map(|record| record.trouble_pace(now));
-            return slowed.min_by_key(|pace| pace.map(|pace| pace.pause))?;
+            return slowed.min_by_key(|pace| pace.map(|pace| pace.interval))?;
         };
         if !choose_guards {
             return Some(smallest);
         }
         let count = rations.clone().count();
-        (count == working.count()).then(|| CircuitPace {
+        (count == working.count()).then(|| TokenRate {
             burst: rations.map(|pace| pace.burst).sum(),
-            pause: smallest.pause / u32::try_from(count).unwrap_or(1),
+            interval: smallest.interval / u32::try_from(count).unwrap_or(1),
         })
     }
 

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use rustbalance_runtime::{link_record, open_links, time};
 use rustbalance_types::sync::Mutex;
+use rustbalance_types::token_bucket::TokenRate;
 use tokio::sync::watch;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::guards::GuardLink;
 use super::record::RelayHealth;
 use super::verdict::{HopPosition, Verdicts};
-use crate::circuit_rate::CircuitPace;
 use crate::limits::health as limits;
 
 /// The record of one stack. Every core reads and writes it.
@@ -88,7 +88,7 @@ impl StackHealth {
     }
 
     /// Returns the pace to which the guards keep all new circuits, if any.
-    pub(crate) fn pace(&self) -> Option<CircuitPace> {
+    pub(crate) fn pace(&self) -> Option<TokenRate> {
         self.state().record.guards.pace(self.chooses_guards, time::cached_now())
     }
 

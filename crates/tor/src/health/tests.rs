@@ -135,7 +135,7 @@ impl World {
         let Some(pace) = self.health.guards.pace(true, self.now) else { return true };
         let is_due = self.next_turn_at <= self.now;
         if is_due {
-            self.next_turn_at = self.now + pace.pause;
+            self.next_turn_at = self.now + pace.interval;
         }
         is_due
     }

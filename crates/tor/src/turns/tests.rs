@@ -6,7 +6,7 @@ use rustbalance_types::clock;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use super::{CircuitPace, CircuitRate, GuardAllowance, GuardShare, Purpose, Turn, Turns};
+use super::{GuardAllowance, GuardShare, Purpose, TokenBucket, TokenRate, Turn, Turns};
 use crate::limits;
 
 /// A request that has to wait.
@@ -21,7 +21,7 @@ fn wait(turns: &mut Turns, purpose: Purpose, now: Instant) -> oneshot::Receiver<
 fn backed_off(now: Instant) -> Turns {
     let mut turns = Turns::default();
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
-    turns.set_guard_pace(Some(CircuitPace { burst: 1, pause }), now);
+    turns.set_guard_pace(Some(TokenRate { burst: 1, interval: pause }), now);
     assert!(matches!(turns.ask(Purpose::Rendezvous, now, now), Turn::Now));
     turns
 }
@@ -156,7 +156,7 @@ fn a_longer_pause_gives_no_new_turn_and_the_end_of_the_pace_lets_all_go() {
     let start = clock::now();
     let mut turns = backed_off(start);
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX);
-    turns.set_guard_pace(Some(CircuitPace { burst: 1, pause }), start);
+    turns.set_guard_pace(Some(TokenRate { burst: 1, interval: pause }), start);
     assert_eq!(turns.next_turn_at(start), start + pause);
     let mut waiting: Vec<_> =
         (0..5).map(|_| wait(&mut turns, Purpose::Rendezvous, start)).collect();
@@ -166,12 +166,12 @@ fn a_longer_pause_gives_no_new_turn_and_the_end_of_the_pace_lets_all_go() {
 }
 
 /// Circuits that this share allows from `from` on, if each is asked for as soon as possible.
-fn greedy(pace: &mut CircuitRate, from: Instant, seconds: u64) -> Vec<Instant> {
+fn greedy(pace: &mut TokenBucket, from: Instant, seconds: u64) -> Vec<Instant> {
     let mut at = from;
     let end = from + Duration::from_secs(seconds);
     std::iter::from_fn(|| {
-        at = at.max(pace.next_turn_at(at));
-        (at < end).then(|| pace.note_turn(at))?;
+        at = at.max(pace.next_token_at(at));
+        (at < end).then(|| pace.take(at))?;
         Some(at)
     })
     .collect()
@@ -182,13 +182,13 @@ fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
     let start = clock::now();
     let burst = (limits::GUARD_CREATES_BURST - limits::GUARD_CREATES_RESERVE) / 2;
     let [mut old, mut new] = [GuardShare::Old(burst), GuardShare::New(burst)]
-        .map(|share| CircuitRate::new(CircuitPace { burst, pause: share.pause() }, start));
+        .map(|share| TokenBucket::new(TokenRate { burst, interval: share.pause() }, start));
     let mut asked = greedy(&mut old, start, 60);
     asked.extend(greedy(&mut new, start, 60));
     assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");
     let settled = start + Duration::from_secs(60);
-    let mut old = old.with_pause(GuardShare::Leaving.pause(), settled);
-    let mut new = new.with_pause(GuardShare::Serving.pause(), settled);
+    old.set_pace(TokenRate { burst, interval: GuardShare::Leaving.pause() }, settled);
+    new.set_pace(TokenRate { burst, interval: GuardShare::Serving.pause() }, settled);
     asked.extend(greedy(&mut old, settled, 60));
     asked.extend(greedy(&mut new, settled, 60));
     asked.sort();

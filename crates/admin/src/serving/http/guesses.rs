@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
+use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 
 use super::refusal::Refusal;
 use crate::limits;
@@ -15,11 +16,8 @@ use crate::limits;
 /// the correct token.
 #[derive(Default)]
 pub(super) struct Guesses {
-    /// When the *backlog* ends; `None` before the first wrong token. The backlog is a span of time
-    /// that begins now. Each wrong token extends it by one interval of
-    /// [`limits::HTTP_GUESS_INTERVAL_MS`]. A backlog of up to [`limits::HTTP_GUESSES_BURST`]
-    /// intervals causes no delay. If the backlog is longer, the answer is delayed by the excess.
-    backlog_end: Mutex<Option<Instant>>,
+    /// `None` before the first wrong token.
+    bucket: Mutex<Option<TokenBucket>>,
 }
 
 impl Guesses {
@@ -43,14 +41,14 @@ impl Guesses {
     /// long.
     pub(super) fn next_delay(&self, now: Instant) -> Option<Duration> {
         let interval = Duration::from_millis(limits::HTTP_GUESS_INTERVAL_MS);
-        let burst = interval * limits::HTTP_GUESSES_BURST;
-        let mut backlog_end = self.backlog_end.lock();
-        let new_end = backlog_end.unwrap_or(now).max(now) + interval;
-        let wait = new_end.saturating_duration_since(now + burst);
-        let wait_max = Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX);
-        (wait <= wait_max).then(|| {
-            *backlog_end = Some(new_end);
-            wait
-        })
+        let pace = TokenRate { burst: limits::HTTP_GUESSES_BURST.into(), interval };
+        let mut bucket = self.bucket.lock();
+        let bucket = bucket.get_or_insert_with(|| TokenBucket::new(pace, now));
+        let wait = bucket.next_token_at(now) - now;
+        if wait > Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX) {
+            return None;
+        }
+        bucket.reserve(now);
+        Some(wait)
     }
 }

@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
 use rustbalance_types::sync::Mutex;
+use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 
 use super::effort::QueueLoad;
-use super::rate::TokenBucket;
 use crate::limits::{
     INTRODUCTIONS_IN_ORDER_MS, POW_CONGESTED_MS, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_QUEUE_MAX,
     POW_QUEUE_MIN, POW_UNPAID_RATE_DIVISOR, POW_WAIT_MS_MAX,
@@ -137,9 +137,9 @@ impl<T> EffortQueue<T> {
             serial: 0,
             rate,
             burst,
-            turns: TokenBucket::new(rate, burst, now),
+            turns: TokenBucket::new(TokenRate::per_second(rate, burst), now),
             unpaid_rate: rate,
-            unpaid_turns: TokenBucket::new(rate, burst, now),
+            unpaid_turns: TokenBucket::new(TokenRate::per_second(rate, burst), now),
             is_effort_suggested: false,
             load: QueueLoad::default(),
             load_since: (now, 0),
@@ -184,9 +184,9 @@ impl<T> EffortQueue<T> {
         let (priority, serial) = if is_behind { newest } else { oldest };
         let (client, arrived) = self.by_priority.remove(&(priority, serial))?;
         self.by_age.remove(&(arrived, serial));
-        self.turns.take(now);
+        self.turns.reserve(now);
         if !priority.is_paid() {
-            self.unpaid_turns.take(now);
+            self.unpaid_turns.reserve(now);
         }
         self.load.served += 1;
         Some((client, priority))
@@ -209,8 +209,8 @@ impl<T> EffortQueue<T> {
             self.expired_total += 1;
         }
         let ((highest, _), _) = self.by_priority.last_key_value()?;
-        let turn = self.turns.next_turn(now);
-        Some(if highest.is_paid() { turn } else { turn.max(self.unpaid_turns.next_turn(now)) })
+        let turn = self.turns.next_token_at(now);
+        Some(if highest.is_paid() { turn } else { turn.max(self.unpaid_turns.next_token_at(now)) })
     }
 
     /// Returns the load statistics since the last call, and sets the rate of unpaid clients from
@@ -243,7 +243,7 @@ impl<T> EffortQueue<T> {
     /// Changes the overall rate. The rate of unpaid clients stays as it is.
     pub(super) fn set_rate(&mut self, rate: u32, now: Instant) {
         self.rate = rate;
-        self.turns.set(rate, self.burst, now);
+        self.turns.set_pace(TokenRate::per_second(rate, self.burst), now);
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -260,9 +260,15 @@ impl<T> EffortQueue<T> {
     fn set_unpaid_limit(&mut self, is_flooded: bool, now: Instant) {
         let reduced = self.unpaid_rate.div_ceil(POW_UNPAID_RATE_DIVISOR);
         match (self.is_effort_suggested, is_flooded) {
-            (false, _) => self.unpaid_turns.set(self.unpaid_rate, self.burst, now),
-            (true, false) => self.unpaid_turns.set(self.unpaid_rate, reduced, now),
-            (true, true) => self.unpaid_turns.set(reduced, reduced, now),
+            (false, _) => {
+                self.unpaid_turns.set_pace(TokenRate::per_second(self.unpaid_rate, self.burst), now)
+            }
+            (true, false) => {
+                self.unpaid_turns.set_pace(TokenRate::per_second(self.unpaid_rate, reduced), now)
+            }
+            (true, true) => {
+                self.unpaid_turns.set_pace(TokenRate::per_second(reduced, reduced), now)
+            }
         }
     }
 

@@ -1,50 +1,8 @@
-//! The rate at which clients leave the proof-of-work queue: the token bucket that enforces it, and
-//! the computation of the rate for the setting `queue_rate = "auto"`. Functions take the time as an
-//! argument, so that a test can drive them.
+//! Computes the rate at which clients leave the proof-of-work queue, for `queue_rate = "auto"`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::limits::{POW_AUTO_BUILD_SECONDS_MAX, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN};
-
-/// A rate limit: allows a fixed number of *turns* (tokens) a second, and a burst after an idle
-/// time. Each turn lets one client leave the queue.
-pub(super) struct TokenBucket {
-    /// The time between two turns at the steady rate.
-    interval: Duration,
-    /// How far `used_until` may be ahead of the current time, which sets the burst.
-    tolerance: Duration,
-    /// When the bucket is full again. Each turn moves this time one `interval` later.
-    used_until: Instant,
-}
-
-impl TokenBucket {
-    pub(super) fn new(rate: u32, burst: u32, now: Instant) -> TokenBucket {
-        let interval = Duration::from_secs(1) / rate.max(1);
-        TokenBucket { interval, tolerance: interval * burst.saturating_sub(1), used_until: now }
-    }
-
-    /// Changes rate and burst. Unused turns are kept, up to the new burst.
-    pub(super) fn set(&mut self, rate: u32, burst: u32, now: Instant) {
-        let mut new = TokenBucket::new(rate, burst, now);
-        if (new.interval, new.tolerance) != (self.interval, self.tolerance) {
-            let used_time = self.used_until.saturating_duration_since(now);
-            let unused_time = (self.tolerance + self.interval).saturating_sub(used_time);
-            let turns_left = unused_time.div_duration_f64(self.interval);
-            new.used_until += new.interval.mul_f64((f64::from(burst) - turns_left).max(0.0));
-            *self = new;
-        }
-    }
-
-    /// Returns the time of the next turn, which is `now` at the earliest.
-    pub(super) fn next_turn(&self, now: Instant) -> Instant {
-        now + self.used_until.saturating_duration_since(now).saturating_sub(self.tolerance)
-    }
-
-    /// Uses one turn. Call [`Self::next_turn`] first, to check that one is available.
-    pub(super) fn take(&mut self, now: Instant) {
-        self.used_until = self.used_until.max(now) + self.interval;
-    }
-}
 
 /// The counts of rendezvous on all cores, in the interval between two updates of the rate.
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,9 +44,7 @@ pub(super) fn next_auto_rate(rate: u32, carriers: u32, completions: Completions)
 mod tests {
     use std::time::Duration;
 
-    use rustbalance_types::clock;
-
-    use super::{Completions, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN, TokenBucket, next_auto_rate};
+    use super::{Completions, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN, next_auto_rate};
 
     /// Returns the rate after each of 100 updates, and the longest queue at guards that complete
     /// `capacity` circuits a second, while clients come at the rate of `demand`.
@@ -147,20 +103,5 @@ mod tests {
         let completions =
             Completions { lasted, begun: 1600, completed: 800, lost: 800, building: 0 };
         assert_eq!(next_auto_rate(800, 1, completions), 400);
-    }
-
-    #[test]
-    fn a_change_of_the_rate_neither_refills_a_bucket_nor_leaves_a_debt() {
-        let now = clock::now();
-        let turns = |bucket: &mut TokenBucket| {
-            std::iter::from_fn(|| (bucket.next_turn(now) == now).then(|| bucket.take(now))).count()
-        };
-        let mut bucket = TokenBucket::new(100, 1000, now);
-        bucket.set(10, 10, now);
-        assert_eq!(turns(&mut bucket), 10);
-        bucket.set(100, 1000, now);
-        assert_eq!(turns(&mut bucket), 0);
-        bucket.set(10, 10, now);
-        assert_eq!(bucket.next_turn(now), now + Duration::from_millis(100));
     }
 }

@@ -15,41 +15,9 @@
 use std::time::{Duration, Instant};
 
 use rustbalance_types::timers::shortened;
+use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 
 use crate::limits;
-
-/// A token bucket. Each round takes one token.
-#[derive(Debug)]
-struct Tokens {
-    available: u32,
-    capacity: u32,
-    /// The time to regain one token.
-    refill_interval: Duration,
-    /// When the last token was added.
-    refilled_at: Instant,
-}
-
-impl Tokens {
-    fn new(capacity: u32, refill_seconds: u64, now: Instant) -> Tokens {
-        let refill_interval = shortened(Duration::from_secs(refill_seconds));
-        Tokens { available: capacity, capacity, refill_interval, refilled_at: now }
-    }
-
-    fn refill(&mut self, now: Instant) {
-        while self.available < self.capacity && self.refilled_at + self.refill_interval <= now {
-            self.available += 1;
-            self.refilled_at += self.refill_interval;
-        }
-        if self.available == self.capacity {
-            self.refilled_at = now;
-        }
-    }
-
-    /// Returns when a token is available, `now` at the earliest.
-    fn next_token_at(&self, now: Instant) -> Instant {
-        if self.available > 0 { now } else { (self.refilled_at + self.refill_interval).max(now) }
-    }
-}
 
 /// The bucket from which a round takes its token.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,11 +32,11 @@ enum BucketKind {
 /// Decides when the next round begins.
 #[derive(Debug)]
 pub struct Pacing {
-    changes: Tokens,
+    changes: TokenBucket,
     /// For lost instances and nodes.
-    losses: Tokens,
+    losses: TokenBucket,
     /// For changes of the effort or of the authorized clients.
-    access: Tokens,
+    access: TokenBucket,
     /// When the requested round may begin, if there is a request.
     due: Option<Instant>,
     /// The bucket from which the requested round takes its token.
@@ -80,18 +48,18 @@ const DEBOUNCE: Duration = Duration::from_millis(limits::PUBLISH_DEBOUNCE_MS);
 impl Pacing {
     /// Starts with full buckets and no requested round.
     pub fn new(now: Instant) -> Pacing {
-        let changes =
-            Tokens::new(limits::PUBLISH_ROUNDS_BURST, limits::PUBLISH_ROUND_INTERVAL_SECONDS, now);
-        let losses =
-            Tokens::new(limits::LOSS_ROUNDS_BURST, limits::LOSS_ROUND_INTERVAL_SECONDS, now);
-        let access =
-            Tokens::new(limits::ACCESS_ROUNDS_BURST, limits::ACCESS_ROUND_INTERVAL_SECONDS, now);
+        let bucket = |burst: u32, interval_seconds| {
+            let interval = shortened(Duration::from_secs(interval_seconds));
+            TokenBucket::new(TokenRate { burst: burst.into(), interval }, now)
+        };
+        let changes = bucket(limits::PUBLISH_ROUNDS_BURST, limits::PUBLISH_ROUND_INTERVAL_SECONDS);
+        let losses = bucket(limits::LOSS_ROUNDS_BURST, limits::LOSS_ROUND_INTERVAL_SECONDS);
+        let access = bucket(limits::ACCESS_ROUNDS_BURST, limits::ACCESS_ROUND_INTERVAL_SECONDS);
         Pacing { changes, losses, access, due: None, bucket: BucketKind::Changes }
     }
 
     /// Requests a round. It begins after the debounce, or when the next token is available.
     pub fn want(&mut self, now: Instant) {
-        self.refill(now);
         if self.due.is_none() {
             self.due = Some(self.changes.next_token_at(now).max(now + DEBOUNCE));
         }
@@ -119,7 +87,7 @@ impl Pacing {
         }
     }
 
-    fn tokens(&mut self, bucket: BucketKind) -> &mut Tokens {
+    fn tokens(&mut self, bucket: BucketKind) -> &mut TokenBucket {
         match bucket {
             BucketKind::Changes => &mut self.changes,
             BucketKind::Losses => &mut self.losses,
@@ -145,21 +113,13 @@ impl Pacing {
 
     /// Returns whether the requested round begins now. If so, clears the request and takes a token.
     pub fn take(&mut self, now: Instant) -> bool {
-        self.refill(now);
         if self.due.is_none_or(|due| due > now) {
             return false;
         }
         self.due = None;
         let bucket = std::mem::take(&mut self.bucket);
-        let tokens = self.tokens(bucket);
-        tokens.available = tokens.available.saturating_sub(1);
+        self.tokens(bucket).take(now);
         true
-    }
-
-    fn refill(&mut self, now: Instant) {
-        self.changes.refill(now);
-        self.losses.refill(now);
-        self.access.refill(now);
     }
 }
 
