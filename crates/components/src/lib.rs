@@ -9,6 +9,9 @@
 //! | [`hydra`], [`turbo`] | the swap of flooded instances; the number of instances |
 //! | [`serving`], [`health`] | whether a new client gets through; which instances get clients |
 //! | [`memory`] | the memory budget |
+//! | [`bootstrap`], [`outages`] | the progress of the directory download; the end of an outage |
+//! | [`hostname_files`], [`link_ports`] | the files with addresses, and with the links' ports |
+//! | [`recent`] | the figures of the last five minutes |
 //! | [`cluster`] | this process's part in a cluster |
 //! | [`command`], [`change_lock`] | the stage of shutdown; the lock for changing services |
 //!
@@ -16,6 +19,7 @@
 //! *data core* is a thread that carries clients. The crate `node` creates the components, and runs
 //! their loops on the *control core*, the thread that manages keys and descriptors.
 
+pub mod bootstrap;
 pub mod change_lock;
 pub mod circuits;
 pub mod clients;
@@ -31,13 +35,17 @@ pub mod daemons;
 #[cfg(feature = "fault-injection")]
 pub mod fault;
 pub mod health;
+pub mod hostname_files;
 pub mod hydra;
 pub mod keys;
 pub mod limits;
+pub mod link_ports;
 pub mod list_tasks;
 pub mod listeners;
 pub mod memory;
 pub mod onion_clients;
+pub mod outages;
+pub mod recent;
 pub mod registry;
 pub mod serving;
 pub mod single_onion;

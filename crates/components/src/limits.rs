@@ -70,6 +70,22 @@ const _: () = assert!(SHORT_PERCENT < MEMORY_TRIM_PERCENT);
 const _: () = assert!(SHORT_PERCENT < MEMORY_ACCEPT_AGAIN_PERCENT);
 const _: () = assert!(MEMORY_ACCEPT_AGAIN_PERCENT < MEMORY_REFUSE_PERCENT);
 
+// Hostname files and the status
+
+/// The largest valid size of a `hostname_file`, which holds an onion address and a newline. A
+/// larger file is never overwritten.
+pub(crate) const HOSTNAME_FILE_BYTES_MAX: usize = 64;
+
+/// The interval between two samples of the counters, from which the status takes its `recent`
+/// figures.
+pub(crate) const RECENT_SAMPLE_SECONDS: u64 = 30;
+
+/// The number of these samples that are kept. They span five minutes.
+pub(crate) const RECENT_SAMPLES_MAX: usize = 11;
+
+/// A rate is taken from the newest sample that is at least this old.
+pub(crate) const RECENT_RATE_SECONDS_MIN: u64 = 5;
+
 // Turbo and Hydra
 
 /// How often Turbo, which adds and removes instances at run time, checks the progress of a change.

@@ -61,10 +61,10 @@ pub(crate) use self::dashboard::dashboard_problem;
 use self::links::UpgradeLinks;
 use self::probes::ProbeQueue;
 pub(crate) use self::services::inherited_services;
-use crate::components::Components;
 use crate::limits;
 use crate::options::Options;
 use crate::status::{descriptor, full_status};
+use crate::wiring::Components;
 
 /// Serves the admin socket, OnionBalance's status socket and the dashboard.
 pub(crate) struct AdminHandler {

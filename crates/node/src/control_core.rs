@@ -25,7 +25,7 @@ use rustbalance_components::command::RunCommand;
 use rustbalance_components::keys::vault::renewal;
 use rustbalance_components::registry::{ControlPart, ServiceShared};
 use rustbalance_components::stacks::Stacks;
-use rustbalance_components::{clients, health};
+use rustbalance_components::{clients, health, link_ports, outages};
 use rustbalance_config::full::ControlKeys;
 use rustbalance_onion::Publisher;
 use rustbalance_onion::external::remote;
@@ -45,10 +45,10 @@ use tokio::sync::watch;
 
 use self::controlled_process::ControlledProcess;
 use crate::admin_handler::{AdminHandler, Predecessor, Successor};
-use crate::components::Components;
 use crate::control_port::ReloadQueue;
+use crate::limits;
 use crate::running::Progress;
-use crate::{limits, link_ports};
+use crate::wiring::Components;
 
 /// Everything that the control thread owns.
 pub(crate) struct ControlCore {
@@ -168,7 +168,7 @@ impl ControlCore {
             () = watch_progress => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
-            () = crate::defence::watch_outages(&self.components) => Ok(()),
+            () = outages::watch(registry, cores, stacks) => Ok(()),
             () = link_ports::keep(self.state_dir.path(), owns_dir()) => Ok(()),
             () = run_cluster => Ok(()),
             () = follow_daemon_count => Ok(()),

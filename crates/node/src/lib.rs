@@ -4,7 +4,8 @@
 //! | module | job |
 //! |---|---|
 //! | `launch` | runs the checks of `preflight`, then calls `start` |
-//! | `start` | makes the `components`, which all threads share, and starts the threads |
+//! | `start` | makes the components, which all threads share, and starts the threads |
+//! | `wiring` | groups the components for the other modules |
 //! | `control_core` | the thread `control`: Tor directory, descriptors, health checks |
 //! | `admin_handler` | answers requests from the admin socket, on the same thread |
 //! | `data_core` | a thread `data-N`: carries clients' circuits, and proxies their streams |
@@ -25,23 +26,17 @@ mod admin_handler;
 #[cfg(not(feature = "admin"))]
 #[path = "no_admin_handler.rs"]
 mod admin_handler;
-mod bootstrap;
-mod components;
 mod control_core;
 mod control_port;
 mod control_socket;
 mod data_core;
 mod data_cores;
-mod defence;
 mod embed;
 mod handlers;
-mod hostname_files;
 pub mod launch;
 pub mod limits;
-mod link_ports;
 pub mod options;
 pub mod preflight;
-mod recent;
 mod reload;
 mod running;
 pub mod standalone_probe;
@@ -49,6 +44,7 @@ mod start;
 pub mod state_files;
 mod status;
 mod thread_slots;
+mod wiring;
 
 pub use rustbalance_components::change_lock::ChangeError;
 pub use rustbalance_components::keys::vault::VaultError;

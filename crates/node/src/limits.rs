@@ -146,17 +146,3 @@ pub const MEMORY_QUEUES_PERCENT: u64 = 90;
 
 // `MEMORY_REFUSE_PERCENT` is the percentage of the budget from which new clients are refused.
 const _: () = assert!(MEMORY_QUEUES_PERCENT >= MEMORY_REFUSE_PERCENT);
-
-/// The largest valid size of a `hostname_file`, which holds an onion address and a newline. A
-/// larger file is never overwritten.
-pub(crate) const HOSTNAME_FILE_BYTES_MAX: usize = 64;
-
-/// The interval between two samples of the counters, from which the status takes its `recent`
-/// figures.
-pub(crate) const RECENT_SAMPLE_SECONDS: u64 = 30;
-
-/// The number of these samples that are kept. They span five minutes.
-pub(crate) const RECENT_SAMPLES_MAX: usize = 11;
-
-/// A rate is taken from the newest sample that is at least this old.
-pub(crate) const RECENT_RATE_SECONDS_MIN: u64 = 5;

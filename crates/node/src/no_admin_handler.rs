@@ -14,9 +14,9 @@ use rustbalance_types::stream::CircuitId;
 use tokio::sync::watch;
 
 use crate::added::CheckedService;
-use crate::components::Components;
 use crate::options::Options;
 use crate::running::Progress;
+use crate::wiring::Components;
 
 /// The old process of an upgrade. No value of this type exists, since there is no upgrade.
 pub(crate) type Predecessor = Infallible;

@@ -24,9 +24,9 @@ use rustbalance_vault::sealed::Passphrase;
 use tokio::sync::watch;
 
 use crate::added::{AddedService, NewService, ServiceError};
-use crate::components::Components;
 use crate::limits;
 use crate::status::full_status;
+use crate::wiring::Components;
 
 /// A snapshot of how far the configured services have started or ended, from [`Running::progress`].
 #[derive(Clone, Debug, Default, PartialEq)]

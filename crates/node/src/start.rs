@@ -31,8 +31,6 @@ use tokio::sync::watch;
 
 use crate::added::AddedServices;
 use crate::admin_handler::{AdminHandler, Predecessor};
-use crate::bootstrap::Bootstrap;
-use crate::components::Components;
 use crate::control_core::ControlCore;
 use crate::control_port::ReloadQueue;
 use crate::data_core::DataCore;
@@ -41,6 +39,7 @@ use crate::limits;
 use crate::options::Options;
 use crate::running::{Progress, Running};
 use crate::thread_slots::ThreadSlots;
+use crate::wiring::Components;
 
 /// Why a start was refused.
 #[derive(Debug, thiserror::Error)]
@@ -142,7 +141,7 @@ fn make_components(
         turbo: Arc::new(turbo),
         hydra,
         stacks,
-        bootstrap: Arc::new(Bootstrap::new()),
+        bootstrap: Arc::default(),
         added: Arc::new(AddedServices::new(&registry, &change_lock, &command)),
         registry,
         instances,

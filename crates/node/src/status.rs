@@ -19,6 +19,7 @@ use rustbalance_admin::status::{
     InstanceRole, InstanceState, InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus,
     ServiceStatus, ServingStatus, VaultStatus, VerificationStatus,
 };
+use rustbalance_components::bootstrap::Bootstrap;
 use rustbalance_components::cores::Cores;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::stacks::Stacks;
@@ -43,8 +44,7 @@ use rustbalance_types::stage::Stage;
 use rustbalance_vault::service::days_left;
 use rustbalance_vault::{KeysKind, ServiceKeys};
 
-use crate::bootstrap::Bootstrap;
-use crate::components::Components;
+use crate::wiring::Components;
 
 /// Returns the status of the process and of all its services.
 pub(crate) fn full_status(components: &Components) -> FullStatus {

@@ -20,8 +20,8 @@ use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::components::Components;
 use crate::limits;
+use crate::wiring::Components;
 
 /// A request for a probe.
 struct ProbeJob {

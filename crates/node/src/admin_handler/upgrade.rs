@@ -38,9 +38,9 @@ use super::ration::{
     set_guard_share, split_allowance,
 };
 use super::{AdminHandler, Predecessor, Successor, revocations};
-use crate::components::Components;
 use crate::limits;
 use crate::running::Progress;
+use crate::wiring::Components;
 
 impl LinkSuccession for AdminHandler {
     fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError> {

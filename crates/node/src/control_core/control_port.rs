@@ -23,9 +23,9 @@ use zeroize::Zeroizing;
 
 use super::controlled_process::{ControlledProcess, network_state};
 use super::passed_connections::{self, PassedConnection};
-use crate::components::Components;
 use crate::control_socket::{self, ControlListener, ControllerStream};
 use crate::limits;
+use crate::wiring::Components;
 
 /// The state that the tasks of the connections share. Each task holds a copy.
 #[derive(Clone)]

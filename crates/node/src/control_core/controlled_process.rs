@@ -17,8 +17,8 @@ use tokio::sync::{broadcast, oneshot};
 use super::add_onion::new_service;
 use crate::added::ServiceError;
 use crate::admin_handler::AdminHandler;
-use crate::components::Components;
 use crate::control_port::ReloadQueue;
+use crate::wiring::Components;
 
 /// Why a command of the control port was not carried out.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,7 @@ use rustbalance_admin::status::FullStatus;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_types::clock;
 
-use crate::components::Components;
+use crate::wiring::Components;
 
 /// Adds these fields to `status`, whose services are those of `served`.
 pub(super) fn add_activity(

@@ -6,7 +6,7 @@ use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::serving::{self, ServingContext};
 use rustbalance_components::stacks::Stacks;
 
-use crate::components::Components;
+use crate::wiring::Components;
 
 /// Checks a service now, and returns its answer.
 pub(super) fn of_service(components: &Components, service: &ServiceShared) -> ServingStatus {

@@ -32,16 +32,19 @@
 
 use std::sync::{Arc, OnceLock};
 
+use rustbalance_components::bootstrap::Bootstrap;
 use rustbalance_components::change_lock::ChangeLock;
 use rustbalance_components::cluster::Cluster;
 use rustbalance_components::command::RunCommand;
 use rustbalance_components::cores::Cores;
 use rustbalance_components::daemons::Daemons;
+use rustbalance_components::hostname_files::HostnameFiles;
 use rustbalance_components::hydra::Hydra;
 use rustbalance_components::keys::vault::Vault;
 use rustbalance_components::listeners::Listeners;
 use rustbalance_components::memory::Memory;
 use rustbalance_components::onion_clients::OnionClients;
+use rustbalance_components::recent::RecentCounts;
 use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_components::stacks::Stacks;
 use rustbalance_components::turbo::Turbo;
@@ -50,11 +53,8 @@ use rustbalance_onion::Instances;
 use tokio::sync::watch;
 
 use crate::added::AddedServices;
-use crate::bootstrap::Bootstrap;
 use crate::control_port::ControlPort;
 use crate::data_cores::DataCores;
-use crate::hostname_files::HostnameFiles;
-use crate::recent::RecentCounts;
 
 #[derive(Clone)]
 pub(crate) struct Components {

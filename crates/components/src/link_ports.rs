@@ -38,7 +38,7 @@ fn path(state_dir: &Path) -> PathBuf {
 
 /// Hands the links that the last process has left to the runtime. Call before the first dial. A
 /// file that cannot be read is ignored.
-pub(crate) fn load(state_dir: &Path) {
+pub fn load(state_dir: &Path) {
     let Ok(text) = file_version::read(&path(state_dir)) else { return };
     let mut links = recent_links(&text, clock::wall());
     for list in ["/proc/self/net/tcp", "/proc/self/net/tcp6"] {
@@ -50,7 +50,7 @@ pub(crate) fn load(state_dir: &Path) {
 }
 
 /// Keeps the file up to date while this process owns the state directory. Never returns.
-pub(crate) async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
+pub async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
     let mut stored = Vec::new();
     let mut stored_at = clock::now();
     loop {
@@ -68,7 +68,7 @@ pub(crate) async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>
 }
 
 /// Leaves in the file only the links whose guard will not see this process close them.
-pub(crate) fn store_at_end(state_dir: &Path) {
+pub fn store_at_end(state_dir: &Path) {
     store(state_dir, &link_record::guard_link_ends(UnansweredLinks::Only));
 }
 

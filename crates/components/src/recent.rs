@@ -45,14 +45,14 @@ type CounterSample = BTreeMap<SampledCounter, Vec<u64>>;
 
 /// The samples of the last five minutes. The control core writes them; any thread reads them.
 #[derive(Debug, Default)]
-pub(crate) struct RecentCounts {
+pub struct RecentCounts {
     /// At most [`RECENT_SAMPLES_MAX`], oldest first.
     samples: Mutex<VecDeque<(Instant, CounterSample)>>,
 }
 
 impl RecentCounts {
     /// Stores a sample of `status()` at each interval, for as long as the future is polled.
-    pub(crate) async fn watch(self: Arc<Self>, status: impl Fn() -> FullStatus) {
+    pub async fn watch(self: Arc<Self>, status: impl Fn() -> FullStatus) {
         loop {
             self.note(&status(), clock::now());
             tokio::time::sleep(Duration::from_secs(RECENT_SAMPLE_SECONDS)).await;
@@ -60,7 +60,7 @@ impl RecentCounts {
     }
 
     /// Sets `recent` in `status`, the recent times of its backends, and the rates of its links.
-    pub(crate) fn add_figures(&self, status: &mut FullStatus, now: Instant) {
+    pub fn add_figures(&self, status: &mut FullStatus, now: Instant) {
         let current = sample(status);
         let samples = self.samples.lock();
         let increase = increase_since(&current, samples.front().map(|(_, oldest)| oldest));

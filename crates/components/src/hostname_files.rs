@@ -7,30 +7,30 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_config::full::ConfigExtension;
 use rustbalance_types::sync::Mutex;
 use rustbalance_types::{bounded_file, whole_file};
 
+use crate::command::RunCommand;
 use crate::limits::HOSTNAME_FILE_BYTES_MAX;
+use crate::registry::ServiceRegistry;
 
 /// The errors from the last attempt to write the files. The control core sets them, and the status
 /// reports them.
 #[derive(Default)]
-pub(crate) struct HostnameFiles {
+pub struct HostnameFiles {
     /// The error message for each service whose file could not be written, by service name.
     errors: Mutex<BTreeMap<String, String>>,
 }
 
 impl HostnameFiles {
     /// Returns the reason why this service's file could not be written, if the last attempt failed.
-    pub(crate) fn error(&self, service: &str) -> Option<String> {
+    pub fn error(&self, service: &str) -> Option<String> {
         self.errors.lock().get(service).cloned()
     }
 
     /// Write the file of every configured service, and record the errors.
-    pub(crate) fn write_all(&self, registry: &ServiceRegistry, extension: &ConfigExtension) {
+    pub fn write_all(&self, registry: &ServiceRegistry, extension: &ConfigExtension) {
         let services = registry.all_configured();
         let serving = services.iter().filter(|shared| shared.command() == RunCommand::Serve);
         // During a reload two services may have the same name; the map keeps the newer service.

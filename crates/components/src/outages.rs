@@ -13,23 +13,26 @@ use rustbalance_onion::defence::outages::{ConnectivityCounts, Outages};
 use rustbalance_tor::stack::native::path_bias_total;
 use rustbalance_types::clock;
 
-use crate::components::Components;
+use crate::cores::Cores;
+use crate::registry::ServiceRegistry;
+use crate::stacks::Stacks;
 
 /// Check for outages and path bias once a second, for as long as the future is polled.
-pub(crate) async fn watch_outages(components: &Components) {
+pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
+    let defence = &registry.common().instances.defence;
     let mut outages = Outages::default();
     let mut recovery = Recovery::default();
     let mut path_bias_reported = 0;
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let served = components.registry.served();
+        let served = registry.served();
         // The thresholds are taken from one service. Prefer a service from the configuration, since
         // a reload does not update the settings of a service that was added at run time.
         let reference = served.iter().find(|shared| !shared.is_added).or(served.last());
         let Some(reference) = reference else { continue };
         // Count only links whose handshake has identified the relay. That excludes connections that
         // only probe whether the network is reachable.
-        let links = components.cores.group.links();
+        let links = cores.group.links();
         let has_link = links.into_iter().any(|link| link.first_hop().relay.is_some());
         let points_established =
             served.iter().map(|shared| shared.service.points_established_total()).sum();
@@ -42,17 +45,16 @@ pub(crate) async fn watch_outages(components: &Components) {
         }
         let thresholds = &reference.service.settings.defence;
         for finding in outages.poll(clock::now(), counts, thresholds) {
-            components.instances.defence.note(finding);
+            defence.note(finding);
         }
         if let Some(outage) = recovery.check(has_link, points_established, clock::now()) {
             tracing::info!("clients are served again, after an outage of {} s", outage.as_secs());
         }
-        let stacks =
-            (0..components.stacks.count()).filter_map(|stack| components.stacks.get(stack));
-        let path_bias: u64 = stacks.map(|stack| path_bias_total(&stack)).sum();
+        let running = (0..stacks.count()).filter_map(|number| stacks.get(number));
+        let path_bias: u64 = running.map(|stack| path_bias_total(&stack)).sum();
         // Report one finding for each case of path bias since the previous check.
         for _ in std::mem::replace(&mut path_bias_reported, path_bias)..path_bias {
-            components.instances.defence.note(DefenceFinding::PathBias);
+            defence.note(DefenceFinding::PathBias);
         }
     }
 }

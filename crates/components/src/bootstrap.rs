@@ -1,18 +1,17 @@
 //! Records why a starting process cannot publish its services yet. Usually it is waiting for its
 //! first download of the Tor directory. The control thread writes this state; the status report and
-//! [`crate::Progress`] read it.
+//! `node`'s `Progress` read it.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::SystemTime;
 
+use rustbalance_tor::limits::NETWORK_RETRY_SECONDS;
 use rustbalance_tor::stack::BootstrapProgress;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
-use crate::limits;
-
 /// The progress of the process's start.
-pub(crate) struct Bootstrap {
+pub struct Bootstrap {
     /// A text for the operator about the current step; `None` once services can be published.
     waiting_for: watch::Sender<Option<String>>,
     /// How far the directory download has come.
@@ -21,19 +20,21 @@ pub(crate) struct Bootstrap {
     trouble: Mutex<Option<(String, SystemTime)>>,
 }
 
-impl Bootstrap {
-    pub(crate) fn new() -> Bootstrap {
+impl Default for Bootstrap {
+    fn default() -> Bootstrap {
         let waiting_for = watch::channel(Some("waiting for the Tor directory".to_owned())).0;
         Bootstrap { waiting_for, download_percent: AtomicU8::new(0), trouble: Mutex::default() }
     }
+}
 
+impl Bootstrap {
     /// Record the progress of the download.
-    pub(crate) fn note_progress(&self, progress: BootstrapProgress) {
+    pub fn note_progress(&self, progress: BootstrapProgress) {
         let BootstrapProgress { fraction, text, trouble, next_try } = progress;
         let percent = (fraction * 100.0) as u8;
         self.download_percent.store(percent, Ordering::Relaxed);
         let step = format!("{percent} %: {text}");
-        let seconds = limits::NETWORK_RETRY_SECONDS;
+        let seconds = NETWORK_RETRY_SECONDS;
         let text = match &trouble {
             Some(trouble) => format!("{trouble}; tried again every {seconds} s ({step})"),
             None => step,
@@ -47,21 +48,22 @@ impl Bootstrap {
     }
 
     /// Record that the directory has arrived.
-    pub(crate) fn note_directory(&self) {
+    pub fn note_directory(&self) {
         self.set_trouble(None);
     }
 
     /// Record what the process is waiting for; `None` once services can be published.
-    pub(crate) fn set_waiting_for(&self, step: Option<&str>) {
+    pub fn set_waiting_for(&self, step: Option<&str>) {
         self.waiting_for.send_replace(step.map(str::to_owned));
     }
 
-    pub(crate) fn waiting_for(&self) -> Option<String> {
+    /// Returns the current step, in words for the operator; `None` once services can be published.
+    pub fn waiting_for(&self) -> Option<String> {
         self.waiting_for.borrow().clone()
     }
 
     /// Returns how far the start has come; 100 only once services can be published.
-    pub(crate) fn percent(&self) -> u8 {
+    pub fn percent(&self) -> u8 {
         match *self.waiting_for.borrow() {
             Some(_) => self.download_percent.load(Ordering::Relaxed).min(99),
             None => 100,
@@ -69,12 +71,12 @@ impl Bootstrap {
     }
 
     /// Watch for changes of [`Self::waiting_for`].
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<String>> {
+    pub fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.waiting_for.subscribe()
     }
 
     /// Why the directory download is failing, and the time of the next attempt.
-    pub(crate) fn trouble(&self) -> Option<(String, SystemTime)> {
+    pub fn trouble(&self) -> Option<(String, SystemTime)> {
         self.trouble.lock().clone()
     }
 
