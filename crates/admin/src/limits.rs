@@ -42,9 +42,7 @@ pub const ADMIN_PROBES_MAX: usize = 4;
 
 const _: () = assert!(ADMIN_PROBES_MAX < ADMIN_CONNECTIONS_MAX);
 // A probe's request fits into a line, even if JSON escapes each byte of its path.
-const _: () = assert!(
-    2 * rustbalance_onion::limits::CLIENT_PROBE_PATH_BYTES_MAX + 256 < ADMIN_REQUEST_BYTES_MAX
-);
+const _: () = assert!(2 * CLIENT_PROBE_PATH_BYTES_MAX + 256 < ADMIN_REQUEST_BYTES_MAX);
 
 /// Interval between attempts to bind the OnionBalance-compatible status socket. The check that a
 /// socket's file still exists has the same interval. A cluster node also waits this long before it

@@ -18,16 +18,16 @@ pub mod recent;
 
 use std::collections::BTreeMap;
 
-pub use rustbalance_onion::status::{
-    Engine, HeldState, HeldStatus, KeysKind, KeysState, Position, PowStatus, Protection,
-    ServiceState, Share, UploadCounts, UploadState, UploadStatus, VariantStatus, Verification,
-};
 pub use rustbalance_proxy::status::{
     AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CircuitsStatus,
     ListenStatus,
 };
-pub use rustbalance_tor::status::{LinkStatus, NetworkStatus};
 use rustbalance_types::histogram::Durations;
+pub use rustbalance_types::link_status::{LinkStatus, NetworkStatus};
+pub use rustbalance_types::service_status::{
+    Engine, HeldState, HeldStatus, KeysKind, KeysState, Position, PowStatus, Protection,
+    ServiceState, Share, UploadCounts, UploadState, UploadStatus, VariantStatus, Verification,
+};
 pub use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
 use serde::{Deserialize, Serialize};
 

@@ -9,8 +9,8 @@
 pub mod choice;
 
 use rustbalance_config::{Config, InstanceCount, Turbo};
-use rustbalance_onion::status::Engine;
 use rustbalance_runtime::pinning;
+use rustbalance_types::service_status::Engine;
 
 use self::choice::{ConfiguredCount, TurboSetting};
 use crate::cpus::Plan;

@@ -31,9 +31,10 @@ mod quota;
 mod skew;
 pub mod stack;
 mod state;
-pub mod status;
 pub mod stored_files;
 pub mod turns;
+
+pub use rustbalance_types::link_status as status;
 
 pub use self::config::{ArtiSettings, ArtiSettingsError};
 pub use self::error::StackError;

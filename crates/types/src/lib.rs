@@ -7,6 +7,7 @@
 //! | counting | [`counters`], [`histogram`], [`overload`] |
 //! | limiting | [`token_bucket`], [`allowance`], [`limits`] |
 //! | whether clients are served | [`serving`] |
+//! | reports | [`service_status`], [`link_status`], [`probe_report`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
@@ -22,16 +23,19 @@ pub mod disk_space;
 pub mod file_version;
 pub mod histogram;
 pub mod limits;
+pub mod link_status;
 pub mod log_book;
 pub mod lost_lines;
 pub mod mounts;
 pub mod name32;
 pub mod no_follow;
 pub mod overload;
+pub mod probe_report;
 pub mod redact;
 pub mod repeats;
 pub mod role;
 pub mod secret;
+pub mod service_status;
 pub mod serving;
 pub mod socket_file;
 pub mod stage;

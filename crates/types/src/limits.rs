@@ -94,6 +94,9 @@ pub const EVENT_TEXT_BYTES_MAX: usize = 2048;
 /// stream are then closed, to keep room for new clients.
 pub const SHORT_PERCENT: u64 = 75;
 
+/// The longest path of the HTTP request that `rustbalance probe` sends.
+pub const CLIENT_PROBE_PATH_BYTES_MAX: usize = 1024;
+
 const _: () = assert!(POINT_LIFETIME_SECONDS_MIN < POINT_LIFETIME_SECONDS_MAX);
 const _: () = assert!(POINT_LINGER_SECONDS >= DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
 // A DATA cell carries up to 498 bytes.

@@ -35,24 +35,11 @@ use nix::sys::mman::{
 };
 use nix::unistd::{SysconfVar, ftruncate, sysconf};
 use rustbalance_types::redact::REDACTED;
-use serde::{Deserialize, Serialize};
+pub use rustbalance_types::service_status::Protection;
 use zeroize::Zeroize as _;
 
 pub(crate) use self::boxed::{SecretBox, SecretSlice};
 pub(crate) use self::shared_file::{LockedMapping, read_shared, share};
-
-/// The protection of a secret in memory, weakest first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Protection {
-    /// The secret may be swapped, and root can read it.
-    #[default]
-    Plain,
-    /// The secret is neither swapped nor in core dumps; root can read it.
-    Locked,
-    /// Only this process can read the secret.
-    Secret,
-}
 
 /// Returns the protection that a newly allocated secret, such as a master key, would get now.
 pub fn protection() -> Protection {

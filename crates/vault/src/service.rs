@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde::{Deserialize, Serialize};
+pub use rustbalance_types::service_status::KeysKind;
 use tor_hscrypto::time::TimePeriod;
 use zeroize::Zeroizing;
 
@@ -45,17 +45,6 @@ pub struct Locked {
     /// Credentials that were stored outside the sealed file (`[vault] stored_periods`), or that
     /// another node has sent. The service publishes with them while the keys are locked.
     pub stored: Option<Arc<Credentials>>,
-}
-
-/// Whether a service's keys are the master key or credentials.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum KeysKind {
-    /// The master key.
-    #[default]
-    Master,
-    /// Credentials for a window of time periods.
-    Credentials,
 }
 
 /// How close a service's credentials are to their expiry.

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_onion::status::{Engine, ServiceState};
 use rustbalance_proxy::status::{BackendCommand, BackendState, BackendStatus};
-use rustbalance_tor::status::LinkStatus;
 use rustbalance_types::clock;
+use rustbalance_types::link_status::LinkStatus;
+use rustbalance_types::service_status::{Engine, ServiceState};
 
 use super::client::{self, AskError};
 use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};

@@ -25,9 +25,6 @@ pub(crate) const CLIENT_PROBE_RETRY_EFFORT_MIN: u32 = 8;
 /// The highest effort of a solution, as in C tor and arti.
 pub(crate) const CLIENT_PROBE_EFFORT_MAX: u32 = 10_000;
 
-/// The longest path of the HTTP request.
-pub const CLIENT_PROBE_PATH_BYTES_MAX: usize = 1024;
-
 /// A step's detail is cut to this length, since it may quote a relay or the service.
 pub(crate) const CLIENT_PROBE_DETAIL_CHARS_MAX: usize = 300;
 

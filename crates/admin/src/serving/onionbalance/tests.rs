@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use rustbalance_onion::status::Engine;
+use rustbalance_types::service_status::Engine;
 
 use super::{answer, serve};
 use crate::serving::tests::sample;

@@ -4,7 +4,7 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
-use rustbalance_tor::status::LinkStatus;
+use rustbalance_types::link_status::LinkStatus;
 
 use super::history::{Series, SeriesKind};
 use super::view::PageView;

@@ -1,5 +1,5 @@
 //! The types in which the status report describes the links and the connection to the Tor network.
-//! They hold only plain values, and no types of arti.
+//! The crate `tor` fills them in, and the crate `admin` shows them.
 
 use std::collections::BTreeMap;
 
