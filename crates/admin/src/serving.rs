@@ -31,8 +31,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
-use rustbalance_onion::probe::{ProbeReport, ProbeTarget};
-use rustbalance_onion::service::clients::ClientsUpdate;
+use rustbalance_types::probe_report::ProbeReport;
 use rustbalance_types::secret::SecretBytes;
 
 pub use self::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
@@ -78,11 +77,12 @@ pub trait StatusSource: Send + Sync + 'static {
 
     /// Called in the old process of an upgrade, after the new process has removed authorized
     /// clients of the service with the address `onion`. Revokes each client of that service that is
-    /// not in `update`. Returns whether this process serves `onion`; by default `false`.
+    /// not in `update`. Returns whether this process serves `onion`, by default `false`; `None` if
+    /// `update` is malformed.
     #[doc(hidden)]
-    fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
+    fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
         let _ = (onion, update);
-        false
+        Some(false)
     }
 
     /// Change the number of in-process instances. Returns the status with the new target number,
@@ -210,11 +210,12 @@ pub trait StatusSource: Send + Sync + 'static {
     }
 
     /// Visit an onion service as a client, over this process's links. `client_key` is the secret
-    /// key of an authorized client. By default the request is refused.
+    /// key of an authorized client. The implementation parses `target`, and refuses a malformed
+    /// one. By default the request is refused.
     #[doc(hidden)]
     fn probe_service(
         &self,
-        target: ProbeTarget,
+        target: serde_json::Value,
         client_key: Option<SecretBytes<32>>,
     ) -> BoxFuture<'static, Result<ProbeReport, probe::ProbeRefused>> {
         let _ = (target, client_key);

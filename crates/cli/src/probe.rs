@@ -45,7 +45,9 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
     let client_key = args.client_key.as_deref().map(read_client_key).transpose()?;
     match route::choose(args).map_err(|error| error.report())? {
         ProbeRoute::Process(socket) => {
-            let asked = rustbalance_admin::probe::ask(&socket, &target, client_key.as_ref());
+            let time_limit = target.time_limit();
+            let asked =
+                rustbalance_admin::probe::ask(&socket, &target, time_limit, client_key.as_ref());
             asked.map_err(|error| match &error {
                 AskError::NotListening { .. } => {
                     fail(EXIT_FAILED, &format!("{error}; {STANDALONE_ADVICE}"))

@@ -45,7 +45,7 @@ use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::{circuits, clients};
 use rustbalance_config::Config;
-use rustbalance_onion::probe::{ProbeReport, ProbeTarget};
+use rustbalance_onion::probe::ProbeReport;
 use rustbalance_onion::service::clients::ClientsUpdate;
 use rustbalance_onion::status::DescriptorStatus as Published;
 use rustbalance_types::clock::rfc3339;
@@ -217,10 +217,13 @@ impl StatusSource for AdminHandler {
 
     fn probe_service(
         &self,
-        target: ProbeTarget,
+        target: serde_json::Value,
         client_key: Option<SecretBytes<32>>,
     ) -> BoxFuture<'static, Result<ProbeReport, ProbeRefused>> {
-        self.probes.request(target, client_key)
+        match serde_json::from_value(target) {
+            Ok(target) => self.probes.request(target, client_key),
+            Err(error) => std::future::ready(Err(ProbeRefused(error.to_string()))).boxed(),
+        }
     }
 
     /// Change the number of instances (sets of introduction points and circuits).
@@ -297,12 +300,13 @@ impl StatusSource for AdminHandler {
         self.old_process.get().filter(|_| self.predecessor_runs()).cloned()
     }
 
-    fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
+    fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
         // Apply the revocations that the new process of an upgrade has sent. During a reload, the
         // service runs in two forms, with the old and with the new settings; use the newest.
         // Returns whether this process has the service.
+        let update: ClientsUpdate = serde_json::from_value(update).ok()?;
         let form = self.components.registry.forms(onion).pop();
-        form.map(|form| form.service.follow_clients(update)).is_some()
+        Some(form.map(|form| form.service.follow_clients(&update)).is_some())
     }
 
     fn events(&self, after: u64) -> Vec<EventStatus> {

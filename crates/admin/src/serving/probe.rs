@@ -10,8 +10,9 @@
 //! token must not make the process build circuits to an address of the holder's choice.
 
 use std::path::Path;
+use std::time::Duration;
 
-use rustbalance_onion::probe::{ProbeReport, ProbeTarget};
+use rustbalance_types::probe_report::ProbeReport;
 use rustbalance_types::secret::SecretBytes;
 use serde_json::{Value, json};
 
@@ -24,12 +25,14 @@ use crate::limits;
 pub struct ProbeRefused(pub String);
 
 /// Has the process whose admin socket is at `path` visit `target`. Blocks until the probe ends.
+/// `time_limit` is the time limit that `target` sets for the probe.
 ///
 /// # Errors
 /// [`AskError::Refused`] when the process makes no probe now, or is of an earlier release.
 pub fn ask(
     path: &Path,
-    target: &ProbeTarget,
+    target: &impl serde::Serialize,
+    time_limit: Duration,
     client_key: Option<&SecretBytes<32>>,
 ) -> Result<ProbeReport, AskError> {
     let line = json!({ "command": "probe", "target": target, "client_key": client_key.is_some() });
@@ -38,7 +41,7 @@ pub fn ask(
         Some(key) => key.expose(),
         None => &[],
     };
-    let seconds = target.time_limit().as_secs() + limits::ADMIN_SECONDS_MAX;
+    let seconds = time_limit.as_secs() + limits::ADMIN_SECONDS_MAX;
     let answer = exchange(path, [line.as_bytes(), key], seconds)?;
     let answer_error = |source| AskError::Answer { path: path.to_owned(), source };
     let answer: Value = serde_json::from_slice(&answer).map_err(answer_error)?;

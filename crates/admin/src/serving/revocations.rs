@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv};
-use rustbalance_onion::service::clients::ClientsUpdate;
 use rustbalance_types::circuit_number;
 use rustbalance_types::sync::Mutex;
 use serde::de::DeserializeOwned;
@@ -63,7 +62,7 @@ struct Greeting {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Revocation {
-    Clients { onion: String, update: ClientsUpdate },
+    Clients { onion: String, update: serde_json::Value },
     Verdict { circuit: String, verdict: Verdict, seconds: u64 },
     Close { circuit: String },
 }
@@ -102,7 +101,7 @@ pub(super) async fn serve(
 /// malformed line.
 async fn apply(line: &str, source: &dyn StatusSource) -> Option<bool> {
     Some(match serde_json::from_str(line).ok()? {
-        Revocation::Clients { onion, update } => source.follow_clients(&onion, &update),
+        Revocation::Clients { onion, update } => source.follow_clients(&onion, update)?,
         Revocation::Verdict { circuit, verdict, seconds } => {
             let circuit = circuit.parse().ok()?;
             let lifetime = Duration::from_secs(seconds.min(limits::VERDICT_SECONDS_MAX));
@@ -178,7 +177,7 @@ impl OldProcess {
     pub async fn send_clients(
         self: Arc<Self>,
         onion: String,
-        update: ClientsUpdate,
+        update: serde_json::Value,
     ) -> Result<(), Unreached> {
         self.send(Revocation::Clients { onion, update }).await.map(drop)
     }

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::unistd::{AccessFlags, access};
-use rustbalance_onion::probe::ProbeTarget;
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_types::disk_space::is_lack_of_room;
@@ -86,7 +85,7 @@ enum RequestLine {
     /// Visit an onion service as a client; see [`super::probe`].
     Probe {
         /// The service and the request.
-        target: ProbeTarget,
+        target: serde_json::Value,
         /// Whether the 32 bytes of a client's secret key follow the line.
         #[serde(default)]
         client_key: bool,
