@@ -12,6 +12,7 @@
 
 #[cfg(feature = "admin")]
 mod admin_client;
+mod configured_sizing;
 #[doc(hidden)]
 pub mod keyed_generate;
 

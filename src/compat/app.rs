@@ -34,8 +34,7 @@ pub mod preflight {
 }
 
 pub mod sizing {
-    pub use rustbalance_host::compat::plan_configuration_on as plan_on;
-    pub use rustbalance_host::sizing::{chosen_instances, plan};
+    pub use crate::compat::configured_sizing::{chosen_instances, plan, plan_on};
 
     pub mod choice {
         pub use rustbalance_host::sizing::choice::{ConfiguredCount, TurboSetting};

@@ -9,9 +9,9 @@ use std::process::ExitCode;
 use rustbalance_config::import::escape::{printable_path, shell_word};
 use rustbalance_config::import::torrc;
 use rustbalance_config::{Config, ConfigError, Overrides, explain};
-use rustbalance_host::sizing::{chosen_instances, with_auto_counted};
+use rustbalance_host::sizing::chosen_instances;
 use rustbalance_node::launch::existing_keys;
-use rustbalance_node::preflight::{self, Lasts, StartProblem};
+use rustbalance_node::preflight::{self, Lasts, StartProblem, with_auto_counted};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::Unlocker;
 
@@ -89,7 +89,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     } else {
         writeln!(out, "{file}: the configuration is right")?;
     }
-    if let Some(instances) = chosen_instances(&config) {
+    if let Some(instances) = chosen_instances(&config.workload()) {
         writeln!(
             out,
             "# `rustbalance turbo` has set the number of instances to {instances}, which holds in \

@@ -26,16 +26,16 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let loaded = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     let loaded = loaded.map(|full| Ok(full?.config));
     let valid_config = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
-    let tuning = machine::tuning(&tune::pending_changes(valid_config));
+    let workload = valid_config.map(Config::workload);
+    let tuning = machine::tuning(&tune::pending_changes(workload.as_ref()));
     let defaults = Config::from_backends(&[], true);
     let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());
     let capacity = config.map(|config| {
-        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-        // `turbo` sets the number of Tor instances. The instances run on *stacks* (arti's link,
-        // guard and circuit managers). Each stack's guards and vanguards bound its rate.
-        let turbo = &sizing::with_auto_counted(config).turbo;
-        let stacks = turbo.stack_count(turbo.instance_count(cpus));
-        capacity::capacity(config, stacks, args.rate)
+        if config.single_onion().is_some() {
+            return capacity::of_single_onion();
+        }
+        let stacks = stack_count(config);
+        capacity::capacity(stacks, config.turbo.guard_sets(stacks), args.rate)
     });
     findings.extend(configuration_findings(loaded));
     findings.extend(capacity);
@@ -44,6 +44,14 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     // A closed output does not change the exit code.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
     exit_code(&findings)
+}
+
+/// Returns the number of Tor stacks (arti's link, guard and circuit managers) that `config` gets on
+/// this machine. Each stack's guards and vanguards bound its rate.
+fn stack_count(config: &Config) -> u16 {
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let turbo = preflight::with_auto_counted(config).turbo;
+    turbo.stack_count(turbo.instance_count(cpus))
 }
 
 /// Checks a configuration's directories, keys and settings for arti. Checks the default
@@ -83,9 +91,9 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
     let log = crate::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
     // Check that each core that carries data can get an io_uring.
-    findings.push(machine::rings(sizing::plan(&config).data.len()));
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    findings.push(guards(&sizing::with_auto_counted(&config), cpus));
+    findings.push(machine::rings(sizing::plan(&config.workload()).data.len()));
+    let stacks = stack_count(&config);
+    findings.push(guards(stacks, config.turbo.guard_sets(stacks)));
     let over_tcp = |listen: &ListenConfig| matches!(listen.address, BackendAddress::Tcp(_));
     findings.extend(config.listens.iter().any(over_tcp).then(machine::listeners));
     findings

@@ -5,15 +5,17 @@
 mod show;
 
 use std::io::Write as _;
-use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_config::{ConfigError, FullConfig};
 use rustbalance_host::tune::change;
 use rustbalance_host::tune::machine::Machine;
-use rustbalance_host::tune::originals::{Originals, OriginalsError};
+use rustbalance_host::tune::originals::{
+    Directories, Originals, OriginalsError, systemd_state_directory,
+};
 use rustbalance_host::tune::plan::{PlanLine, TuneStep, plan};
 use rustbalance_host::tune::profile::Profile;
+use rustbalance_vault::file::is_protected;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, TuneArgs, TuneSubcommand};
 
@@ -65,7 +67,8 @@ fn describe_machine(args: &TuneArgs, command: TuneSubcommand) -> Result<Machine,
     let file = args.config.clone().or_else(|| installed.exists().then_some(installed));
     let file = file.filter(|_| command != TuneSubcommand::Rollback);
     let config = file.as_deref().map(FullConfig::load).transpose()?;
-    Ok(Machine::at(&args.root, config.as_deref()))
+    let workload = config.map(|full| full.config.workload());
+    Ok(Machine::at(&args.root, workload.as_ref()))
 }
 
 /// Runs the subcommand. Returns a line of the report for each kernel setting.
@@ -75,10 +78,11 @@ fn run_subcommand(
     profile: &Profile,
     machine: &Machine,
 ) -> Result<Vec<PlanLine>, OriginalsError> {
+    let directories = Directories::find(&args.root, systemd_state_directory(), is_protected);
     match command {
         TuneSubcommand::Plan | TuneSubcommand::Verify => {
             let mut lines = plan(profile, machine, args.nic);
-            let originals = read_originals(machine, &args.root)?;
+            let originals = read_originals(machine, &directories)?;
             let refused = |line: &&mut PlanLine| {
                 line.step == TuneStep::Change
                     && originals.as_ref().is_some_and(|saved| saved.was_refused(&line.attribute))
@@ -90,13 +94,13 @@ fn run_subcommand(
             Ok(lines)
         }
         TuneSubcommand::Apply => {
-            let mut originals = Originals::lock_and_read(machine, &args.root)?;
+            let mut originals = Originals::lock_and_read(machine, &directories)?;
             let mut lines = plan(profile, machine, args.nic);
             change::apply(&mut lines, machine, &mut originals)?;
             Ok(lines)
         }
         TuneSubcommand::Rollback => {
-            let mut originals = Originals::lock_and_read(machine, &args.root)?;
+            let mut originals = Originals::lock_and_read(machine, &directories)?;
             change::rollback(profile, machine, &mut originals, args.force)
         }
     }
@@ -105,8 +109,11 @@ fn run_subcommand(
 /// Reads the file in which the first `apply` has saved the kernel's original values. Unlike
 /// `Originals::lock_and_read`, does not lock out another `tune`. Returns `None` if the file is
 /// unreadable, and fails only if a later version of RustBalance has written it.
-fn read_originals(machine: &Machine, root: &Path) -> Result<Option<Originals>, OriginalsError> {
-    match Originals::inspect(machine, root) {
+fn read_originals(
+    machine: &Machine,
+    directories: &Directories,
+) -> Result<Option<Originals>, OriginalsError> {
+    match Originals::inspect(machine, directories) {
         Err(error @ OriginalsError::NewerVersion { .. }) => Err(error),
         found => Ok(found.ok()),
     }

@@ -1,19 +1,5 @@
-//! Handles troublesome characters for error messages: escapes those that a terminal would act on,
-//! and finds those that an operator cannot recognize in a file.
-
-use std::borrow::Cow;
-
-/// Returns the text with its control characters escaped, so that it is safe to print as one line.
-pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return text.into();
-    }
-    let escaped = |character: char| match character.is_control() {
-        true => character.escape_default().to_string(),
-        false => character.to_string(),
-    };
-    text.chars().map(escaped).collect()
-}
+//! Finds characters that an operator cannot recognize in a file, so that the message about a syntax
+//! error can name them.
 
 /// Find the first character that is invisible, or that only looks like an ASCII space, quote or
 /// dash. Text copied from a web page or a word processor often has such characters. Returns a

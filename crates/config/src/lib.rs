@@ -36,7 +36,6 @@ pub mod limits;
 mod load;
 pub mod memory;
 pub mod place;
-pub mod problem;
 mod raw;
 mod reader;
 pub mod restart;
@@ -45,9 +44,12 @@ mod settings;
 mod shown;
 pub mod tor_pow;
 mod value;
+mod workload;
 
 #[cfg(test)]
 mod tests;
+
+pub use rustbalance_types::config_error as problem;
 
 pub use self::checked::{Hydra, HydraMode};
 pub use self::full::FullConfig;

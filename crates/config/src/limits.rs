@@ -23,18 +23,12 @@ pub(crate) use rustbalance_vault::limits::*;
 /// The maximum size of a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum number of a configuration's problems that are printed; the rest are counted.
-pub(crate) const PROBLEMS_PRINTED_MAX: usize = 50;
-
 /// The default time for which open streams are served after SIGTERM. It is below the 90 seconds
 /// after which systemd kills the process.
 pub const DRAIN_SECONDS_DEFAULT: u64 = 30;
 
 /// The longest `drain_s`: the time for which open streams are served after SIGTERM.
 pub const DRAIN_SECONDS_MAX: u64 = 3600;
-
-/// The default memory budget, as a percentage of the machine's or the cgroup's memory.
-pub const MEMORY_PERCENT_DEFAULT: u8 = 75;
 
 /// The smallest configurable memory budget. Even an idle instance uses more memory than this.
 pub const MEMORY_BYTES_MIN: u64 = 32 << 20;
@@ -224,9 +218,6 @@ pub const CTOR_DAEMONS_MAX: u16 = 10;
 /// The limit on open files (`LimitNOFILE`) that `ctor generate` sets for a daemon. A daemon needs a
 /// file descriptor for each stream and for each connection to a relay.
 pub const CTOR_DESCRIPTORS: u32 = 262_144;
-
-/// The maximum number of daemons that one process manages. Each can keep a core busy.
-pub const CTOR_INSTANCES_MAX: u16 = 64;
 
 /// The longest path of a unix socket for HAProxy, which first binds the path with its process ID
 /// appended.

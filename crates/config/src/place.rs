@@ -5,9 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{AccessFlags, access, geteuid};
-
-/// The system-wide state directory.
-pub const SYSTEM_STATE_DIR: &str = "/var/lib/rustbalance";
+pub use rustbalance_types::state_dir::SYSTEM_STATE_DIR;
 
 /// Returns the default state directory, without creating it.
 ///

@@ -3,20 +3,11 @@
 
 use std::path::Path;
 
-use rustbalance_config::Config;
-
 use crate::cpus::{self, Plan};
-use crate::sizing;
 use crate::topology::Topology;
 
 /// Plans the pinning of threads as [`cpus::plan`] does, but for the given `cpus` and without a
 /// cgroup CPU quota. `explicit` lists the CPUs that the operator has chosen for the data cores.
 pub fn plan_on(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
     cpus::plan_for_topology(&Topology::read(Path::new("/"), cpus), None, instances, explicit)
-}
-
-/// Plans the pinning of threads for `config` as [`sizing::plan`] does, but for the given `cpus` and
-/// without a cgroup CPU quota.
-pub fn plan_configuration_on(config: &Config, cpus: &[usize]) -> Plan {
-    sizing::plan_for_topology(config, &Topology::read(Path::new("/"), cpus), None)
 }

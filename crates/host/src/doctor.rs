@@ -4,7 +4,6 @@
 pub mod capacity;
 pub mod machine;
 
-use rustbalance_config::Config;
 use serde::Serialize;
 
 /// How bad a finding is.
@@ -35,13 +34,11 @@ pub fn finding(grade: Grade, what: &'static str, text: impl Into<String>) -> Fin
     Finding { grade, what, text: text.into() }
 }
 
-/// Checks how many sets of guards see this machine's address, and warns if there are several. Each
-/// Tor *stack* (arti's link, guard and circuit managers) has its own set. The number of stacks can
-/// depend on the number of `cpus`.
-pub fn guards(config: &Config, cpus: usize) -> Finding {
-    let stacks = config.turbo.stack_count(config.turbo.instance_count(cpus));
+/// Reports how many `sets` of guards see this machine's address, and warns if there are several.
+/// `stacks` is the number of Tor stacks (arti's link, guard and circuit managers) that use them.
+pub fn guards(stacks: u16, sets: u16) -> Finding {
     let links = if stacks == 1 { "link" } else { "links" };
-    match config.turbo.guard_sets(stacks) {
+    match sets {
         0 | 1 => {
             let text = format!("one set of guards, as a tor daemon has; {stacks} {links} to it");
             finding(Grade::Ok, "guards", text)
@@ -60,7 +57,7 @@ pub fn guards(config: &Config, cpus: usize) -> Finding {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use rustbalance_config::{Config, InstanceCount, StackCount};
+    use rustbalance_config::Config;
 
     use super::{Grade, guards};
 
@@ -68,11 +65,9 @@ mod tests {
     fn sets_of_guards_are_counted() {
         let with = |stacks: u16, sources: u8| {
             let mut config = Config::from_backends(&[], true);
-            config.turbo.instances = InstanceCount::Fixed(8);
-            config.turbo.stacks = StackCount::Number(stacks);
             config.turbo.source_addresses =
                 (1..=sources).map(|last| Ipv4Addr::new(127, 0, 0, last)).collect();
-            let one = guards(&config, 8);
+            let one = guards(stacks, config.turbo.guard_sets(stacks));
             (one.grade, one.text)
         };
         assert_eq!(with(1, 0).0, Grade::Ok);

@@ -1,6 +1,5 @@
 //! Size limits for the files that this crate reads, and thresholds for `rustbalance tune`.
 
-pub(crate) use rustbalance_config::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
 /// The maximum size of one file of a tuning profile, the TOML files that list the wanted kernel

@@ -8,12 +8,11 @@
 
 pub mod choice;
 
-use rustbalance_config::{Config, InstanceCount, Turbo};
-use rustbalance_runtime::pinning;
 use rustbalance_types::service_status::Engine;
+use rustbalance_types::workload::Workload;
 
 use self::choice::{ConfiguredCount, TurboSetting};
-use crate::cpus::Plan;
+use crate::cpus::{self, Plan};
 use crate::limits;
 use crate::topology::Topology;
 
@@ -46,68 +45,29 @@ impl TurboOptions {
 
 /// Plans which CPU each thread is pinned to. The number of instances is the operator's override, or
 /// else the configured number.
-pub fn plan(config: &Config) -> Plan {
-    plan_for_turbo(&effective_turbo(config))
+pub fn plan(workload: &Workload) -> Plan {
+    let plan = cpus::plan(data_cores(workload), workload.cores.as_deref());
+    if workload.is_pinned { plan } else { plan.unpinned() }
 }
 
 /// Like [`plan`], but for the CPUs of `topology` and a cgroup `quota`, in CPUs.
-pub(crate) fn plan_for_topology(config: &Config, topology: &Topology, quota: Option<f64>) -> Plan {
-    let turbo = effective_turbo(config);
-    let cores = cores_wanted(&turbo, topology.order().len());
-    let plan = crate::cpus::plan_for_topology(topology, quota, cores, turbo.cores.as_deref());
-    if turbo.pin { plan } else { plan.unpinned() }
+pub fn plan_for_topology(workload: &Workload, topology: &Topology, quota: Option<f64>) -> Plan {
+    let cores = workload.cores.as_deref();
+    let plan = cpus::plan_for_topology(topology, quota, data_cores(workload), cores);
+    if workload.is_pinned { plan } else { plan.unpinned() }
 }
 
-/// Returns the configuration with `instances = "auto"` replaced by the number for this machine.
-/// Callers use it to compute warnings that depend on that number.
-pub fn with_auto_counted(config: &Config) -> Config {
-    let mut resolved = config.clone();
-    if config.turbo.instances == InstanceCount::Auto {
-        let instances = u16::try_from(plan_for_turbo(&config.turbo).data.len());
-        resolved.turbo.instances = InstanceCount::Fixed(instances.unwrap_or(limits::INSTANCES_MAX));
-    }
-    resolved
-}
-
-/// Returns `[turbo]` with the operator's override applied.
-fn effective_turbo(config: &Config) -> Turbo {
-    let chosen = turbo_options(config).and_then(|turbo| turbo.chosen);
-    match chosen {
-        // With `instances = 0`, the override counts C tor daemons, and leaves `[turbo]` as it is.
-        Some(chosen) if config.turbo.instances != InstanceCount::Fixed(0) => Turbo {
-            enabled: true,
-            instances: InstanceCount::Fixed(chosen.count()),
-            ..config.turbo.clone()
-        },
-        _ => config.turbo.clone(),
-    }
+/// Returns the number of data cores that the configuration gets on this machine while Turbo is on.
+/// The operator's override does not count.
+pub fn configured_data_cores(workload: &Workload) -> u16 {
+    let plan = cpus::plan(written_data_cores(workload), workload.cores.as_deref());
+    u16::try_from(plan.data.len()).unwrap_or(limits::INSTANCES_MAX)
 }
 
 /// Returns the number of instances that the operator has set with `rustbalance turbo`, or `None` if
 /// no such override is in effect.
-pub fn chosen_instances(config: &Config) -> Option<u16> {
-    turbo_options(config)?.chosen.map(TurboSetting::count)
-}
-
-/// Like [`plan`], but for exactly this `[turbo]` section: the operator's override is not read.
-fn plan_for_turbo(turbo: &Turbo) -> Plan {
-    let cores = cores_wanted(turbo, pinning::available_cores().len());
-    let plan = crate::cpus::plan(cores, turbo.cores.as_deref());
-    if turbo.pin { plan } else { plan.unpinned() }
-}
-
-/// Returns the number of data cores that `turbo` asks for on a machine with `cpus` CPUs, or `None`
-/// to let [`crate::cpus::plan`] decide.
-fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
-    let instances = turbo.instance_count(cpus);
-    match turbo.instances {
-        // Only `cpus::plan` knows the topology and the cgroup's quota.
-        InstanceCount::Auto if turbo.enabled => None,
-        // Data cores are needed even without instances: they serve the listeners, the sockets on
-        // which other programs bring clients.
-        _ if instances == 0 => None,
-        _ => Some(usize::from(instances)),
-    }
+pub fn chosen_instances(workload: &Workload) -> Option<u16> {
+    turbo_options(workload)?.chosen.map(TurboSetting::count)
 }
 
 /// Returns the configured number of instances, with the operator's override from the state
@@ -115,22 +75,36 @@ fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
 ///
 /// With `instances = 0` in `[turbo]`, the number is that of the C tor daemons. The result is then
 /// `None` if there are no daemons, or if Turbo is off.
-pub fn turbo_options(config: &Config) -> Option<TurboOptions> {
-    if config.turbo.instances == InstanceCount::Fixed(0) {
-        let instances = config.ctor.instances;
-        let as_written = ConfiguredCount::of(&config.turbo, Some(instances));
-        return (config.turbo.enabled && instances > 0).then(|| TurboOptions {
-            engine: Engine::Ctor,
-            configured: (as_written, TurboSetting { enabled: true, instances }),
-            chosen: choice::load(&config.state_dir, as_written),
-        });
-    }
-    let enabled_plan = plan_for_turbo(&Turbo { enabled: true, ..config.turbo.clone() });
-    let instances = u16::try_from(enabled_plan.data.len()).unwrap_or(limits::INSTANCES_MAX);
-    let as_written = ConfiguredCount::of(&config.turbo, None);
+pub fn turbo_options(workload: &Workload) -> Option<TurboOptions> {
+    let enabled = workload.is_turbo_enabled;
+    let (engine, instances) = match workload.instances {
+        Some(0) if enabled && workload.daemons > 0 => (Engine::Ctor, workload.daemons),
+        Some(0) => return None,
+        _ => (Engine::Arti, configured_data_cores(workload)),
+    };
+    let as_written = ConfiguredCount::of(workload);
     Some(TurboOptions {
-        engine: Engine::Arti,
-        configured: (as_written, TurboSetting { enabled: config.turbo.enabled, instances }),
-        chosen: choice::load(&config.state_dir, as_written),
+        engine,
+        configured: (as_written, TurboSetting { enabled, instances }),
+        chosen: choice::load(&workload.state_dir, as_written),
     })
+}
+
+/// Returns the number of data cores to start, with the operator's override applied. `None` lets
+/// [`cpus::plan`] decide by the topology and the cgroup's quota.
+fn data_cores(workload: &Workload) -> Option<usize> {
+    match chosen_instances(workload) {
+        // With `instances = 0`, the override counts C tor daemons instead.
+        Some(chosen) if workload.instances != Some(0) => Some(usize::from(chosen)),
+        _ if workload.is_turbo_enabled => written_data_cores(workload),
+        _ => Some(1),
+    }
+}
+
+/// Returns the number of data cores that `[turbo] instances` asks for; `None` for `"auto"`.
+///
+/// The result is `None` for 0 instances too. Data cores are still needed then: they serve the
+/// listeners, the sockets on which other programs bring clients.
+fn written_data_cores(workload: &Workload) -> Option<usize> {
+    workload.instances.filter(|instances| *instances > 0).map(usize::from)
 }

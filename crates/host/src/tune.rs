@@ -29,7 +29,7 @@ mod value;
 
 use std::path::Path;
 
-use rustbalance_config::Config;
+use rustbalance_types::workload::Workload;
 
 use self::machine::Machine;
 use self::plan::{PlanLine, TuneStep, plan};
@@ -40,8 +40,8 @@ pub const APPLY_COMMAND: &str = "sudo rustbalance tune apply";
 
 /// Describes each setting that `tune apply` would change on this machine, with its current and its
 /// wanted value.
-pub fn pending_changes(config: Option<&Config>) -> Vec<String> {
-    let machine = Machine::at(Path::new("/"), config);
+pub fn pending_changes(workload: Option<&Workload>) -> Vec<String> {
+    let machine = Machine::at(Path::new("/"), workload);
     // `false` leaves out the changes that may take a network card's link down.
     let mut lines = plan(&Profile::built_in(), &machine, false);
     lines.retain(|line| line.step == TuneStep::Change);

@@ -22,8 +22,8 @@ use rustbalance_components::keys::vault::{address_file, source};
 use rustbalance_components::registry::revisions_file;
 use rustbalance_components::single_onion::refusal;
 use rustbalance_components::{clients, cluster, daemons};
-use rustbalance_config::{CircuitEngine, Config, FullConfig, Service};
-use rustbalance_host::sizing::turbo_options;
+use rustbalance_config::{CircuitEngine, Config, FullConfig, InstanceCount, Service};
+use rustbalance_host::sizing::{configured_data_cores, turbo_options};
 use rustbalance_onion::service::clients::ClientBook;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
@@ -287,7 +287,7 @@ pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
     // `configured.1` is the configured number. `setting()` is the number chosen with
     // `rustbalance turbo`, if there is one. Use the larger: `turbo off` must not make the next
     // start fail.
-    let instances = turbo_options(config)
+    let instances = turbo_options(&config.workload())
         .map_or(0, |turbo| turbo.configured.1.count().max(turbo.setting().count()));
     if standby < instances {
         return Ok(());
@@ -322,6 +322,16 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
     let missing: Vec<_> =
         services.flat_map(|service| missing_handlers(service, handlers)).collect();
     if missing.is_empty() { Ok(()) } else { Err(missing) }
+}
+
+/// Returns the configuration with `instances = "auto"` replaced by the number for this machine.
+/// Callers use it to compute warnings that depend on that number.
+pub fn with_auto_counted(config: &Config) -> Config {
+    let mut counted = config.clone();
+    if config.turbo.enabled && config.turbo.instances == InstanceCount::Auto {
+        counted.turbo.instances = InstanceCount::Fixed(configured_data_cores(&config.workload()));
+    }
+    counted
 }
 
 /// Read the services' existing keys with `unlocker`; the result has `None` for a service without a

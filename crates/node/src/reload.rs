@@ -244,7 +244,7 @@ impl Running {
         // `turbo` changes the number of instances at run time. Its engine is the kind of instance
         // whose number it changes: in-process instances, or C tor daemons (`Engine::Ctor`).
         let turbo = &self.components.turbo;
-        let options = turbo_options(config);
+        let options = turbo_options(&config.workload());
         if turbo.engine() != options.map(|options| options.engine) {
             let text = "[turbo] instances: a change from or to 0 takes effect after a restart";
             notify(Notice::Warning(text.to_owned()));

@@ -8,6 +8,7 @@
 //! | limiting | [`token_bucket`], [`allowance`], [`limits`] |
 //! | whether clients are served | [`serving`] |
 //! | reports | [`service_status`], [`link_status`], [`probe_report`] |
+//! | the configuration | [`config_error`], [`workload`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
@@ -18,6 +19,7 @@ pub mod allowance;
 pub mod bounded_file;
 pub mod circuit_number;
 pub mod clock;
+pub mod config_error;
 pub mod counters;
 pub mod disk_space;
 pub mod file_version;
@@ -48,3 +50,4 @@ pub mod timers;
 pub mod token_bucket;
 pub mod trusted_group;
 pub mod whole_file;
+pub mod workload;

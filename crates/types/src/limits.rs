@@ -97,6 +97,15 @@ pub const SHORT_PERCENT: u64 = 75;
 /// The longest path of the HTTP request that `rustbalance probe` sends.
 pub const CLIENT_PROBE_PATH_BYTES_MAX: usize = 1024;
 
+/// The maximum number of a configuration's problems that are printed; the rest are counted.
+pub const PROBLEMS_PRINTED_MAX: usize = 50;
+
+/// The default memory budget, as a percentage of the machine's or the cgroup's memory.
+pub const MEMORY_PERCENT_DEFAULT: u8 = 75;
+
+/// The maximum number of C tor daemons that one process manages. Each can keep a core busy.
+pub const CTOR_INSTANCES_MAX: u16 = 64;
+
 const _: () = assert!(POINT_LIFETIME_SECONDS_MIN < POINT_LIFETIME_SECONDS_MAX);
 const _: () = assert!(POINT_LINGER_SECONDS >= DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
 // A DATA cell carries up to 498 bytes.

@@ -24,6 +24,9 @@ use crate::clock;
 use crate::disk_space::{DiskSpace, is_lack_of_room};
 use crate::{mounts, no_follow, trusted_group, whole_file};
 
+/// The system-wide state directory.
+pub const SYSTEM_STATE_DIR: &str = "/var/lib/rustbalance";
+
 /// The pause between two attempts to take a lock that another process is releasing.
 const LOCK_POLL: Duration = Duration::from_millis(20);
 /// How long [`StateDir::lock_soon`] tries.

@@ -6,8 +6,6 @@
 //! its own. A *guard set* is the guards of a stack; stacks with different source addresses share
 //! one.
 
-use rustbalance_config::Config;
-
 use super::{Finding, Grade, finding};
 
 /// The rate in Mbit/s at which the first of a stack's guards and vanguards is full: the median of
@@ -24,16 +22,17 @@ const GUARD_SET_MBIT: u32 = 2 * 300;
 /// machine's address that single onion mode is suggested as an alternative.
 const GUARD_SETS_MAX: u32 = 4;
 
-/// Reports the bandwidth of so many stacks. If `wanted_mbit` exceeds it, warns and names a
-/// configuration that would be enough.
-pub fn capacity(config: &Config, stacks: u16, wanted_mbit: Option<u32>) -> Finding {
-    if config.single_onion().is_some() {
-        let text = "single onion mode: no guard bounds the rate, and the location is public; \
-                    `rustbalance speed` shows what the cores carry";
-        return finding(Grade::Ok, "capacity", text);
-    }
-    let guard_sets = u32::from(config.turbo.guard_sets(stacks.max(1)));
-    let max_mbit = (u32::from(stacks.max(1)) * STACK_MBIT).min(guard_sets * GUARD_SET_MBIT);
+/// Reports that no guard bounds the rate of a service in single onion mode.
+pub fn of_single_onion() -> Finding {
+    let text = "single onion mode: no guard bounds the rate, and the location is public; \
+                `rustbalance speed` shows what the cores carry";
+    finding(Grade::Ok, "capacity", text)
+}
+
+/// Reports the bandwidth of so many stacks and guard sets. If `wanted_mbit` exceeds it, warns and
+/// names a configuration that would be enough.
+pub fn capacity(stacks: u16, guard_sets: u16, wanted_mbit: Option<u32>) -> Finding {
+    let max_mbit = (u32::from(stacks) * STACK_MBIT).min(u32::from(guard_sets) * GUARD_SET_MBIT);
     let text = format!(
         "typical guards and vanguards carry about {max_mbit} Mbit/s for this configuration"
     );
@@ -51,15 +50,16 @@ pub fn capacity(config: &Config, stacks: u16, wanted_mbit: Option<u32>) -> Findi
 
 #[cfg(test)]
 mod tests {
-    use super::{Config, Grade, capacity};
+    use rustbalance_config::Config;
+
+    use super::{Grade, capacity};
 
     #[test]
     fn a_rate_beyond_the_guards_names_the_row_that_fits() {
-        let config = Config::from_backends(&[], true);
-        assert_eq!(capacity(&config, 1, Some(195)).grade, Grade::Ok);
-        assert_eq!(capacity(&config, 4, Some(780)).grade, Grade::Ok);
+        assert_eq!(capacity(1, 1, Some(195)).grade, Grade::Ok);
+        assert_eq!(capacity(4, 4, Some(780)).grade, Grade::Ok);
         for (rate, words) in [(600, "stacks = 4"), (10_000, "52 guard sets, or [single_onion]")] {
-            let found = capacity(&config, 1, Some(rate));
+            let found = capacity(1, 1, Some(rate));
             assert!(found.grade == Grade::Warn && found.text.contains(words), "{found:?}");
         }
     }
@@ -69,7 +69,7 @@ mod tests {
         let mut config = Config::from_backends(&[], true);
         config.turbo.source_addresses = (1..=8).map(|host| [192, 0, 2, host].into()).collect();
         for (stacks, words) in [(2, "about 390 Mbit/s"), (8, "about 600 Mbit/s")] {
-            let found = capacity(&config, stacks, None);
+            let found = capacity(stacks, config.turbo.guard_sets(stacks), None);
             assert!(found.text.contains(words), "{found:?}");
         }
     }

@@ -8,8 +8,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustbalance_config::{InstanceCount, Turbo};
 use rustbalance_types::file_version;
+use rustbalance_types::workload::Workload;
 
 use crate::limits;
 
@@ -43,14 +43,13 @@ pub struct ConfiguredCount {
 }
 
 impl ConfiguredCount {
-    /// Copies the values from `[turbo]`. `daemons` is the configured number of C tor daemons, if
-    /// the choice is a number of daemons.
-    pub fn of(turbo: &Turbo, daemons: Option<u16>) -> ConfiguredCount {
-        let instances = match turbo.instances {
-            InstanceCount::Auto => None,
-            InstanceCount::Fixed(instances) => Some(instances),
-        };
-        ConfiguredCount { enabled: turbo.enabled, instances, daemons }
+    /// Copies the configured values from `workload`.
+    pub(super) fn of(workload: &Workload) -> ConfiguredCount {
+        ConfiguredCount {
+            enabled: workload.is_turbo_enabled,
+            instances: workload.instances,
+            daemons: (workload.instances == Some(0)).then_some(workload.daemons),
+        }
     }
 }
 

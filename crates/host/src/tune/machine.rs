@@ -11,9 +11,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{PROC_SUPER_MAGIC, SYSFS_MAGIC, statfs};
-use rustbalance_config::Config;
-use rustbalance_proxy::config::{BackendAddress, PortTarget};
 use rustbalance_types::bounded_file;
+use rustbalance_types::workload::Workload;
 
 use super::drop_ins::DropIns;
 use super::sysctl_d::SysctlLines;
@@ -79,21 +78,25 @@ pub struct Card {
 }
 
 impl Machine {
-    /// Reads the machine below `root`. `config` is the configuration that will run on it.
-    pub fn at(root: &Path, config: Option<&Config>) -> Machine {
+    /// Reads the machine below `root`. `workload` describes the configuration that will run on it.
+    pub fn at(root: &Path, workload: Option<&Workload>) -> Machine {
         let programs =
             Programs { ethtool: PathBuf::from("ethtool"), systemctl: PathBuf::from("systemctl") };
         let mut files = DropIns::new(root);
         let sysctl_lines = SysctlLines::read(&mut files);
-        let systemd_unit =
-            UnitCpus::read(&mut files, config.and_then(|config| config.file.as_deref()));
+        let systemd_unit = UnitCpus::read(
+            &mut files,
+            workload.and_then(|workload| workload.config_file.as_deref()),
+        );
         let mut machine = Machine {
             root: root.to_owned(),
             programs: (root == Path::new("/")).then_some(programs),
             cpus: BTreeSet::new(),
             ordered_cpus: Vec::new(),
             own_cpus: BTreeSet::new(),
-            listener_ports: config.map(listener_ports).unwrap_or_default(),
+            listener_ports: workload
+                .map(|workload| workload.listener_ports.clone())
+                .unwrap_or_default(),
             skip_reason: None,
             sysctl_lines,
             warnings: files.warnings,
@@ -104,8 +107,9 @@ impl Machine {
         machine.ordered_cpus =
             to_u16(topology(root, &machine.cpus).order().iter().copied()).collect();
         let allowed = systemd_unit.allowed(&machine.cpus);
-        let pinned = config
-            .and_then(|config| pinned_cpus(config, &topology(root, &allowed), systemd_unit.quota));
+        let pinned = workload.and_then(|workload| {
+            pinned_cpus(workload, &topology(root, &allowed), systemd_unit.quota)
+        });
         machine.own_cpus = pinned.unwrap_or(allowed);
         machine
     }
@@ -260,34 +264,14 @@ fn to_u16(cpus: impl Iterator<Item = usize>) -> impl Iterator<Item = u16> {
     cpus.filter_map(|cpu| u16::try_from(cpu).ok())
 }
 
-/// Returns the CPUs to which this configuration pins threads and daemons; `None` without pinning.
-fn pinned_cpus(config: &Config, topology: &Topology, quota: Option<f64>) -> Option<BTreeSet<u16>> {
-    let plan = sizing::plan_for_topology(config, topology, quota);
-    let daemons = cpus::cpus_beside(&plan, topology.order(), usize::from(config.ctor.instances));
+/// Returns the CPUs to which `workload` pins threads and daemons; `None` without pinning.
+fn pinned_cpus(
+    workload: &Workload,
+    topology: &Topology,
+    quota: Option<f64>,
+) -> Option<BTreeSet<u16>> {
+    let plan = sizing::plan_for_topology(workload, topology, quota);
+    let daemons = cpus::cpus_beside(&plan, topology.order(), usize::from(workload.daemons));
     let used = plan.data.iter().copied().chain(plan.control).chain(daemons);
     plan.is_pinned().then(|| to_u16(used).collect())
-}
-
-/// Returns the TCP ports on which RustBalance listens, and the ports of its backends on loopback.
-fn listener_ports(config: &Config) -> BTreeSet<u16> {
-    let port = |address: &BackendAddress, is_listener: bool| match address {
-        BackendAddress::Tcp(address) if is_listener || address.ip().is_loopback() => {
-            Some(address.port())
-        }
-        BackendAddress::Localhost { port } => Some(*port),
-        _ => None,
-    };
-    let own_addresses =
-        [config.admin.listen, config.cluster.listen.filter(|_| config.cluster.enabled)];
-    let mut ports: BTreeSet<u16> =
-        own_addresses.into_iter().flatten().map(|address| address.port()).collect();
-    ports.extend(config.listens.iter().filter_map(|listen| port(&listen.address, true)));
-    for service_port in config.services.iter().flat_map(|service| &service.ports) {
-        if let PortTarget::Backends(backends) = &service_port.target {
-            ports.extend(backends.iter().filter_map(|backend| port(&backend.address, false)));
-        }
-    }
-    // Port 0 is not a real port: it lets the kernel choose one.
-    ports.remove(&0);
-    ports
 }

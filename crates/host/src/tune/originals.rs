@@ -14,10 +14,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use rustbalance_config::place::SYSTEM_STATE_DIR;
-use rustbalance_types::bounded_file;
-use rustbalance_types::{file_version, no_follow, whole_file};
-use rustbalance_vault::file::is_protected;
+use rustbalance_types::state_dir::SYSTEM_STATE_DIR;
+use rustbalance_types::{bounded_file, file_version, no_follow, whole_file};
 use serde::{Deserialize, Serialize};
 
 use super::machine::Machine;
@@ -137,9 +135,11 @@ impl Originals {
     /// # Errors
     /// [`OriginalsError::NewerVersion`], [`OriginalsError::Broken`] or [`OriginalsError::Io`], if
     /// the file exists but cannot be read.
-    pub fn inspect(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
-        let directories = Directories::find(root, systemd_state_directory());
-        Ok(Originals::load(machine, &directories, None)?.0)
+    pub fn inspect(
+        machine: &Machine,
+        directories: &Directories,
+    ) -> Result<Originals, OriginalsError> {
+        Ok(Originals::load(machine, directories, None)?.0)
     }
 
     /// Locks the directory against another `tune`, and reads the originals. Moves a legacy file
@@ -147,12 +147,7 @@ impl Originals {
     ///
     /// # Errors
     /// [`OriginalsError`].
-    pub fn lock_and_read(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
-        Originals::lock_and_read_in(machine, &Directories::find(root, systemd_state_directory()))
-    }
-
-    /// Like [`Originals::lock_and_read`], but with the given `directories`.
-    pub(crate) fn lock_and_read_in(
+    pub fn lock_and_read(
         machine: &Machine,
         directories: &Directories,
     ) -> Result<Originals, OriginalsError> {
@@ -280,7 +275,8 @@ impl Originals {
 }
 
 /// The directories in which a file of originals may be.
-pub(crate) struct Directories {
+#[derive(Debug)]
+pub struct Directories {
     /// The directory that this version uses.
     current: PathBuf,
     /// Whether `current` did not exist when this value was created.
@@ -291,8 +287,13 @@ pub(crate) struct Directories {
 
 impl Directories {
     /// Chooses the directory for the originals. That is `systemd_dir`, from `$STATE_DIRECTORY`, if
-    /// no other user can change it. Otherwise it is [`DIRECTORY`] below `root`.
-    pub(crate) fn find(root: &Path, systemd_dir: Option<PathBuf>) -> Directories {
+    /// `is_protected` finds that no other user can change it. Otherwise it is
+    /// `var/lib/rustbalance.tune` below `root`.
+    pub fn find(
+        root: &Path,
+        systemd_dir: Option<PathBuf>,
+        is_protected: fn(&Path) -> bool,
+    ) -> Directories {
         let state_dir = root.join(SYSTEM_STATE_DIR.trim_start_matches('/'));
         let (current, legacy) = match systemd_dir {
             Some(systemd_dir) if is_protected(&systemd_dir) => (systemd_dir, None),
@@ -314,7 +315,7 @@ impl Directories {
 }
 
 /// Returns the first directory in systemd's `$STATE_DIRECTORY`.
-fn systemd_state_directory() -> Option<PathBuf> {
+pub fn systemd_state_directory() -> Option<PathBuf> {
     let directories = std::env::var("STATE_DIRECTORY").ok()?;
     directories.split(':').next().filter(|first| !first.is_empty()).map(PathBuf::from)
 }

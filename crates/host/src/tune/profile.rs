@@ -7,8 +7,8 @@
 
 use std::path::{Path, PathBuf};
 
-use rustbalance_config::{ConfigError, Problem};
 use rustbalance_types::bounded_file;
+use rustbalance_types::config_error::{ConfigError, Problem};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 

@@ -14,18 +14,24 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::Config;
+use rustbalance_vault::file::is_protected;
 
 use super::change::{apply, rollback};
 use super::machine::Machine;
-use super::originals::{Originals, OriginalsError};
+use super::originals::{Directories, Originals, OriginalsError};
 use super::plan::{PlanLine, TuneStep, plan};
 use super::profile::Profile;
+
+/// The directories of the originals below `root`, without systemd.
+fn directories(root: &Path) -> Directories {
+    Directories::find(root, None, is_protected)
+}
 
 /// The originals below `root`. A program that another test starts has the lock of ours as well,
 /// from its `fork` to its `exec`.
 fn take(machine: &Machine, root: &Path) -> Originals {
     loop {
-        match Originals::lock_and_read(machine, root) {
+        match Originals::lock_and_read(machine, &directories(root)) {
             Err(OriginalsError::InUse { path }) => {
                 let free = File::open(path).and_then(|directory| directory.lock());
                 free.expect("it can be waited for");
@@ -118,7 +124,7 @@ impl Tree {
                     address = \"127.0.0.1:20000\"\nvirtual = 80\n";
         let file = self.root.path().join("rustbalance.toml");
         std::fs::write(&file, text).expect("it is ours");
-        Machine::at(self.root.path(), Some(&Config::load(&file).expect("it is right")))
+        Machine::at(self.root.path(), Some(&Config::load(&file).expect("it is right").workload()))
     }
 
     /// `tune apply`.
@@ -332,6 +338,8 @@ fn a_second_command_is_refused_while_one_works() {
     let machine = tree.machine();
     let root: &Path = tree.root.path();
     let _taken = take(&machine, root);
-    let error = Originals::lock_and_read(&machine, root).expect_err("they are taken").to_string();
+    let error = Originals::lock_and_read(&machine, &directories(root))
+        .expect_err("they are taken")
+        .to_string();
     assert!(error.contains("another `rustbalance tune`"), "{error}");
 }

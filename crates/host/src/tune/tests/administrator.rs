@@ -76,7 +76,8 @@ fn every_local_port_of_the_configuration_is_reserved() {
     let mut config = Config::load(&tree.root.path().join("rustbalance.toml")).expect("it is right");
     config.cluster.enabled = true;
     config.cluster.listen = Some(([192, 0, 2, 2], 20008).into());
-    let lines = plan(&Profile::built_in(), &Machine::at(tree.root.path(), Some(&config)), false);
+    let lines =
+        plan(&Profile::built_in(), &Machine::at(tree.root.path(), Some(&config.workload())), false);
     let reserved = line(&lines, "net.ipv4.ip_local_reserved_ports");
     assert_eq!(reserved.wanted, "20000,20002,20006,20008");
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use nix::sys::stat::Mode;
 
-use super::Tree;
+use super::{Tree, directories};
 use crate::limits::{ORIGINALS_BYTES_MAX, PROFILE_BYTES_MAX, SETTING_BYTES_MAX};
 use crate::tune::originals::Originals;
 use crate::tune::profile::Profile;
@@ -36,7 +36,7 @@ fn a_file_of_a_profile_is_regular_and_bounded() {
 fn the_file_of_originals_is_regular_and_bounded() {
     let tree = Tree::new();
     let inspect = || {
-        let found = Originals::inspect(&tree.machine(), tree.root.path());
+        let found = Originals::inspect(&tree.machine(), &directories(tree.root.path()));
         found.expect_err("it is refused").to_string()
     };
     for error in refusals(&tree.originals(), ORIGINALS_BYTES_MAX, inspect) {

@@ -56,7 +56,7 @@ fn machine(tree: &Tree, name: &str, turbo: &str) -> Machine {
     let service = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true";
     tree.write(&file, &format!("state_dir = \"state\"\n{service}\n[turbo]\n{turbo}"));
     let config = Config::load(&tree.root.path().join(file)).expect("it is right");
-    Machine::at(tree.root.path(), Some(&config))
+    Machine::at(tree.root.path(), Some(&config.workload()))
 }
 
 /// All CPUs that the lines of a setting want.

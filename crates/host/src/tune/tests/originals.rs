@@ -4,7 +4,9 @@ use std::fs::Permissions;
 use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::path::PathBuf;
 
-use super::Tree;
+use rustbalance_vault::file::is_protected;
+
+use super::{Tree, directories};
 use crate::tune::originals::{Directories, Originals};
 
 /// A setting that the tests follow.
@@ -42,7 +44,8 @@ fn links_in_the_state_directory_are_neither_followed_nor_in_the_way() {
 fn originals_in_the_state_directory_are_found_and_moved() {
     let tree = Tree::new();
     let former = apply_as_an_older_version(&tree);
-    let seen = Originals::inspect(&tree.machine(), tree.root.path()).expect("they can be read");
+    let seen = Originals::inspect(&tree.machine(), &directories(tree.root.path()))
+        .expect("they can be read");
     assert!(!seen.all().is_empty() && former.exists(), "inspecting moves nothing");
     tree.apply();
     assert!(tree.originals().exists() && !former.exists());
@@ -73,8 +76,8 @@ fn a_directory_that_others_can_change_gets_no_originals() {
     // Another directory than the one whose lock a child of another test may hold.
     std::fs::remove_dir(&own).expect("it is empty");
     let take = || {
-        let directories = Directories::find(tree.root.path(), Some(named.clone()));
-        Originals::lock_and_read_in(&tree.machine(), &directories).map(drop)
+        let directories = Directories::find(tree.root.path(), Some(named.clone()), is_protected);
+        Originals::lock_and_read(&tree.machine(), &directories).map(drop)
     };
     take().expect("there is a directory of ours");
     assert!(tree.originals().exists() && !named.join("tuning.json").exists());

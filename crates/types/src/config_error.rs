@@ -1,12 +1,12 @@
-//! The errors of loading and checking a configuration.
+//! The errors of loading and checking a configuration, or a profile of `rustbalance tune`.
 //!
 //! A [`ConfigError`] lists every [`Problem`] that was found. Each is printed as one line, with the
 //! file, the line number, the key, the reason and a fix.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::characters::printable;
 use crate::limits::PROBLEMS_PRINTED_MAX;
 
 /// One mistake in a configuration.
@@ -25,7 +25,8 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem in the given line of the file.
-    pub(crate) fn at(
+    #[doc(hidden)]
+    pub fn at(
         line: usize,
         key: &str,
         reason: impl Into<String>,
@@ -37,7 +38,8 @@ impl Problem {
 
     /// Creates a problem without a line number: a key is missing, or its value does not come from
     /// the file.
-    pub(crate) fn nowhere(key: &str, reason: impl Into<String>, fix: impl Into<String>) -> Problem {
+    #[doc(hidden)]
+    pub fn nowhere(key: &str, reason: impl Into<String>, fix: impl Into<String>) -> Problem {
         Problem { line: None, key: key.to_owned(), reason: reason.into(), fix: fix.into() }
     }
 }
@@ -91,7 +93,8 @@ impl ConfigError {
     }
 
     /// Creates [`ConfigError::Wrong`]. Sorts the problems by line, and puts those without one last.
-    pub(crate) fn wrong(file: &Path, mut problems: Vec<Problem>) -> ConfigError {
+    #[doc(hidden)]
+    pub fn wrong(file: &Path, mut problems: Vec<Problem>) -> ConfigError {
         problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
         ConfigError::Wrong { file: file.to_owned(), problems }
     }
@@ -125,4 +128,19 @@ impl fmt::Display for ProblemLines<'_> {
             more => write!(formatter, "\n{file}: and {more} more problems"),
         }
     }
+}
+
+/// Returns the text with its control characters escaped, so that it is safe to print as one line.
+fn printable(text: &str) -> Cow<'_, str> {
+    if !text.contains(char::is_control) {
+        return text.into();
+    }
+    let escaped = |character: char| {
+        if character.is_control() {
+            character.escape_default().to_string()
+        } else {
+            character.to_string()
+        }
+    };
+    text.chars().map(escaped).collect()
 }
