@@ -46,7 +46,7 @@ pub mod hash_ring {}
 pub mod hsdir {}
 
 pub mod instance {
-    pub use rustbalance_onion::instance::Instance;
+    pub use rustbalance_onion::instance_task::Instance;
 }
 
 pub mod instance_entry {
@@ -54,7 +54,7 @@ pub mod instance_entry {
 }
 
 pub mod instances {
-    pub use rustbalance_onion::instances::{Instances, InstancesError};
+    pub use rustbalance_onion::scaling::{Instances, InstancesError};
 }
 
 pub mod intro {}

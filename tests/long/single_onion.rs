@@ -34,7 +34,7 @@ fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
     let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
     let lab = Lab::start(options).expect("a lab can be had");
     let turbo_lines = "[single_onion]\nenabled = true\nlocation_is_public = true\n\
-        [hydra]\nstandby = 1\n[log]\nlevel = \"info,rustbalance_onion::intro::points=debug\"";
+        [hydra]\nstandby = 1\n[log]\nlevel = \"info,rustbalance_onion::point_manager=debug\"";
     let spec = Spec {
         instances: 3,
         backends: vec![echo()],

@@ -12,14 +12,17 @@
 //!
 //! The crate `components` reports the points of daemons and nodes, and [`self::remote`] those of
 //! remote instances. Both run on the control core and write to the service's [instance
-//! table](crate::table), which then wakes the publisher. The status report also reads that table.
+//! table](crate::instance_table), which then wakes the publisher. The status report also reads that
+//! table.
 
 pub mod foreign;
 pub mod managed;
 pub mod remote;
 
 pub use crate::descriptor::point_text;
-pub use crate::table::external_instance::{ExternalConfig, ExternalInstance, ExternalReport};
+pub use crate::instance_table::external_instance::{
+    ExternalConfig, ExternalInstance, ExternalReport,
+};
 
 #[cfg(test)]
 mod tests;

@@ -22,14 +22,14 @@ use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::author::{AuthoredDescriptor, REVISION_DEFAULT};
+use crate::admission::accept;
+use crate::admission::pow::PowDefence;
 use crate::descriptor::download::is_oversized;
 use crate::descriptor::layers::LayerKeys;
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::{Descriptor, DescriptorError, Offer, build, point_id, point_text};
 use crate::external::foreign::{Foreign, ForeignKeys};
 use crate::external::managed::ManagedReader;
-use crate::intro::accept;
-use crate::intro::pow::PowDefence;
 use crate::limits::{INTRO_POINTS_MAX, LINK_SPECIFIERS_MAX};
 use crate::publish::hsdir::{self, Held};
 use crate::rendezvous::referral;

@@ -1,29 +1,29 @@
 //! The onion service protocol: introduction and rendezvous on the data cores, and the publishing of
 //! one merged descriptor on the control core.
 //!
-//! 1. On each data core an [`instance`] keeps introduction points (`intro::points`), and reports
-//!    the established ones to the [`table`]. [`external`] adds the points of other programs.
+//! 1. On each data core an [`Instance`] keeps introduction points (`point_manager`), and reports
+//!    the established ones to the [`instance_table`]. [`external`] adds the points of other programs.
 //! 2. On the control core, [`publish`] builds descriptors from the table and uploads them to the
 //!    HSDirs. It also gives the data cores the subcredentials that decrypt INTRODUCE2.
-//! 3. [`intro::accept`] verifies an INTRODUCE2, and makes a `RendezvousRequest` of it.
+//! 3. [`admission::accept`] verifies an INTRODUCE2, and makes a `RendezvousRequest` of it.
 //! 4. `rendezvous::dispatch` hands the request to a core, preferably the one that owns the TLS
 //!    connection to the chosen guard. There [`rendezvous`] builds the circuit, and passes its
 //!    streams to the crate `proxy`.
 //!
 //! | question | module |
 //! |---|---|
-//! | Where is an introduction verified (replay, MAC, proof of work)? | [`intro::accept`] |
+//! | Where is an introduction verified (replay, MAC, proof of work)? | [`admission::accept`] |
 //! | How do points survive a core's restart, a reload and an upgrade? | `intro_point::store` |
 //! | Which core serves a client, and over which circuit? | [`rendezvous`] |
 //! | What does a descriptor contain, and when is it uploaded? | [`descriptor`], [`publish`] |
-//! | Which instances does a service have, and whose points are published? | [`table`] |
+//! | Which instances does a service have, and whose points are published? | [`instance_table`] |
 //! | What do the cores of a service share? | [`service`] |
-//! | How are instances added and removed, and how does one run? | [`instances`], [`instance`] |
+//! | How are instances added and removed, and how does one run? | [`scaling`], [`instance_task`] |
 //! | How does `rustbalance probe` visit a service? | [`probe`] |
 //!
 //! The modules are layered. In this list, each imports only modules that come after it: `probe`,
-//! `publish`, `external`, `service`, `intro`, `rendezvous`, `table`, `rendezvous_request`,
-//! `intro_point`, `descriptor`, `puzzle`.
+//! `publish`, `external`, `service`, `admission`, `point_manager`, `rendezvous`, `instance_table`,
+//! `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
 //!
 //! An *instance* is a set of introduction points and circuits that carries part of a service. An
 //! in-process instance has no onion address of its own: it generates only the keys of its points,
@@ -31,6 +31,7 @@
 //! instances](external) report points with keys of their own; the publisher merges those points
 //! like all others.
 
+pub mod admission;
 pub mod compat;
 pub mod config;
 pub mod defence;
@@ -39,21 +40,21 @@ pub mod external;
 mod file_mask;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
-pub mod instance;
-pub mod instances;
-pub mod intro;
+pub mod instance_table;
+pub mod instance_task;
 pub mod intro_point;
 pub mod limits;
 mod open_circuits;
+mod point_manager;
 pub mod probe;
 pub mod publish;
 mod puzzle;
 pub mod rendezvous;
 mod rendezvous_request;
+pub mod scaling;
 pub mod service;
 pub mod speed;
 pub mod status;
-pub mod table;
 
 pub use rustbalance_types::role::Role;
 
@@ -61,12 +62,12 @@ pub use self::config::ServiceSettings;
 pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
 #[doc(hidden)]
 pub use self::file_mask::FileMask;
-pub use self::instance::Instance;
-pub use self::instances::{Instances, InstancesError};
+pub use self::instance_table::external_instance::{ExternalConfig, ExternalInstance};
+pub use self::instance_table::{InstanceEntry, OwnPoints, Stage};
+pub use self::instance_task::Instance;
 pub use self::intro_point::store::erase_unused_points;
 pub use self::publish::publisher::Publisher;
 pub use self::rendezvous::session::{ServeStream, SessionStream};
+pub use self::scaling::{Instances, InstancesError};
 pub use self::service::Service;
 pub use self::service::permit::PublishPermit;
-pub use self::table::external_instance::{ExternalConfig, ExternalInstance};
-pub use self::table::{InstanceEntry, OwnPoints, Stage};

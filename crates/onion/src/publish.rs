@@ -6,9 +6,9 @@
 //! the [`fence`].
 
 pub mod fence;
+mod history;
 pub mod hsdir;
 pub mod notice;
-mod published;
 pub mod publisher;
 #[cfg(test)]
 mod released;

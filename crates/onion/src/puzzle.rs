@@ -1,5 +1,5 @@
 //! The proof-of-work puzzle (hspow-spec). A descriptor states the puzzle, and a client sends a
-//! solution with its introduction. `intro::pow` chooses the puzzle's seed and effort.
+//! solution with its introduction. `admission::pow` chooses the puzzle's seed and effort.
 
 #[cfg_attr(not(feature = "pow"), path = "puzzle/no_v1.rs")]
 pub(crate) mod v1;

@@ -35,10 +35,10 @@ use self::session::{ClientCircuitError, RendezvousCircuit, ServeStream, Session}
 use self::slots::{Slot, Slots};
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
+use crate::instance_table::LocalInstance;
 use crate::limits;
 pub use crate::rendezvous_request::RendezvousRequest;
 pub use crate::service::eviction;
-use crate::table::LocalInstance;
 
 /// The state that the rendezvous tasks of one instance share.
 pub(crate) struct RendezvousContext {

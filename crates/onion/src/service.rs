@@ -40,17 +40,17 @@ use self::check_requests::CheckRequests;
 use self::clients::{ClientsError, ClientsUpdate, ServiceClients};
 use self::own_descriptors::OwnDescriptors;
 use self::permit::PublishPermit;
+use crate::admission::accept::IntroAcceptor;
+use crate::admission::pow::PowDefence;
+use crate::admission::shared_backlogs::SharedBacklogs;
+use crate::admission::subcredentials::Subcredentials;
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
-use crate::intro::accept::IntroAcceptor;
-use crate::intro::backlogs::SharedBacklogs;
-use crate::intro::pow::PowDefence;
-use crate::intro::reservations::RelayReservations;
-use crate::intro::subcredentials::Subcredentials;
+use crate::instance_table::InstanceTable;
+pub use crate::instance_table::{LocalInstance, OwnPoints};
+use crate::point_manager::reservations::RelayReservations;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous::referral::{Referrals, Taken};
-use crate::table::InstanceTable;
-pub use crate::table::{LocalInstance, OwnPoints};
 
 /// The state that the cores of one service share. Created by [`crate::Instances::add_service`].
 #[derive(Debug)]

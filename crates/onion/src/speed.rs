@@ -14,9 +14,9 @@ use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey
 use tor_hscrypto::Subcredential;
 use tor_linkspec::{EncodedLinkSpec, LinkSpecType};
 
+use crate::admission::accept::accept;
+use crate::admission::client::IntroductionError;
 use crate::config::PowSettings;
-use crate::intro::accept::accept;
-use crate::intro::client::IntroductionError;
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::{INTRODUCTIONS_BATCH, POW_QUEUE_MIN};

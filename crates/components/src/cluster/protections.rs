@@ -12,7 +12,7 @@ use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protections::{ComparedNode, Comparison, PointSupply, Protections};
 use rustbalance_cluster::protocol::Served;
 use rustbalance_onion::Service;
-use rustbalance_onion::table::ClusterTerms;
+use rustbalance_onion::instance_table::ClusterTerms;
 
 use super::local_node::LocalNode;
 use super::offer::offered_points;

@@ -18,7 +18,7 @@
 //!
 //! Runs on the control core, one future for each remote instance, all in one task.
 
-pub(crate) mod probe;
+pub(crate) mod point_probe;
 mod timing;
 mod view;
 
@@ -42,10 +42,10 @@ use super::foreign::{Foreign, ForeignError, ForeignKeys};
 use crate::config::RemoteConfig;
 use crate::descriptor::download::download;
 use crate::descriptor::hash_ring::asked_hsdirs;
+use crate::instance_table::external_instance::ExternalInstance;
 use crate::limits;
 use crate::service::Service;
 use crate::status::{Engine, ExternalState};
-use crate::table::external_instance::ExternalInstance;
 
 #[derive(Debug, thiserror::Error)]
 enum FetchError {
@@ -140,7 +140,7 @@ impl Remote {
             let _permit = self.permits.acquire().await;
             // The relay may refuse a probe because of a rate limit that we do not know. So a
             // refused probe is repeated, unless the point already counts as lost.
-            probe::probe(&self.pool, point, view.is_present(point)).await
+            point_probe::probe(&self.pool, point, view.is_present(point)).await
         }));
         let answers = answers.await;
         let mut has_lost_point = false;

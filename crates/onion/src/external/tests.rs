@@ -9,8 +9,8 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::descriptor::spread::{SetLayout, spread};
 use crate::descriptor::tests::point;
+use crate::instance_table::external_instance::ExternalConfig;
 use crate::status::{Engine, ExternalState};
-use crate::table::external_instance::ExternalConfig;
 use crate::{ExternalInstance, Service, ServiceSettings};
 
 /// A service with so many local and two external instances, of weights 1 and 3.

@@ -16,7 +16,7 @@
 
 use futures::future::BoxFuture;
 
-use super::published::Digest;
+use super::history::Digest;
 
 /// The descriptors that all machines together have announced for one blinded key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use tor_dirclient::request::HsDescUploadRequest;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
-use super::published::Digest;
+use super::history::Digest;
 use crate::defence::Defence;
 use crate::descriptor::download::download;
 use crate::descriptor::period::ReadKeys;

@@ -9,7 +9,7 @@ use rustbalance_types::whole_file;
 use serde_json::Value;
 use tor_hscrypto::pk::HsBlindId;
 
-use super::published::{Digest, Published};
+use super::history::{Digest, Published};
 use super::revision::Revisions;
 
 /// The commit of each release, and how many descriptors its service `main` had published.

@@ -21,7 +21,7 @@ use rustbalance_types::disk_space::is_lack_of_room;
 use rustbalance_types::{file_version, no_follow};
 use tor_hscrypto::pk::HsBlindId;
 
-use super::published;
+use super::history;
 use crate::FileMask;
 
 /// The maximum number of blinded keys whose counters are kept. Each time period has one key, and
@@ -144,7 +144,7 @@ impl Revisions {
     /// and an error if it cannot be read completely.
     pub fn check_published(&self) -> (PathBuf, std::io::Result<()>) {
         let path = self.sibling_path("published");
-        let read = published::check(&path);
+        let read = history::check(&path);
         (path, read)
     }
 

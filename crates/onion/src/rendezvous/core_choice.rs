@@ -16,8 +16,8 @@ use std::sync::Arc;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
+use crate::instance_table::LocalInstance;
 use crate::limits;
-use crate::table::LocalInstance;
 
 /// What the choice needs to know of the cores, each by its number.
 pub(super) struct CoreFacts<Busy, Share> {

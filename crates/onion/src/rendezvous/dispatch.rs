@@ -19,10 +19,10 @@ use rustbalance_types::sync::Mutex;
 use super::core_choice::{self, CoreFacts};
 use super::referral::{Referrals, Taken, decode, encode};
 use crate::config::ServiceSettings;
+use crate::instance_table::{InstanceTable, LocalInstance};
 use crate::intro_point::replay::SeenCookies;
 use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE, RENDEZVOUS_WAITING_MAX};
 use crate::rendezvous_request::RendezvousRequest;
-use crate::table::{InstanceTable, LocalInstance};
 
 /// Puts the rendezvous requests of one service into the queues of its instances.
 #[derive(Debug)]

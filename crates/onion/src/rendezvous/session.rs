@@ -32,9 +32,9 @@ pub(crate) use self::rendezvous_circuit::tests::handshake;
 pub(crate) use self::rendezvous_circuit::{ClientCircuitError, RendezvousCircuit};
 use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};
+use crate::instance_table::LocalInstance;
 use crate::limits;
 use crate::open_circuits::{Flow, OpenCircuit as Circuit, now_ms};
-use crate::table::LocalInstance;
 
 /// Serves the streams of clients. The crate `node` implements it with the proxy to the backends.
 pub trait ServeStream: Clone + Send + Sync + 'static {

@@ -23,10 +23,10 @@ use std::sync::Arc;
 
 use rustbalance_types::overload::Shortage;
 
+use crate::instance_table::LocalInstance;
 use crate::limits;
 use crate::open_circuits::{Candidate, EvictionRank, now_ms};
 use crate::service::Service;
-use crate::table::LocalInstance;
 
 /// Closes circuits without a stream until about `bytes` are freed, and also all circuits that have
 /// been idle for 60 to 120 seconds. Returns the number of closed circuits.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::probe::Presence;
+use super::point_probe::Presence;
 use crate::external::foreign::Foreign;
 use crate::limits;
 

@@ -10,7 +10,7 @@ use super::{Held, outer_revision, read};
 use crate::descriptor::download::is_oversized;
 use crate::descriptor::period::{PeriodKeys, ReadKeys};
 use crate::descriptor::tests::{keys, point};
-use crate::publish::published::Digest;
+use crate::publish::history::Digest;
 use crate::{descriptor, limits};
 
 /// A document of ours with two points.

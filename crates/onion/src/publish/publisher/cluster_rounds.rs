@@ -17,7 +17,7 @@ use super::now::Now;
 use super::round::Round;
 use crate::limits;
 use crate::publish::fence::NotAnnounced;
-use crate::publish::published::Digest;
+use crate::publish::history::Digest;
 use crate::service::permit::Reason;
 
 impl Publisher {

@@ -29,7 +29,7 @@ use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verification::{HsdirAnswer, Question};
 use super::{Event, Publisher, SparePool};
 use crate::descriptor::period::ReadKeys;
-use crate::external::remote::probe::{Presence, probe};
+use crate::external::remote::point_probe::{Presence, probe};
 use crate::limits;
 use crate::publish::fence::Fence;
 use crate::publish::hsdir::{self, Held, UploadError};

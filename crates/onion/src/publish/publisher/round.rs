@@ -28,8 +28,8 @@ use crate::descriptor::period::{Period, PeriodError, ReadKeys};
 use crate::descriptor::spread::Spread;
 use crate::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_id};
 use crate::limits;
+use crate::publish::history::Digest;
 use crate::publish::hsdir::HeldDescriptor;
-use crate::publish::published::Digest;
 use crate::publish::revision::{RevisionError, Revisions};
 use crate::status::{DescriptorStatus, Position, Share, UploadState, UploadStatus, VariantStatus};
 

@@ -34,8 +34,8 @@ use super::now::Now;
 use super::round::UploadId;
 use crate::descriptor::period::ReadKeys;
 use crate::limits;
+use crate::publish::history::Published;
 use crate::publish::hsdir::{Held, HeldDescriptor};
-use crate::publish::published::Published;
 use crate::status::{HeldState, HeldStatus, Position, Share, Verification};
 
 /// The message for the operator when another publisher has signed with our key.

@@ -8,9 +8,9 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::world::{DAY, MINUTE, QUIET, SECOND, World, seed};
 use crate::descriptor::tests::point;
+use crate::instance_table::external_instance::ExternalConfig;
 use crate::publish::publisher::Event;
 use crate::status::Engine;
-use crate::table::external_instance::ExternalConfig;
 
 /// Returns a cluster of two whose first publisher has published, and has not been replaced yet.
 fn two_nodes() -> World {

@@ -10,10 +10,10 @@ use tor_netdoc::doc::hsdesc::HsDesc;
 use super::world::{HOUR, MINUTE, QUIET, World, seed};
 use crate::descriptor::period::ReadKeys;
 use crate::descriptor::tests::point;
+use crate::instance_table::ClusterTerms;
+use crate::instance_table::external_instance::ExternalConfig;
 use crate::publish::publisher::Event;
 use crate::status::Engine;
-use crate::table::ClusterTerms;
-use crate::table::external_instance::ExternalConfig;
 use crate::{Instances, ServiceSettings};
 
 impl World {

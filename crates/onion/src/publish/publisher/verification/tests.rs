@@ -16,8 +16,8 @@ use crate::descriptor::period::Period;
 use crate::descriptor::spread::{InstancePoints, SetLayout, spread};
 use crate::descriptor::tests::point;
 use crate::limits;
+use crate::publish::history::{Digest, Published};
 use crate::publish::hsdir::{Held, HeldDescriptor};
-use crate::publish::published::{Digest, Published};
 use crate::publish::publisher::now::Now;
 use crate::publish::publisher::round::{
     FollowUp, Round, UploadDone, UploadEnd, UploadId, next_revision,

@@ -48,6 +48,7 @@ use self::queue::{Priority, SharedEffortQueue};
 use self::seeds::LiveSeed;
 use super::client::{DecryptedClient, IntroductionError, PointCheck, count_failure};
 use crate::config::PowSettings;
+use crate::instance_table::LocalInstance;
 use crate::limits::{
     POW_CORE_QUEUE_MAX, POW_EFFORT_MAX, POW_QUEUE_TURNS_MAX, POW_RENEWAL_CLOSING_SECONDS,
     POW_RETRY_MS,
@@ -56,7 +57,6 @@ use crate::puzzle::v1;
 use crate::puzzle::v1::ClaimedProof;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::status::PowStatus;
-use crate::table::LocalInstance;
 
 /// A client's unverified solution, with the seed that it refers to.
 struct SolutionClaim {

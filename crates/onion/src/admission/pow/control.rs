@@ -23,10 +23,10 @@ use super::stored_effort::StoredEffort;
 use crate::FileMask;
 use crate::config::ServiceSettings;
 use crate::descriptor::period::PeriodKeys;
+use crate::instance_table::InstanceTable;
 use crate::intro_point::store::FormPhase;
 use crate::limits::POW_SYNC_MS;
 use crate::puzzle::Puzzle;
-use crate::table::InstanceTable;
 
 /// Keeps the seeds and the effort of one service. Dropping it writes the remaining nonces.
 pub(crate) struct PowControl {

@@ -19,14 +19,14 @@ use rustbalance_runtime as runtime;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::role::Role;
 
-use crate::intro::accept;
-use crate::intro::points::Points;
+use crate::admission::accept;
+use crate::instance_table::{LocalInstance, Stage};
 use crate::intro_point::backlog::Backlog;
 use crate::limits;
+use crate::point_manager::Points;
 use crate::rendezvous::session::ServeStream;
 use crate::rendezvous::{self, RendezvousContext};
 use crate::service::Service;
-use crate::table::{LocalInstance, Stage};
 
 /// The shortest time between the closing of two points.
 const POINT_CLOSE_GAP: Duration = Duration::from_millis(limits::POINT_CLOSE_GAP_MS);

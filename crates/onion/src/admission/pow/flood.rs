@@ -16,8 +16,8 @@ use super::rate::{self, Completions};
 use super::renewal::{FloodSigns, PointRenewal};
 use super::stored_effort::StoredEffort;
 use crate::config::ServiceSettings;
+use crate::instance_table::InstanceTable;
 use crate::limits::POW_UPDATE_SECONDS;
-use crate::table::InstanceTable;
 
 /// The state that the reactions to a flood keep between two updates.
 pub(super) struct FloodControl {

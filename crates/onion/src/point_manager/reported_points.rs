@@ -8,7 +8,7 @@ use rustbalance_types::sync::Mutex;
 use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use crate::table::{InstanceTable, LocalInstance};
+use crate::instance_table::{InstanceTable, LocalInstance};
 
 /// The points that one instance has reported to the table.
 pub(super) struct ReportedPoints {

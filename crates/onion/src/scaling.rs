@@ -35,10 +35,10 @@ use tokio::sync::watch;
 
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
+use crate::instance_table::external_instance::ExternalConfig;
+use crate::instance_table::{InstanceEntry, InstanceTable, Stage};
 use crate::limits;
 use crate::service::Service;
-use crate::table::external_instance::ExternalConfig;
-use crate::table::{InstanceEntry, InstanceTable, Stage};
 
 /// Why instances could not be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

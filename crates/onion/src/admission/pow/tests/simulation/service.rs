@@ -10,12 +10,12 @@ use rand::{RngExt as _, SeedableRng as _};
 use tor_linkspec::RelayIds;
 
 use super::clients::VisitAttempt;
+use crate::admission::pow::effort::EffortControl;
+use crate::admission::pow::nonces::{NonceKey, SpentNonces};
+use crate::admission::pow::queue::{Priority, SharedEffortQueue};
+use crate::admission::pow::renewal::{FloodSigns, PointRenewal};
 use crate::config::PowSettings;
 use crate::descriptor::short_point_id;
-use crate::intro::pow::effort::EffortControl;
-use crate::intro::pow::nonces::{NonceKey, SpentNonces};
-use crate::intro::pow::queue::{Priority, SharedEffortQueue};
-use crate::intro::pow::renewal::{FloodSigns, PointRenewal};
 use crate::intro_point::PointKeys;
 use crate::intro_point::store::{FormPoints, KnownPoint, PointClaim, PointPlace};
 use crate::limits::{

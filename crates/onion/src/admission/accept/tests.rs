@@ -17,7 +17,7 @@ use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 
 use super::{accept, check_point};
-use crate::intro::client::{IntroductionError, count_error};
+use crate::admission::client::{IntroductionError, count_error};
 use crate::intro_point::{Introduction, PointKeys};
 use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::RendezvousRequest;

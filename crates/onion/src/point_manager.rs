@@ -1,5 +1,5 @@
-//! Keeps the introduction points of one instance established; [`crate::instance`] runs this code.
-//! The instance has a fixed number of *slots*. Each slot is a loop that maintains one point.
+//! Keeps the introduction points of one instance established; [`crate::instance_task`] runs this
+//! code. The instance has a fixed number of *slots*. Each slot is a loop that maintains one point.
 //!
 //! A slot chooses a relay, generates keys, and establishes the point there. Then:
 //!
@@ -37,8 +37,9 @@
 mod establishment;
 mod inherited_points;
 mod lingering_points;
-mod relays;
+mod relay_choice;
 mod reported_points;
+pub(crate) mod reservations;
 mod retry;
 
 use std::sync::Arc;
@@ -55,17 +56,17 @@ use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::lingering_points::LingeringPoints;
-use self::relays::{Relays, ReservedRelay};
+use self::relay_choice::{Relays, ReservedRelay};
 use self::reported_points::ReportedPoints;
+use self::reservations::RelayReservations;
 use self::retry::{PointEvent, RetryState};
-use super::reservations::RelayReservations;
 use crate::config::{IntroDos, ServiceSettings};
 use crate::descriptor::short_point_id;
+use crate::instance_table::{InstanceTable, LocalInstance};
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::store::{FormPhase, FormPoints, KnownPoint, PointClaim, PointPlace};
 use crate::intro_point::{EstablishedPoint, PointKeys};
 use crate::limits;
-use crate::table::{InstanceTable, LocalInstance};
 
 /// The state that the slots of one instance share. All slots run on one core.
 pub(crate) struct Points {
@@ -268,7 +269,7 @@ impl Points {
             () = runtime::sleep_until(claim.place().ends) => {}
             // The store has taken the point out of its slot, or has superseded it.
             () = self.store.until(|| claim.place().slot.is_none() || claim.is_superseded()) => {}
-            () = relays::wait_until_unlisted(self.pool.directory().as_ref(), relay) => {
+            () = relay_choice::wait_until_unlisted(self.pool.directory().as_ref(), relay) => {
                 tracing::debug!("the relay of an introduction point has left the consensus");
             }
             () = self.wait_until_displaced(point) => {

@@ -21,12 +21,12 @@ use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::pow::PowParams;
 
 use super::{PowControl, PowDefence};
+use crate::admission::accept::{accept, check_point};
+use crate::admission::client::IntroductionError;
 use crate::config::PowSettings;
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::tests::{keys, point};
 use crate::descriptor::{Offer, build};
-use crate::intro::accept::{accept, check_point};
-use crate::intro::client::IntroductionError;
 use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::{POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::puzzle::{Puzzle, v1};

@@ -17,7 +17,7 @@ use crate::rendezvous_request::point::RendezvousPoint;
 
 /// Refused introductions are logged under the `accept` module, even if they are refused when they
 /// leave the proof-of-work queue.
-const LOG_TARGET: &str = "rustbalance_onion::intro::accept";
+const LOG_TARGET: &str = "rustbalance_onion::admission::accept";
 
 /// Rate-limits the warning about a stalled disk.
 static DISK_WARNINGS: Repeats = Repeats::new();

@@ -18,14 +18,14 @@
 
 mod accepted_points;
 mod cluster_terms;
+mod daily_relays;
 mod entry;
 mod essential_points;
 pub(crate) mod external_instance;
-mod externals;
+mod external_updates;
 mod fallback;
 mod holders;
-mod local;
-mod relays;
+mod local_instance;
 mod selection;
 
 use std::num::NonZeroU8;
@@ -43,12 +43,12 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::accepted_points::AcceptedPoints;
 pub use self::cluster_terms::ClusterTerms;
+use self::daily_relays::DailyRelays;
 pub use self::entry::{InstanceEntry, Stage};
 use self::external_instance::{ExternalConfig, ExternalInstance};
-pub use self::externals::OwnPoints;
+pub use self::external_updates::OwnPoints;
 use self::holders::HolderLimit;
-pub use self::local::LocalInstance;
-use self::relays::DailyRelays;
+pub use self::local_instance::LocalInstance;
 use self::selection::UnpublishedKeys;
 use crate::config::ServiceSettings;
 use crate::descriptor::spread::InstancePoints;

@@ -8,7 +8,7 @@
 //! Runs on the core whose point received the message or, in a flood, on any core (`backlogs`). If
 //! this node cannot serve the rendezvous, the request goes to another node of the cluster
 //! ([`crate::rendezvous::referral`]). With proof of work, requests wait in a queue that is ordered
-//! by their effort (`intro::pow`).
+//! by their effort (`admission::pow`).
 //!
 //! This module decrypts and parses untrusted input from clients. A batch of messages is decrypted
 //! together, and then each is parsed alone; a panic there loses that message alone. The exception
@@ -27,10 +27,11 @@ use tor_bytes::Reader;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_netdir::{NetDirProvider, Timeliness};
 
-use super::backlogs::SharedBacklogs;
 use super::client::{DecryptedClient, IntroductionError, PointCheck, catch_panic, count_error};
 use super::pow::PowDefence;
+use super::shared_backlogs::SharedBacklogs;
 use super::subcredentials::Subcredentials;
+use crate::instance_table::LocalInstance;
 use crate::intro_point::Introduction;
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::replay::{MessageMac, TagWrite};
@@ -38,7 +39,6 @@ use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::handshake::ClientHandshake;
 use crate::rendezvous_request::point::RendezvousPoint;
-use crate::table::LocalInstance;
 
 /// The parts of a service that are needed to verify an introduction and to hand its request to a
 /// core.

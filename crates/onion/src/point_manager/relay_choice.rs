@@ -18,8 +18,8 @@ use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 use tor_relay_selection::{RelayExclusion, RelaySelector, RelayUsage};
 
 use crate::descriptor::relay_of;
-use crate::intro::reservations::RelayReservations;
-use crate::table::InstanceTable;
+use crate::instance_table::InstanceTable;
+use crate::point_manager::reservations::RelayReservations;
 
 /// The relays that one instance has reserved. A replaced point that is still open for older
 /// descriptors has no reservation.

@@ -11,8 +11,8 @@ use tokio::sync::Semaphore;
 
 use super::{Instances, InstancesError, Stage};
 use crate::descriptor::tests::point;
+use crate::instance_table::LocalInstance;
 use crate::status::Engine;
-use crate::table::LocalInstance;
 use crate::{ExternalConfig, Service, ServiceSettings, limits};
 
 /// A service without external instances.

@@ -194,7 +194,7 @@ mod tests {
     use rustbalance_types::clock;
 
     use super::{EffortControl, QueueLoad, needed_effort};
-    use crate::intro::pow::queue::{Priority, SharedEffortQueue};
+    use crate::admission::pow::queue::{Priority, SharedEffortQueue};
     use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_UPDATE_SECONDS};
 
     /// Returns the effort in each of `seconds` seconds, at a queue rate of 20 a second. `flood`

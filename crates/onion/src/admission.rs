@@ -1,9 +1,8 @@
-//! The introduction protocol: keeps introduction points established, and turns an INTRODUCE2 into a
-//! rendezvous request.
+//! Admits clients: turns an INTRODUCE2 into a rendezvous request, or refuses it.
 //!
-//! [`points`] keeps the points established. Each point (`intro_point`) queues its INTRODUCE2
-//! messages in a backlog. [`accept`] takes the messages from there, on any core (`backlogs`), and
-//! passes each valid request to `rendezvous::dispatch`, which chooses a core to serve the client.
+//! Each introduction point (`intro_point`) queues its INTRODUCE2 messages in a backlog. [`accept`]
+//! takes the messages from there, on any core (`shared_backlogs`), and passes each valid request to
+//! `rendezvous::dispatch`, which chooses a core to serve the client.
 //!
 //! **An introduction is verified in the function `accept` of [`accept`]**, in this order:
 //!
@@ -16,9 +15,7 @@
 //! | the rendezvous cookie and the message are new; both are recorded | `intro_point::replay` |
 
 pub mod accept;
-pub(crate) mod backlogs;
 pub(crate) mod client;
-pub mod points;
 pub(crate) mod pow;
-pub(crate) mod reservations;
+pub(crate) mod shared_backlogs;
 pub(crate) mod subcredentials;
