@@ -70,7 +70,7 @@ fn an_added_service_serves_through_a_reload_and_an_upgrade_until_it_is_removed()
     wait_for_holders(&service, "main", 2);
     // An upgrade is refused until the changed service is published.
     let is_published = || (status_of(&service, "main")["state"] == "ready").then_some(());
-    wait_until("the reload has ended", 120, is_published).expect("the new form publishes");
+    wait_until("the reload has ended", 120, is_published).expect("the new generation publishes");
     assert!(
         echoes(&mut open, 100)
             && is_served()

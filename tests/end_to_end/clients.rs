@@ -94,7 +94,8 @@ fn remove_in_a_failed_upgrade(service: &Service, name: &str) {
     wait_until("the old process goes on", 30, continues).expect("the directory is free");
 }
 
-/// The removal comes after a reload, so the client's circuit belongs to a form that was replaced.
+/// The removal comes after a reload, so the client's circuit belongs to a generation that was
+/// replaced.
 #[test]
 fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     let (lab, stranger) = crate::lab();
@@ -138,7 +139,7 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
         let now = status();
         (now["state"] == "ready" && now["instances"][0]["intro_points"] == 2).then_some(())
     };
-    wait_until("the new form has published", 90, is_replaced).expect("the reload is applied");
+    wait_until("the new generation has published", 90, is_replaced).expect("the reload is applied");
     open.write_all(b"x").and_then(|()| open.read_exact(&mut [0])).expect("a reload cuts nothing");
     run(&service, &["client", "remove", "bob", "--disconnect"]);
     let removed = clock::now();

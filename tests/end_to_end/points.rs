@@ -110,7 +110,7 @@ fn a_descriptor_stays_good_after_a_reload_and_an_upgrade() {
         let service_lines = "intro_points_per_instance = 2".to_owned();
         service.configure(lab, &Spec { service_lines, ..spec(2) });
         signal(service, Signal::SIGHUP);
-        wait(service, "the new form has published", || {
+        wait(service, "the new generation has published", || {
             count(service, "intro_points") == 4 && service.service_status()["state"] == "ready"
         });
         replace(lab, service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));

@@ -230,7 +230,8 @@ fn stored_points_come_back_when_the_key_is_unlocked() {
     });
 }
 
-/// The private form cannot publish without the key, so the public form has to turn private.
+/// The private generation cannot publish without the key, so the public generation has to turn
+/// private.
 #[test]
 fn a_service_turns_private_while_its_key_is_locked() {
     let (lab, stranger) = crate::lab();

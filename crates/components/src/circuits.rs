@@ -5,8 +5,7 @@
 //! A circuit is given by its ID. For a caller that has only the circuit number from a PROXY
 //! protocol header, [`circuit_number::id`] makes an ID.
 //!
-//! A *form* is a service with one configuration; during a reload, the old form runs beside the new.
-//! The forms of one onion address share a proxy (`plane`), which stores the verdicts.
+//! The generations of one onion address share a proxy (`plane`), which stores the verdicts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +27,7 @@ pub fn close(
     circuit: CircuitId,
 ) -> impl Future<Output = bool> + Send + use<> {
     let circuit = resolve_id(registry, circuit);
-    let closed = registry.all().iter().any(|form| form.service.close_circuit(circuit));
+    let closed = registry.all().iter().any(|generation| generation.service.close_circuit(circuit));
     let answer = listeners.all().iter().find_map(|listener| listener.close_circuit(circuit));
     async move {
         let Some(answer) = answer.filter(|_| !closed) else { return closed };
@@ -53,12 +52,12 @@ pub fn set_verdict(
     // In the ID of a listener's circuit, `instance` is above the numbers of all real instances.
     let is_in_process = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let may_have_circuit =
-        |form: &ServiceShared| !is_in_process || form.service.has_circuit(circuit);
-    let store_verdict = |form: &&Arc<ServiceShared>| {
-        let is_set = form.plane.set_verdict(circuit, verdict, lifetime);
+        |generation: &ServiceShared| !is_in_process || generation.service.has_circuit(circuit);
+    let store_verdict = |generation: &&Arc<ServiceShared>| {
+        let is_set = generation.plane.set_verdict(circuit, verdict, lifetime);
         // If the circuit closed before the verdict was stored, remove the verdict again.
-        if !may_have_circuit(form) {
-            form.plane.circuit_closed(circuit);
+        if !may_have_circuit(generation) {
+            generation.plane.circuit_closed(circuit);
         }
         is_set
     };
@@ -66,18 +65,22 @@ pub fn set_verdict(
     if verdict != Verdict::Banned {
         return count;
     }
-    let forms = registry.all();
+    let generations = registry.all();
     let served = registry.served();
-    for form in forms.iter().filter(|form| form.plane.closes_circuits()) {
-        form.service.close_circuit(circuit);
+    for generation in generations.iter().filter(|generation| generation.plane.closes_circuits()) {
+        generation.service.close_circuit(circuit);
     }
     let closes_on_ban = |listener: &&Arc<ClientListener>| {
-        let has_same_name = |form: &&Arc<ServiceShared>| form.name() == listener.config().service;
-        // Use the setting of the listener's service. Take it from the running form, or from the
-        // draining forms if no form is running.
+        let has_same_name =
+            |generation: &&Arc<ServiceShared>| generation.name() == listener.config().service;
+        // Use the setting of the listener's service. Take it from the running generation, or from
+        // the draining generations if no generation is running.
         match served.iter().find(has_same_name) {
-            Some(form) => form.plane.closes_circuits(),
-            None => forms.iter().filter(has_same_name).any(|form| form.plane.closes_circuits()),
+            Some(generation) => generation.plane.closes_circuits(),
+            None => generations
+                .iter()
+                .filter(has_same_name)
+                .any(|generation| generation.plane.closes_circuits()),
         }
     };
     // Do not wait for a C tor daemon to confirm that it has closed the circuit.
@@ -96,6 +99,7 @@ fn resolve_id(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
     if circuit != circuit_number::id(number) {
         return circuit;
     }
-    let in_process = registry.all().iter().find_map(|form| form.service.circuit_numbered(number));
+    let in_process =
+        registry.all().iter().find_map(|generation| generation.service.circuit_numbered(number));
     in_process.or_else(|| circuit_number::listener_circuit(number)).unwrap_or(circuit)
 }

@@ -1,8 +1,6 @@
 //! Client authorization for the whole process: the checks at a start, the operator's commands, and
 //! the closing of circuits after a client's authorization was revoked. The crate `node` calls these
 //! functions.
-//!
-//! A *form* is a service with one configuration; during a reload, the old form runs beside the new.
 
 use std::time::Instant;
 
@@ -42,19 +40,19 @@ pub fn directory_problem(service: &Service) -> Option<String> {
 
 /// Read the authorized clients of all services again. Blocks.
 pub fn read_all(registry: &ServiceRegistry) {
-    for form in registry.served() {
-        if let Err(error) = form.service.read_clients(&form.directory) {
-            tracing::error!(service = form.name(), "{error}");
+    for shared in registry.served() {
+        if let Err(error) = shared.service.read_clients(&shared.directory) {
+            tracing::error!(service = shared.name(), "{error}");
         }
     }
 }
 
 /// Revoking a client can schedule a *disconnect*, which closes all circuits of the service. This
-/// carries out the disconnects that are due at `now`. It includes the forms that a reload has
+/// carries out the disconnects that are due at `now`. It includes the generations that a reload has
 /// replaced, and those that are draining.
 pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
-    for form in registry.all().iter().filter(|form| form.service.disconnect_if_due(now)) {
-        tracing::info!(service = form.name(), "closed the circuits of a revoked descriptor");
+    for shared in registry.all().iter().filter(|shared| shared.service.disconnect_if_due(now)) {
+        tracing::info!(service = shared.name(), "closed the circuits of a revoked descriptor");
     }
 }
 
@@ -73,12 +71,12 @@ pub fn command(
     | ClientsCommand::Remove { service, .. }) = command;
     let mut matching = registry.served();
     // Without a name, take the services with client authorization, except those added at run time.
-    matching.retain(|form| match service {
-        Some(name) => form.name() == name,
-        None => form.service.is_private() && !form.is_added,
+    matching.retain(|shared| match service {
+        Some(name) => shared.name() == name,
+        None => shared.service.is_private() && !shared.is_added,
     });
-    let form = match (&matching[..], service) {
-        ([form], _) => form,
+    let shared = match (&matching[..], service) {
+        ([shared], _) => shared,
         ([], Some(_)) => return Err(refused(&"there is no service of this name")),
         ([], None) => return Err(refused(&ClientsError::Off)),
         _ => return Err(refused(&"several services have clients; name one with --service")),
@@ -91,10 +89,10 @@ pub fn command(
             if !(1..=64).contains(&name.len()) || !name.chars().all(is_allowed) {
                 return Err(refused(&"a client's name has 1 to 64 of a-z, 0-9, - and _"));
             }
-            form.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
+            shared.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
         }
         ClientsCommand::Remove { name, disconnect, .. } => {
-            form.service.remove_client(name, *disconnect)
+            shared.service.remove_client(name, *disconnect)
         }
     };
     let mut warnings = Vec::new();
@@ -106,7 +104,7 @@ pub fn command(
         changed => changed.map_err(|error| refused(&error))?,
     }
     // Every external instance that is not a node of the cluster is a C tor instance.
-    let externals = form.service.external_instances();
+    let externals = shared.service.external_instances();
     let has_ctor_instances =
         externals.iter().any(|external| external.config.engine != Engine::Node);
     if has_ctor_instances && matches!(command, ClientsCommand::Remove { .. }) {
@@ -115,9 +113,9 @@ pub fn command(
         warnings.push(text.to_owned());
     }
     if !matches!(command, ClientsCommand::List { .. }) {
-        warnings.extend(form.why_change_waits().map(str::to_owned));
+        warnings.extend(shared.why_change_waits().map(str::to_owned));
     }
-    let clients = form.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
+    let clients = shared.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
     let clients = clients.into_iter().map(|(name, key)| AuthorizedClient { name, key: key.into() });
-    Ok(ClientsAnswer { onion: form.onion.clone(), clients: clients.collect(), warnings })
+    Ok(ClientsAnswer { onion: shared.onion.clone(), clients: clients.collect(), warnings })
 }

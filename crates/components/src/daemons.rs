@@ -9,8 +9,6 @@
 //!
 //! Runs on the control core, for as long as the process holds its state directory. When a daemon
 //! ends, its points are dropped at once, and the next descriptors are published without them.
-//!
-//! A *form* is a service with one configuration; during a reload, the old form runs beside the new.
 
 mod known_daemons;
 
@@ -334,12 +332,12 @@ impl Daemons {
     fn services_for(&self, settings: &DaemonSettings) -> Vec<Carried> {
         let mut services = self.registry.configured();
         // The daemon keeps serving a removed service until that service has left the registry.
-        for form in self.registry.all_configured() {
-            if !services.iter().any(|listed| listed.name() == form.name()) {
-                services.push(form);
+        for shared in self.registry.all_configured() {
+            if !services.iter().any(|listed| listed.name() == shared.name()) {
+                services.push(shared);
             }
         }
-        services.iter().map(|form| service_config(settings, form)).collect()
+        services.iter().map(|shared| service_config(settings, shared)).collect()
     }
 
     /// Record a daemon's guards, and warn when it newly shares one with another daemon.
@@ -363,33 +361,33 @@ impl Daemons {
     ) {
         let services = self.registry.all();
         let externals =
-            services.iter().filter_map(|form| Some((form, form.daemon_external(number)?)));
+            services.iter().filter_map(|shared| Some((shared, shared.daemon_external(number)?)));
         match report {
             DaemonReport::Guards { guards } => self.note_guards(number, guards),
             DaemonReport::Down { reason } => {
                 self.note_guards(number, &[]);
-                externals.for_each(|(form, external)| {
+                externals.for_each(|(shared, external)| {
                     let reason = Some((*reason).to_owned());
-                    form.service.set_external_state(&external, ExternalState::Failed, reason);
+                    shared.service.set_external_state(&external, ExternalState::Failed, reason);
                 });
             }
             DaemonReport::NoDescriptor { name } => {
-                for (form, external) in externals.filter(|(form, _)| form.name() == *name) {
-                    form.service.set_external_points(&external, Vec::new(), None);
+                for (shared, external) in externals.filter(|(shared, _)| shared.name() == *name) {
+                    shared.service.set_external_points(&external, Vec::new(), None);
                 }
             }
             DaemonReport::Descriptor { name, address, text } => {
                 let reader = readers.entry((*name).to_owned()).or_default();
                 let points = reader.read(address, text, stack);
-                for (form, external) in externals.filter(|(form, _)| form.name() == *name) {
+                for (shared, external) in externals.filter(|(shared, _)| shared.name() == *name) {
                     match &points {
                         Ok(ManagedPoints { points, congestion_control: offered }) => {
-                            form.service.set_external_points(&external, points.clone(), *offered);
+                            shared.service.set_external_points(&external, points.clone(), *offered);
                         }
                         Err(ManagedError::NoDirectory) => {}
                         Err(error) => {
                             let reason = Some(error.to_string());
-                            form.service.set_external_state(
+                            shared.service.set_external_state(
                                 &external,
                                 ExternalState::Failed,
                                 reason,
@@ -402,20 +400,20 @@ impl Daemons {
     }
 }
 
-/// Build the configuration with which a daemon serves the service `form`. The ports and stream
-/// limits come from the proxy of that service (`plane`).
-fn service_config(settings: &DaemonSettings, form: &ServiceShared) -> Carried {
-    let name = form.name();
-    let service_settings = &form.service.settings;
+/// Build the configuration with which a daemon serves the service `generation`. The ports and
+/// stream limits come from the proxy of that service (`plane`).
+fn service_config(settings: &DaemonSettings, shared: &ServiceShared) -> Carried {
+    let name = shared.name();
+    let service_settings = &shared.service.settings;
     let socket = Ctor::socket(&settings.directory, name);
     let port = |(first, last)| HiddenPort { first, last, socket: socket.clone() };
-    let limits = form.plane.circuit_limits();
+    let limits = shared.plane.circuit_limits();
     let service = HiddenService {
         directory: settings.service_dir(name),
-        ports: form.plane.virtual_ports().into_iter().map(port).collect(),
+        ports: shared.plane.virtual_ports().into_iter().map(port).collect(),
         intro_points: service_settings.intro_points_per_instance,
         intro_dos: service_settings.intro_dos.map(|dos| (dos.rate_per_second, dos.burst)),
         streams_max: limits.streams_max.map(|streams| (streams, limits.over == OverLimit::Close)),
     };
-    Carried { name: name.to_owned(), master: form.onion.clone(), service }
+    Carried { name: name.to_owned(), master: shared.onion.clone(), service }
 }

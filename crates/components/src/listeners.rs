@@ -127,12 +127,14 @@ impl Listeners {
             if overload.refuses() {
                 return None;
             }
-            // `served` lacks a service that was renamed or that drains. So also search `forms`,
-            // which has each service with its older configurations too.
+            // `served` lacks a service that was renamed or that drains. So also search
+            // `generations`, which has each service with its older configurations too.
             let served = registry.configured();
-            let forms = registry.all_configured();
-            let mut candidates = served.iter().chain(forms.iter().rev());
-            candidates.find(|form| form.name() == service).map(|form| Arc::clone(&form.plane))
+            let generations = registry.all_configured();
+            let mut candidates = served.iter().chain(generations.iter().rev());
+            candidates
+                .find(|shared| shared.name() == service)
+                .map(|shared| Arc::clone(&shared.plane))
         });
         let mut configs = configs.to_vec();
         for daemon_config in self.daemons.listener_configs() {

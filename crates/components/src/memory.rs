@@ -193,7 +193,7 @@ impl Memory {
         loop {
             ticks.tick().await;
             let services: Vec<_> =
-                registry.all().iter().map(|form| Arc::clone(&form.service)).collect();
+                registry.all().iter().map(|shared| Arc::clone(&shared.service)).collect();
             eviction::share_memory(&services, self.budget.max.unwrap_or(u64::MAX));
             let closed = eviction::make_room(&services);
             if closed > 0 {

@@ -1,9 +1,9 @@
 //! The service registry: the running services, as all threads see them.
 //!
-//! Each service has a [`RunCommand`], which says whether it should serve, drain or stop. While a
-//! service is being reconfigured, its address has two *forms*, the old and the new. Once the new
-//! form has published, the old one serves the clients that still arrive, then drains, stops and
-//! leaves the registry.
+//! Each service has a [`RunCommand`], which says whether it should serve, drain or stop. A service
+//! with one configuration is a *generation* of that service. A reload that changes the
+//! configuration starts a new generation beside the old one. Once the new generation has published,
+//! the old one serves the clients that still arrive, then drains, stops and leaves the registry.
 //!
 //! A *configured* service is in the configuration. An *added* service is not: it was created at run
 //! time. [`ServiceRegistry::add`] puts services of both kinds into the registry.
@@ -85,7 +85,8 @@ impl Common {
 
 /// Where a service comes from.
 enum ServiceSource {
-    /// The service is in the configuration. Holds the earlier forms that the service replaces.
+    /// The service is in the configuration. Holds the earlier generations that the service
+    /// replaces.
     Configured(Vec<Arc<ServiceShared>>),
     /// The service was added at run time. Holds the directory and the mask of the service's files.
     Added(PathBuf, FileMask),
@@ -95,7 +96,7 @@ enum ServiceSource {
 pub struct ControlPart {
     /// The service's revision counters.
     pub revisions: Revisions,
-    /// The earlier forms that the service replaces.
+    /// The earlier generations that the service replaces.
     pub replaces: Vec<Arc<ServiceShared>>,
 }
 
@@ -103,12 +104,12 @@ pub struct ControlPart {
 pub struct ServiceShared {
     /// The onion side of the service: its introduction points, queues and counters.
     pub service: Arc<Service>,
-    /// The proxy, with the ports and backends. All forms of one address share it.
+    /// The proxy, with the ports and backends. All generations of one address share it.
     pub plane: Arc<Plane>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
-    /// Whether the service was added at run time. Such a service has one form, and no external
-    /// instance (C tor daemon or remote instance).
+    /// Whether the service was added at run time. Such a service has one generation, and no
+    /// external instance (C tor daemon or remote instance).
     pub is_added: bool,
     /// The directory of the service's files: the state directory, unless the service was added at
     /// run time.
@@ -165,8 +166,8 @@ impl ServiceShared {
             source,
         })?;
         let plane = match replaces.last() {
-            // Reuse the older form's proxy, with its state of backends and circuits. The caller
-            // sets this form's ports once nothing can fail any more.
+            // Reuse the older generation's proxy, with its state of backends and circuits. The
+            // caller sets this generation's ports once nothing can fail any more.
             Some(older) => Arc::clone(&older.plane),
             None => {
                 let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
@@ -248,7 +249,7 @@ impl ServiceShared {
         self.command.subscribe()
     }
 
-    /// Whether a newer form of the service has taken over publishing.
+    /// Whether a newer generation of the service has taken over publishing.
     pub(crate) fn is_replaced(&self) -> bool {
         self.service.publish_right.is_withheld(Reason::Replaced)
     }
@@ -314,8 +315,8 @@ impl ServiceRegistry {
         &self.common
     }
 
-    /// Make a configured service. `replaces` has the earlier forms that it replaces, if any. The
-    /// service is not served until it is passed to [`Self::add`].
+    /// Make a configured service. `replaces` has the earlier generations that it replaces, if any.
+    /// The service is not served until it is passed to [`Self::add`].
     ///
     /// # Errors
     /// When its revision counters cannot be read.
@@ -342,29 +343,30 @@ impl ServiceRegistry {
         ServiceShared::new(options, extension, &self.common, ServiceSource::Added(directory, mask))
     }
 
-    /// All services, including older forms and those that drain.
+    /// All services, including older generations and those that drain.
     pub fn all(&self) -> Vec<Arc<ServiceShared>> {
         self.current.borrow().clone()
     }
 
-    /// The running services, with one form for each address: the form that publishes.
+    /// The running services, with one generation for each address: the generation that publishes.
     pub fn served(&self) -> Vec<Arc<ServiceShared>> {
         self.served_of(|_| true)
     }
 
-    /// As [`Self::served`], but considers only the forms that pass `predicate`.
+    /// As [`Self::served`], but considers only the generations that pass `predicate`.
     fn served_of(&self, predicate: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
-        let forms = self.current.borrow();
+        let generations = self.current.borrow();
         let mut served: Vec<&Arc<ServiceShared>> = Vec::new();
         let mut indexes = HashMap::new();
-        for form in
-            forms.iter().filter(|form| predicate(form) && form.command() == RunCommand::Serve)
+        for shared in generations
+            .iter()
+            .filter(|shared| predicate(shared) && shared.command() == RunCommand::Serve)
         {
-            let index = *indexes.entry(&form.onion).or_insert(served.len());
+            let index = *indexes.entry(&shared.onion).or_insert(served.len());
             match served.get_mut(index) {
-                Some(older) if older.is_replaced() => *older = form,
+                Some(older) if older.is_replaced() => *older = shared,
                 Some(_) => {}
-                None => served.push(form),
+                None => served.push(shared),
             }
         }
         served.into_iter().cloned().collect()
@@ -372,23 +374,24 @@ impl ServiceRegistry {
 
     /// As [`Self::served`], without the services that were added at run time.
     pub fn configured(&self) -> Vec<Arc<ServiceShared>> {
-        self.served_of(|form| !form.is_added)
+        self.served_of(|shared| !shared.is_added)
     }
 
     /// As [`Self::all`], without the services that were added at run time.
     pub fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
-        self.current.borrow().iter().filter(|form| !form.is_added).cloned().collect()
+        self.current.borrow().iter().filter(|shared| !shared.is_added).cloned().collect()
     }
 
-    /// Returns one form for each proxy ([`Plane`]): the oldest of its forms that passes `filter`.
+    /// Returns one generation for each proxy ([`Plane`]): the oldest of its generations that passes
+    /// `filter`.
     pub fn one_per_plane(
         &self,
         filter: impl Fn(&ServiceShared) -> bool,
     ) -> Vec<Arc<ServiceShared>> {
         let mut found: Vec<Arc<ServiceShared>> = Vec::new();
-        for form in self.all().into_iter().filter(|form| filter(form)) {
-            if !found.iter().any(|listed| Arc::ptr_eq(&listed.plane, &form.plane)) {
-                found.push(form);
+        for shared in self.all().into_iter().filter(|shared| filter(shared)) {
+            if !found.iter().any(|listed| Arc::ptr_eq(&listed.plane, &shared.plane)) {
+                found.push(shared);
             }
         }
         found
@@ -399,42 +402,49 @@ impl ServiceRegistry {
         self.current.subscribe()
     }
 
-    /// The forms of an address, including those that drain; the oldest first.
-    pub fn forms(&self, onion: &str) -> Vec<Arc<ServiceShared>> {
-        self.current.borrow().iter().filter(|form| form.onion == onion).cloned().collect()
+    /// The generations of an address, including those that drain; the oldest first.
+    pub fn generations(&self, onion: &str) -> Vec<Arc<ServiceShared>> {
+        self.current.borrow().iter().filter(|shared| shared.onion == onion).cloned().collect()
     }
 
-    /// Apply `service`'s client authorization to all forms of its address. Blocks.
+    /// Apply `service`'s client authorization to all generations of its address. Blocks.
     pub fn configure_clients(&self, service: &Arc<ServiceShared>) {
-        let newest = self.newest_form_of(service).unwrap_or_else(|| Arc::clone(service));
+        let newest = self.newest_generation_of(service).unwrap_or_else(|| Arc::clone(service));
         let result = service.service.configure_clients(&newest.service, &service.directory);
         if let Err(error) = result {
             tracing::error!(service = service.name(), "{error}");
         }
     }
 
-    /// The newest form in the registry with the same address and directory as `service`.
-    fn newest_form_of(&self, service: &ServiceShared) -> Option<Arc<ServiceShared>> {
-        self.forms(&service.onion).into_iter().rfind(|form| form.directory == service.directory)
+    /// The newest generation in the registry with the same address and directory as `service`.
+    fn newest_generation_of(&self, service: &ServiceShared) -> Option<Arc<ServiceShared>> {
+        self.generations(&service.onion)
+            .into_iter()
+            .rfind(|shared| shared.directory == service.directory)
     }
 
-    /// Wait until the service with this address is removed, so that none of its forms accepts
+    /// Wait until the service with this address is removed, so that none of its generations accepts
     /// clients.
     pub async fn address_removed(&self, onion: &str) {
-        let serves = |form: &Arc<ServiceShared>| form.command() < RunCommand::Drain;
-        while let Some(form) = self.forms(onion).into_iter().find(serves) {
-            form.wait_until(RunCommand::Drain).await;
+        let serves = |shared: &Arc<ServiceShared>| shared.command() < RunCommand::Drain;
+        while let Some(shared) = self.generations(onion).into_iter().find(serves) {
+            shared.wait_until(RunCommand::Drain).await;
         }
     }
 
     /// Begin to serve these services. Blocks while it reads their authorized clients and stored
     /// introduction points.
     pub fn add(&self, services: Vec<Arc<ServiceShared>>) {
-        for form in &services {
-            self.configure_clients(form);
-            let older = self.newest_form_of(form).map(|older| Arc::clone(&older.service));
-            let keys = Arc::clone(&form.keys.borrow());
-            form.service.inherit_masked_points(older.as_deref(), &form.directory, form.mask, &keys);
+        for shared in &services {
+            self.configure_clients(shared);
+            let older = self.newest_generation_of(shared).map(|older| Arc::clone(&older.service));
+            let keys = Arc::clone(&shared.keys.borrow());
+            shared.service.inherit_masked_points(
+                older.as_deref(),
+                &shared.directory,
+                shared.mask,
+                &keys,
+            );
         }
         if !services.is_empty() {
             self.current.send_modify(|current| current.extend(services));
@@ -446,9 +456,11 @@ impl ServiceRegistry {
     /// directory. Blocks.
     pub fn erase_unused_points(&self) {
         self.owns_points.store(true, Ordering::Relaxed);
-        let served: Vec<String> = self.configured().iter().map(|form| form.onion.clone()).collect();
+        let served: Vec<String> =
+            self.configured().iter().map(|shared| shared.onion.clone()).collect();
         let mut erased = Ok(());
-        for removed in self.all_configured().iter().filter(|form| !served.contains(&form.onion)) {
+        for removed in self.all_configured().iter().filter(|shared| !served.contains(&shared.onion))
+        {
             erased = erased.and(removed.service.end_points());
         }
         let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
@@ -473,7 +485,7 @@ impl ServiceRegistry {
 
     /// Remove a service that has ended.
     pub fn remove(&self, ended: &Arc<ServiceShared>) {
-        self.current.send_modify(|current| current.retain(|form| !Arc::ptr_eq(form, ended)));
+        self.current.send_modify(|current| current.retain(|shared| !Arc::ptr_eq(shared, ended)));
     }
 
     /// Call `make_task` for each service when it enters the registry, and run the returned future.
@@ -507,11 +519,11 @@ mod tests {
 
     /// The names of the served services.
     fn served(registry: &ServiceRegistry) -> Vec<String> {
-        registry.served().iter().map(|form| form.name().to_owned()).collect()
+        registry.served().iter().map(|shared| shared.name().to_owned()).collect()
     }
 
     #[test]
-    fn of_an_address_the_form_that_publishes_is_served() {
+    fn of_an_address_the_generation_that_publishes_is_served() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let registry = registry(directory.path());
         let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
@@ -528,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_form_learns_that_its_address_is_removed() {
+    fn a_replaced_generation_learns_that_its_address_is_removed() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let registry = registry(directory.path());
         let [old, new] = ["old", "new"].map(|name| service(&registry, "a", name));
@@ -543,13 +555,13 @@ mod tests {
     #[test]
     fn what_a_service_was_told_is_not_taken_back() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let form = service(&registry(directory.path()), "a", "one");
-        assert!(form.wait_until(RunCommand::Drain).now_or_never().is_none());
-        form.advance_to(RunCommand::Drain);
-        form.advance_to(RunCommand::HandedOver);
-        assert_eq!(form.command(), RunCommand::Drain);
-        assert!(form.wait_until(RunCommand::HandedOver).now_or_never().is_some());
-        assert!(form.take_control_part().is_some() && form.take_control_part().is_none());
+        let shared = service(&registry(directory.path()), "a", "one");
+        assert!(shared.wait_until(RunCommand::Drain).now_or_never().is_none());
+        shared.advance_to(RunCommand::Drain);
+        shared.advance_to(RunCommand::HandedOver);
+        assert_eq!(shared.command(), RunCommand::Drain);
+        assert!(shared.wait_until(RunCommand::HandedOver).now_or_never().is_some());
+        assert!(shared.take_control_part().is_some() && shared.take_control_part().is_none());
     }
 
     #[test]
@@ -559,11 +571,11 @@ mod tests {
         let [first, second] = ["a", "b"].map(|key| service(&registry, key, key));
         registry.add(vec![Arc::clone(&first)]);
         let (begun, ended) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
-        let mut tasks = Box::pin(registry.for_each(|form| {
-            begun.lock().push(form.name().to_owned());
+        let mut tasks = Box::pin(registry.for_each(|shared| {
+            begun.lock().push(shared.name().to_owned());
             async {
-                let form = form;
-                form.wait_until(RunCommand::Stop).await;
+                let shared = shared;
+                shared.wait_until(RunCommand::Stop).await;
                 ended.fetch_add(1, Atomic::Relaxed);
             }
         }));

@@ -10,8 +10,6 @@
 //! points. A surplus instance first *drains*: it is dropped from the descriptors. Once clients get
 //! the new descriptors, it *leaves*: its introduction points close. It is removed after its last
 //! client has gone.
-//!
-//! A *form* is a service with one configuration. During a reload a service has two forms.
 
 mod daemons;
 
@@ -176,15 +174,15 @@ impl Turbo {
         let served = self.registry.configured();
         let serves = |entry: &&Arc<InstanceEntry>| {
             let number = usize::from(entry.number);
-            let serves_form = |form: &Arc<ServiceShared>| {
-                let Some(local) = form.service.local_instance_of(entry) else { return false };
+            let serves_generation = |shared: &Arc<ServiceShared>| {
+                let Some(local) = shared.service.local_instance_of(entry) else { return false };
                 let has_points = !local.points().is_empty();
                 match local.role() {
                     // `Named` means that descriptors are to list the instance's points. That
                     // happens only if this machine is selected for the descriptors
                     // (`is_named_here`).
-                    Role::Named if form.service.is_named_here() => {
-                        has_points && is_published(form, number)
+                    Role::Named if shared.service.is_named_here() => {
+                        has_points && is_published(shared, number)
                     }
                     Role::Named | Role::Standby => has_points,
                     // The instance needs no introduction points: it was replaced in a flood, or is
@@ -192,7 +190,7 @@ impl Turbo {
                     Role::Replaced | Role::Closed => true,
                 }
             };
-            entry.stage() == Stage::Serves && served.iter().all(serves_form)
+            entry.stage() == Stage::Serves && served.iter().all(serves_generation)
         };
         let serving = entries.iter().filter(serves).count() as u16;
         let count_at = |stage| entries.iter().filter(|entry| entry.stage() == stage).count() as u16;
@@ -227,16 +225,16 @@ impl Turbo {
     fn daemons_status(&self, served: &[Arc<ServiceShared>], count: u16) -> (u16, u16, bool) {
         let numbers = self.daemons.numbers();
         let externals_of = |number: &u16| {
-            let external = |form: &Arc<ServiceShared>| {
-                Some((Arc::clone(form), form.daemon_external(*number)?))
+            let external = |shared: &Arc<ServiceShared>| {
+                Some((Arc::clone(shared), shared.daemon_external(*number)?))
             };
             served.iter().filter_map(external).collect::<Vec<_>>()
         };
         let leaves =
             |number: &&u16| externals_of(number).iter().any(|(_, external)| external.leaves());
         let serves = |number: &&u16| {
-            let is_listed = |(form, external): &(Arc<ServiceShared>, Arc<ExternalInstance>)| {
-                !external.points().is_empty() && is_published(form, external.number)
+            let is_listed = |(shared, external): &(Arc<ServiceShared>, Arc<ExternalInstance>)| {
+                !external.points().is_empty() && is_published(shared, external.number)
             };
             !leaves(number) && externals_of(number).iter().all(is_listed)
         };
@@ -329,7 +327,8 @@ impl Turbo {
                 }
                 None => Duration::ZERO,
             };
-            let locals = services.iter().filter_map(|form| form.service.local_instance_of(entry));
+            let locals =
+                services.iter().filter_map(|shared| shared.service.local_instance_of(entry));
             let locals: Vec<_> = locals.collect();
             if stage == Stage::Leaves {
                 locals.iter().for_each(|local| close_idle(local));
@@ -344,7 +343,7 @@ impl Turbo {
                 drives_a_link: cores_with_links.contains(&entry.core),
                 is_unpublished: served
                     .iter()
-                    .all(|form| is_out_of_descriptors(form, number, waited)),
+                    .all(|shared| is_out_of_descriptors(shared, number, waited)),
                 is_empty: locals.iter().all(|local| local.is_empty() && !local.keeps_points()),
             }
         };
@@ -382,8 +381,8 @@ fn is_out_of_descriptors(service: &ServiceShared, instance: usize, waited: Durat
     let is_ending = service.command() != RunCommand::Serve;
     let publisher = service.publisher.borrow();
     let descriptors = &publisher.descriptors;
-    // A form that has published nothing yet must wait: the older form's descriptors are still at
-    // the HSDirs.
+    // A generation that has published nothing yet must wait: the older generation's descriptors are
+    // still at the HSDirs.
     is_ending
         || waited >= timeout
         || !descriptors.is_empty() && descriptors.iter().all(omits_instance)

@@ -302,11 +302,11 @@ impl StatusSource for AdminHandler {
 
     fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
         // Apply the revocations that the new process of an upgrade has sent. During a reload, the
-        // service runs in two forms, with the old and with the new settings; use the newest.
+        // service runs in two generations, with the old and with the new settings; use the newest.
         // Returns whether this process has the service.
         let update: ClientsUpdate = serde_json::from_value(update).ok()?;
-        let form = self.components.registry.forms(onion).pop();
-        Some(form.map(|form| form.service.follow_clients(&update)).is_some())
+        let generation = self.components.registry.generations(onion).pop();
+        Some(generation.map(|generation| generation.service.follow_clients(&update)).is_some())
     }
 
     fn events(&self, after: u64) -> Vec<EventStatus> {

@@ -4,9 +4,6 @@
 //!
 //! Other threads, the *data cores*, carry the clients. The control core cannot stall them: it
 //! shares queues and atomics with them, but no lock that is held across an await.
-//!
-//! A *form* is a service with one set of settings. After a reload has changed the settings, the old
-//! form runs beside the new form until its clients have left.
 
 mod add_onion;
 mod control_port;
@@ -370,8 +367,8 @@ impl ControlCore {
         };
         let deadline = async {
             if replaced {
-                // Open streams are not cut while a newer form of the service (started by a reload)
-                // serves the address.
+                // Open streams are not cut while a newer generation of the service (started by a
+                // reload) serves the address.
                 self.components.registry.address_removed(&service.onion).await;
             }
             while service.finishes_streams.load(Ordering::Relaxed) && service.service.is_busy() {
@@ -390,7 +387,7 @@ impl ControlCore {
         }
         self.components.registry.remove(&service);
         match replaced {
-            true => tracing::debug!(service = service.name(), "its older form has ended"),
+            true => tracing::debug!(service = service.name(), "its older generation has ended"),
             false => tracing::info!(service = service.name(), "the service has ended"),
         }
     }
@@ -476,8 +473,9 @@ impl ControlCore {
     }
 }
 
-/// Publish one service, for as long as the future is polled. After a reload, the service's new form
-/// publishes once it has introduction points; the old form keeps serving until then.
+/// Publish one service, for as long as the future is polled. After a reload, the service's new
+/// generation publishes once it has introduction points; the old generation keeps serving until
+/// then.
 async fn publish_service(
     service: &ServiceShared,
     control_part: ControlPart,
@@ -486,19 +484,21 @@ async fn publish_service(
     stack: Arc<TorStack>,
     (pool, stacks): (CircuitPool, Arc<Stacks>),
 ) {
-    let ControlPart { mut revisions, replaces: old_forms } = control_part;
-    // Use weak references. A form that has left the registry must be dropped with its keys, because
-    // `vault lock` finds only the keys of the forms in the registry.
-    let mut old_forms: Vec<_> = old_forms.into_iter().map(|old| Arc::downgrade(&old)).collect();
-    if !old_forms.is_empty() {
+    let ControlPart { mut revisions, replaces: old_generations } = control_part;
+    // Use weak references. A generation that has left the registry must be dropped with its keys,
+    // because `vault lock` finds only the keys of the generations in the registry.
+    let mut old_generations: Vec<_> =
+        old_generations.into_iter().map(|old| Arc::downgrade(&old)).collect();
+    if !old_generations.is_empty() {
         wait_for_points(service).await;
         wait_for_keys(service).await;
-        for old in old_forms.iter().filter_map(Weak::upgrade) {
+        for old in old_generations.iter().filter_map(Weak::upgrade) {
             old.service.publish_right.withhold(Reason::Replaced);
             service.service.inherit_descriptors(&old.service);
         }
     }
-    // Another process or another form may have published since the revision counters were read.
+    // Another process or another generation may have published since the revision counters were
+    // read.
     if let Err(error) = revisions.reload() {
         tracing::warn!("{error}");
     }
@@ -512,7 +512,7 @@ async fn publish_service(
         while status.changed().await.is_ok() {
             let latest = status.borrow_and_update().clone();
             if latest.is_up {
-                let older = old_forms.drain(..).filter_map(|old| old.upgrade());
+                let older = old_generations.drain(..).filter_map(|old| old.upgrade());
                 older.for_each(|old| old.advance_to(RunCommand::HandedOver));
             }
             service.publisher.send_replace(latest);
@@ -522,9 +522,9 @@ async fn publish_service(
 }
 
 /// Wait until the service has keys to publish with. If the operator has locked the keys
-/// (`vault lock`), a new form has none, unless credentials for publishing are stored on disk.
-/// During the wait, the old form keeps publishing with the keys that it has. Its descriptors
-/// already admit the authorized clients of the new form.
+/// (`vault lock`), a new generation has none, unless credentials for publishing are stored on disk.
+/// During the wait, the old generation keeps publishing with the keys that it has. Its descriptors
+/// already admit the authorized clients of the new generation.
 async fn wait_for_keys(service: &ServiceShared) {
     let has_keys = |keys: &Arc<ServiceKeys>| match &**keys {
         ServiceKeys::Locked(locked) => locked.stored.is_some(),

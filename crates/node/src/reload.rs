@@ -1,11 +1,11 @@
 //! Applies a changed configuration: adds, changes and removes services while the other services
 //! keep running. SIGHUP and [`Running::apply`] lead here.
 //!
-//! A service is identified by its onion address. A *form* is a service with one particular name and
-//! set of settings. When either changes, a new form starts while the old form keeps running. The
-//! new form establishes introduction points and publishes; only then does the old form close its
-//! points. The old form's open streams run to their end. The newest form's list of authorized
-//! clients applies to all forms at once.
+//! A service is identified by its onion address. When its name or its settings change, a new
+//! generation of the service starts while the old generation keeps running. The
+//! new generation establishes introduction points and publishes; only then does the old generation
+//! close its points. The old generation's open streams run to their end. The newest generation's
+//! list of authorized clients applies to all generations at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -149,7 +149,7 @@ impl Running {
             notify(Notice::Warning(warning));
         }
         let served = self.components.registry.configured();
-        if let Some(warning) = served.iter().find_map(|form| form.why_change_waits()) {
+        if let Some(warning) = served.iter().find_map(|generation| generation.why_change_waits()) {
             notify(Notice::Warning(warning.to_owned()));
         }
         if let Some(start_config) = &self.started_with {
@@ -171,7 +171,8 @@ impl Running {
             if matches!(**keys, ServiceKeys::Master(_)) {
                 return None;
             }
-            let before = served.iter().find(|form| form.name() == service.settings.name)?;
+            let before =
+                served.iter().find(|generation| generation.name() == service.settings.name)?;
             (before.onion != keys.onion_address().to_string()).then(|| {
                 format!(
                     "service {:?}: its credentials are those of another onion address; give it the \
@@ -295,43 +296,44 @@ fn change_services(
 ) -> Result<Changes, ChangeError> {
     let mut changes = Changes::default();
     let mut running = registry.all_configured();
-    running.retain(|form| form.command() < RunCommand::Drain);
-    let mut new_forms = Vec::new();
+    running.retain(|generation| generation.command() < RunCommand::Drain);
+    let mut new_generations = Vec::new();
     let mut proxy_updates = Vec::new();
     let mut kept_onions = Vec::new();
     let mut key_updates = Vec::new();
     for options in wanted {
         let name = options.settings.name.clone();
         let onion = options.keys.onion_address().to_string();
-        let forms: Vec<Arc<ServiceShared>> =
-            running.iter().filter(|form| form.onion == onion).cloned().collect();
+        let generations: Vec<Arc<ServiceShared>> =
+            running.iter().filter(|generation| generation.onion == onion).cloned().collect();
         kept_onions.push(onion);
-        // All forms of an address share one proxy (`plane`), so new streams on an older form's
-        // circuits go to the new backends.
+        // All generations of an address share one proxy (`plane`), so new streams on an older
+        // generation's circuits go to the new backends.
         let ServiceExtension { tor_line_ports, checks, intro_instances, .. } =
             registry.common().extension.borrow().service(&name);
-        proxy_updates.extend(forms.last().map(|form| ProxyUpdate {
-            plane: Arc::clone(&form.plane),
+        proxy_updates.extend(generations.last().map(|generation| ProxyUpdate {
+            plane: Arc::clone(&generation.plane),
             name: name.clone(),
             ports: options.ports.clone(),
             tor_line_ports,
             checks,
             circuit_limits: options.circuit_limits.clone(),
         }));
-        let is_unchanged = |form: &&Arc<ServiceShared>| {
-            form.service.settings == options.settings && form.intro_instances == intro_instances
+        let is_unchanged = |generation: &&Arc<ServiceShared>| {
+            generation.service.settings == options.settings
+                && generation.intro_instances == intro_instances
         };
-        match forms.last() {
+        match generations.last() {
             Some(newest) if is_unchanged(&newest) => {
                 key_updates.push((Arc::clone(newest), options.keys));
             }
             Some(_) => {
                 changes.changed.push(name);
-                new_forms.push(registry.make(options, forms)?);
+                new_generations.push(registry.make(options, generations)?);
             }
             None => {
                 changes.added.push(name);
-                new_forms.push(registry.make(options, forms)?);
+                new_generations.push(registry.make(options, generations)?);
             }
         }
     }
@@ -347,13 +349,13 @@ fn change_services(
         plane.set_ports_and_tor_lines(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);
     }
-    for removed in running.iter().filter(|form| !kept_onions.contains(&form.onion)) {
+    for removed in running.iter().filter(|generation| !kept_onions.contains(&generation.onion)) {
         if removed.command() == RunCommand::Serve {
             changes.removed.push(removed.name().to_owned());
         }
         removed.advance_to(RunCommand::Drain);
     }
-    registry.add(new_forms);
+    registry.add(new_generations);
     registry.erase_removed_points();
     changes.removed.dedup();
     Ok(changes)
@@ -438,24 +440,29 @@ mod tests {
         };
         assert_eq!(changes.expect("it serves"), expected);
         let all = process.registry.all();
-        let commands: Vec<_> = all.iter().map(|form| (form.name(), form.command())).collect();
+        let commands: Vec<_> =
+            all.iter().map(|generation| (generation.name(), generation.command())).collect();
         let serve = RunCommand::Serve;
         let expected = [("a", RunCommand::Drain), ("b", serve), ("a", serve), ("new", serve)];
         assert_eq!(commands, expected);
         let replaced = all[3].take_control_part().expect("no publisher runs").replaces;
         assert!(replaced.len() == 1 && Arc::ptr_eq(&replaced[0], &all[1]));
-        // The new form shares the state of backends and circuits, which is reported only once.
+        // The new generation shares the state of backends and circuits, which is reported only
+        // once.
         assert!(Arc::ptr_eq(&all[3].plane, &all[1].plane));
         assert_eq!(process.registry.one_per_plane(|_| true).len(), 3);
-        assert_eq!(process.registry.one_per_plane(|form| form.name() == "new").len(), 1);
+        assert_eq!(
+            process.registry.one_per_plane(|generation| generation.name() == "new").len(),
+            1
+        );
         assert!(all[2].take_control_part().expect("no publisher runs").replaces.is_empty());
 
-        // Again before the first change has been published: both older forms are replaced.
+        // Again before the first change has been published: both older generations are replaced.
         let changes = change(vec![options(at, "b", "new", 2)]);
         let expected =
             Changes { changed: names(&["new"]), removed: names(&["a"]), ..Changes::default() };
         assert_eq!(changes.expect("it serves"), expected);
-        let newest = process.registry.all().last().cloned().expect("a form was added");
+        let newest = process.registry.all().last().cloned().expect("a generation was added");
         assert_eq!(newest.take_control_part().expect("no publisher runs").replaces.len(), 2);
     }
 
@@ -475,10 +482,11 @@ mod tests {
         let plane = Arc::clone(&process.registry.all()[0].plane);
         assert_eq!(plane.set_order(&address.to_string(), None, BackendCommand::Maintenance), 1);
         process.set_services(with(4)).expect("it serves");
-        let forms = process.registry.all();
-        let forms: Vec<_> = forms.iter().filter(|form| form.name() == "a").collect();
-        assert_eq!(forms.len(), 2);
-        assert_eq!(forms[1].plane.status()[0].state, BackendState::Maintenance);
+        let generations = process.registry.all();
+        let generations: Vec<_> =
+            generations.iter().filter(|generation| generation.name() == "a").collect();
+        assert_eq!(generations.len(), 2);
+        assert_eq!(generations[1].plane.status()[0].state, BackendState::Maintenance);
     }
 
     #[test]
@@ -558,7 +566,7 @@ mod tests {
         process.command.send_replace(RunCommand::Drain);
         assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::Ending));
         let all = process.registry.all();
-        let commands: Vec<_> = all.iter().map(|form| form.command()).collect();
+        let commands: Vec<_> = all.iter().map(|generation| generation.command()).collect();
         assert_eq!(commands, [RunCommand::Serve; 2]);
     }
 }

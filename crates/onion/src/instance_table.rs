@@ -53,7 +53,7 @@ use self::selection::UnpublishedKeys;
 use crate::config::ServiceSettings;
 use crate::descriptor::spread::InstancePoints;
 use crate::descriptor::{Offer, relay_of, sendme_increment};
-use crate::intro_point::store::FormPoints;
+use crate::intro_point::store::PointStoreHandle;
 use crate::intro_point::wear::ReplacementSchedule;
 use crate::status::{Engine, ExternalState};
 
@@ -89,9 +89,9 @@ pub struct InstanceTable {
     /// How often this process has established a point, including again at the same relay.
     established_total: AtomicU64,
     /// The handle on the stored points of the onion address. After a reload, the old and the new
-    /// version (*form*) of the service share those points. For that, this field of the new form is
-    /// overwritten once, before any core runs the new form.
-    pub(crate) form_points: Mutex<FormPoints>,
+    /// generation of the service share those points. For that, this field of the new generation is
+    /// overwritten once, before any core runs the new generation.
+    pub(crate) point_store: Mutex<PointStoreHandle>,
     /// The keys of points that are established, but were never published.
     unpublished: UnpublishedKeys,
     /// The points in the latest descriptors that HSDirs have accepted.
@@ -130,7 +130,7 @@ impl InstanceTable {
             externals_changed: Notify::new(),
             point_up: Notify::new(),
             established_total: AtomicU64::new(0),
-            form_points: Mutex::new(FormPoints::new(settings.intro_points_per_instance)),
+            point_store: Mutex::new(PointStoreHandle::new(settings.intro_points_per_instance)),
             unpublished: UnpublishedKeys::default(),
             accepted: AcceptedPoints::default(),
             relays: DailyRelays::default(),
@@ -179,8 +179,8 @@ impl InstanceTable {
     }
 
     /// Returns the handle on the stored points of the onion address.
-    pub(crate) fn form_points(&self) -> FormPoints {
-        self.form_points.lock().clone()
+    pub(crate) fn point_store(&self) -> PointStoreHandle {
+        self.point_store.lock().clone()
     }
 
     /// Wake the publisher: the next descriptors differ from the last.
@@ -323,7 +323,7 @@ impl InstanceTable {
         for local in self.local_instances().iter().filter(|local| local.entry.core == core) {
             local.set_alive(false);
             self.set_points(local, Vec::new());
-            self.form_points().note_outage(local.entry.number);
+            self.point_store().note_outage(local.entry.number);
         }
     }
 

@@ -123,11 +123,11 @@ impl Instance {
         let slots = usize::from(settings.intro_points_per_instance);
         let leaving = leaving.inspect(|()| {
             // From `Stage::Leaves` on, the instance is being removed. Tell the point store
-            // (`form_points`) never to establish the instance's points again. If instead the
+            // (`point_store`) never to establish the instance's points again. If instead the
             // process ends or a reload replaces the service, the points stay stored, and the next
             // process or configuration reuses them.
             if self.local.entry.stage() >= Stage::Leaves {
-                table.form_points().follow_role(self.local.entry.number, Role::Closed);
+                table.point_store().follow_role(self.local.entry.number, Role::Closed);
             }
         });
         let leaving = leaving.shared();

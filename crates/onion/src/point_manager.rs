@@ -26,9 +26,9 @@
 //! in reaction to a flood. Each slot then generates new keys, but keeps its relay and its lifetime.
 //!
 //! A slot begins with its stored point, if the point store has one. That point may come from an
-//! earlier process, or from an older *form* of the service. A form is the service under one
-//! configuration; a reload can create a new form. A form *yields* its points when a newer form or
-//! process takes them over. A *claim* marks a stored point as used by a form.
+//! earlier process, or from an older generation of the service.
+//! A generation *yields* its points when a newer generation or
+//! process takes them over. A *claim* marks a stored point as used by a generation.
 //!
 //! A slot reports to the service's instance table, from which descriptors are built. It reports
 //! when its point comes up, and when the first attempt to re-establish a lost point has failed. No
@@ -64,7 +64,9 @@ use crate::config::{IntroDos, ServiceSettings};
 use crate::descriptor::short_point_id;
 use crate::instance_table::{InstanceTable, LocalInstance};
 use crate::intro_point::backlog::Backlog;
-use crate::intro_point::store::{FormPhase, FormPoints, KnownPoint, PointClaim, PointPlace};
+use crate::intro_point::store::{
+    GenerationPhase, KnownPoint, PointClaim, PointPlace, PointStoreHandle,
+};
 use crate::intro_point::{EstablishedPoint, PointKeys};
 use crate::limits;
 
@@ -87,8 +89,8 @@ pub(crate) struct Points {
     paths: PointPaths,
     relays: Arc<Relays>,
     lingering: LingeringPoints<LingeringCircuit>,
-    /// This form's handle on the point store, which keeps points across reloads and restarts.
-    store: FormPoints,
+    /// This generation's handle on the point store, which keeps points across reloads and restarts.
+    store: PointStoreHandle,
     /// Whether a point has been up since the start, or since the last outage of all points.
     has_been_up: AtomicBool,
 }
@@ -107,13 +109,13 @@ pub(crate) struct SlotPoint {
 struct LingeringCircuit {
     claim: PointClaim,
     point: Arc<EstablishedPoint>,
-    /// The queue to which the circuit delivers INTRODUCE2 messages until a newer form takes it
-    /// over.
+    /// The queue to which the circuit delivers INTRODUCE2 messages until a newer generation takes
+    /// it over.
     introductions: Arc<Backlog>,
 }
 
 impl LingeringCircuit {
-    /// Whether the circuit has closed, or has passed to a newer form.
+    /// Whether the circuit has closed, or has passed to a newer generation.
     fn is_gone(&self) -> bool {
         self.point.circuit.is_closed() || !self.point.delivers_to(&self.introductions)
     }
@@ -140,7 +142,7 @@ impl Points {
             paths: PointPaths::default(),
             relays: Relays::new(table, reservations),
             lingering: LingeringPoints::new(LingeringCircuit::is_gone, |gone| gone.claim.end()),
-            store: table.form_points(),
+            store: table.point_store(),
             has_been_up: AtomicBool::new(false),
         })
     }
@@ -160,7 +162,7 @@ impl Points {
     pub(crate) async fn maintain_slot(&self, slot: u8, mut current: Option<SlotPoint>) {
         let mut retry = RetryState::new();
         loop {
-            self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
+            self.store.until(|| self.store.phase() != GenerationPhase::Yielded).await;
             if retry.gives_up_relay() {
                 current.iter().for_each(|given_up| given_up.claim.end());
                 // Choose the new relay while the old one is still reserved, so that the old one is
@@ -236,7 +238,7 @@ impl Points {
             let linger = |claim| self.linger(claim, point);
             return (PointEvent::Spent, self.release_spent(slot, chosen, linger));
         }
-        if self.store.phase() == FormPhase::Yielded {
+        if self.store.phase() == GenerationPhase::Yielded {
             return (PointEvent::Yielded, Some(chosen));
         }
         tracing::debug!(slot, "an introduction point has lost its circuit");
@@ -247,7 +249,7 @@ impl Points {
     /// clients may have found them all failing, and C tor's client avoids those for two minutes.
     fn note_outage_once(&self) {
         let instance = self.local.entry.number;
-        if self.store.phase() == FormPhase::Active
+        if self.store.phase() == GenerationPhase::Active
             && !self.store.has_open_point_of(instance)
             && self.has_been_up.swap(false, Ordering::Relaxed)
         {
@@ -255,8 +257,8 @@ impl Points {
         }
     }
 
-    /// Wait until a point is due for replacement. Does not return while a newer form or process is
-    /// taking over this form's points.
+    /// Wait until a point is due for replacement. Does not return while a newer generation or
+    /// process is taking over this generation's points.
     async fn wait_until_spent(
         &self,
         claim: &PointClaim,
@@ -276,7 +278,7 @@ impl Points {
                 tracing::debug!("an external instance has a point at the same relay");
             }
         }
-        self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
+        self.store.until(|| self.store.phase() != GenerationPhase::Yielded).await;
     }
 
     /// Passes the claim on the `spent` point to `release`, which drops it or lets the point linger.

@@ -17,8 +17,8 @@
 //! its [`InstanceTable`]. No lock in the components is held across an await, and none is taken for
 //! each byte or cell.
 //!
-//! A reload can create a second [`Service`] for the same onion address, which runs beside the
-//! first. Each is called a *form* of the service. In a cluster, a node can pass a client's
+//! A [`Service`] is one generation: after a reload, a second one can serve the same onion address.
+//! In a cluster, a node can pass a client's
 //! rendezvous request to another node; this is called a *referral*.
 
 pub(crate) mod check_requests;
@@ -153,8 +153,8 @@ impl Service {
         self.own_descriptors.are_at_hsdirs()
     }
 
-    /// Counts the descriptors of `older`, the form from before a reload, as this node's own. Call
-    /// it once `older` builds no further descriptor.
+    /// Counts the descriptors of `older`, the generation from before a reload, as this node's own.
+    /// Call it once `older` builds no further descriptor.
     #[doc(hidden)]
     pub fn inherit_descriptors(&self, older: &Service) {
         self.own_descriptors.inherit(&older.own_descriptors);
@@ -184,7 +184,8 @@ impl Service {
     }
 
     /// Whether this node requires client authorization for the onion address. The newest
-    /// configuration decides, so after a reload the answer can differ from this form's `settings`.
+    /// configuration decides, so after a reload the answer can differ from this generation's
+    /// `settings`.
     pub fn is_private(&self) -> bool {
         self.clients.with(|address| address.is_private())
     }
@@ -194,11 +195,16 @@ impl Service {
         self.clients.with(|address| address.list())
     }
 
-    /// Makes this service share the list of authorized clients of `form`, which has the same onion
-    /// address and may be this service itself. The name and the client directory in this service's
-    /// settings then apply to all forms, and the clients are read from disk. Blocks.
-    pub fn configure_clients(&self, form: &Service, state_dir: &Path) -> Result<(), ClientsError> {
-        self.clients.join(&form.clients, &self.settings, state_dir)
+    /// Makes this service share the list of authorized clients of `generation`, which has the same
+    /// onion address and may be this service itself. The name and the client directory in this
+    /// service's settings then apply to all generations, and the clients are read from disk.
+    /// Blocks.
+    pub fn configure_clients(
+        &self,
+        generation: &Service,
+        state_dir: &Path,
+    ) -> Result<(), ClientsError> {
+        self.clients.join(&generation.clients, &self.settings, state_dir)
     }
 
     /// Reads the client list in `state_dir`, and the directory of `*.auth` files. Blocks.

@@ -11,8 +11,6 @@
 //! read them from their files. If the sender's key file is sealed (encrypted), the receiver stores
 //! the master key sealed too, and keeps credentials in memory only. A service whose own sealed
 //! master key is locked *borrows* credentials: it stays locked, and keeps them in memory beside it.
-//!
-//! A *form* is a service with one configuration. During a reload a service has two forms.
 
 mod error;
 mod files;
@@ -146,8 +144,8 @@ fn common_settings(settings: &ServiceSettings, onion: Option<&str>) -> Configure
 
 impl LocalKeys for Keys {
     fn local_services(&self) -> Vec<LocalService> {
-        let local = |form: &Arc<ServiceShared>| {
-            let keys = Arc::clone(&form.keys.borrow());
+        let local = |shared: &Arc<ServiceShared>| {
+            let keys = Arc::clone(&shared.keys.borrow());
             let needs_keys = match &*keys {
                 ServiceKeys::Master(_) => false,
                 ServiceKeys::Locked(locked) => {
@@ -155,11 +153,11 @@ impl LocalKeys for Keys {
                     // service whose credentials are locked can use them only if it has
                     // `key = "cluster"`. In both cases its key file must exist.
                     let can_store = locked.kind == KeysKind::Master
-                        || self.receiving_service(form.name()).is_some();
-                    can_store && self.vault.existing_source(form.name()).is_some()
+                        || self.receiving_service(shared.name()).is_some();
+                    can_store && self.vault.existing_source(shared.name()).is_some()
                 }
                 ServiceKeys::Credentials(credentials) => {
-                    ends_soon(credentials) && self.receiving_service(form.name()).is_some()
+                    ends_soon(credentials) && self.receiving_service(shared.name()).is_some()
                 }
             };
             let takes_credentials = match &*keys {
@@ -168,13 +166,13 @@ impl LocalKeys for Keys {
                 }
                 _ => needs_keys,
             };
-            let name = form.name().to_owned();
-            let onion = form.onion.clone();
-            let is_sealed = self.vault.is_sealed(form);
-            let clients = form.service.client_entries();
+            let name = shared.name().to_owned();
+            let onion = shared.onion.clone();
+            let is_sealed = self.vault.is_sealed(shared);
+            let clients = shared.service.client_entries();
             LocalService { name, onion, keys, is_sealed, needs_keys, takes_credentials, clients }
         };
-        self.registry.served().iter().filter(|form| is_cluster_wide(form)).map(local).collect()
+        self.registry.served().iter().filter(|shared| is_cluster_wide(shared)).map(local).collect()
     }
 
     /// Whether the configuration has `[vault] rejoin = "approve"`.
@@ -184,18 +182,18 @@ impl LocalKeys for Keys {
 
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
         if grant == Grant::Credentials
-            && let Some(form) = self.served().into_iter().find(|form| form.name() == service)
+            && let Some(shared) = self.served().into_iter().find(|shared| shared.name() == service)
         {
-            let keys = Arc::clone(&form.keys.borrow());
+            let keys = Arc::clone(&shared.keys.borrow());
             if let ServiceKeys::Locked(Locked { stored: Some(stored), .. }) = &*keys {
-                return credentials_for_node(&form, |window| stored.excerpt(window));
+                return credentials_for_node(&shared, |window| stored.excerpt(window));
             }
         }
         self.give(service, grant)
     }
 
     fn sealed_file(&self, service: &str) -> Result<Vec<u8>, NotGiven> {
-        let found = self.registry.served().into_iter().find(|form| form.name() == service);
+        let found = self.registry.served().into_iter().find(|shared| shared.name() == service);
         found.and_then(|found| self.vault.sealed_file(&found)).ok_or_else(|| {
             NotGiven(format!(
                 "the sealed file of service {service:?} has changed on the other node since it was \
@@ -216,10 +214,10 @@ impl LocalKeys for Keys {
     }
 
     fn merge_clients(&self, onion: &str, entries: &ClientEntries) {
-        for form in self.registry.all().iter().filter(|form| form.onion == onion) {
-            if let Err(error) = form.service.merge_clients(entries) {
+        for shared in self.registry.all().iter().filter(|shared| shared.onion == onion) {
+            if let Err(error) = shared.service.merge_clients(entries) {
                 tracing::error!(
-                    service = form.name(),
+                    service = shared.name(),
                     "cannot apply the authorized clients from another node: {error}"
                 );
             }
@@ -242,9 +240,10 @@ impl Keeper for Keys {
 
     fn services(&self) -> Vec<Configured> {
         let served = self.registry.served();
-        let served = served.iter().filter(|form| is_cluster_wide(form));
-        let mut services: Vec<Configured> =
-            served.map(|form| common_settings(&form.service.settings, Some(&form.onion))).collect();
+        let served = served.iter().filter(|shared| is_cluster_wide(shared));
+        let mut services: Vec<Configured> = served
+            .map(|shared| common_settings(&shared.service.settings, Some(&shared.onion)))
+            .collect();
         for receiver in self.receiving_services.lock().iter() {
             match services.iter().position(|listed| listed.name == receiver.settings.name) {
                 // A member that finds another address here then knows which advice to give.
@@ -259,7 +258,8 @@ impl Keeper for Keys {
 
     fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
         let served = self.registry.served();
-        let found = served.iter().find(|form| form.name() == service && is_cluster_wide(form));
+        let found =
+            served.iter().find(|shared| shared.name() == service && is_cluster_wide(shared));
         let found =
             found.ok_or_else(|| NotGiven(format!("the other node has no service {service:?}")))?;
         let keys = Arc::clone(&found.keys.borrow());
@@ -333,7 +333,7 @@ impl Keys {
         *self.receiving_services.lock() = services;
     }
 
-    /// The running services, with one form of each.
+    /// The running services, with one generation of each.
     pub(crate) fn served(&self) -> Vec<Arc<ServiceShared>> {
         self.registry.served()
     }
@@ -341,15 +341,17 @@ impl Keys {
     /// The onion address of each service, and the blinded keys under which it is published now.
     pub(crate) fn live_keys(&self) -> Vec<(String, Vec<[u8; 32]>)> {
         let served = self.registry.served();
-        let served = served.iter().filter(|form| is_cluster_wide(form));
-        served.map(|form| (form.onion.clone(), form.publisher.borrow().live_keys.clone())).collect()
+        let served = served.iter().filter(|shared| is_cluster_wide(shared));
+        served
+            .map(|shared| (shared.onion.clone(), shared.publisher.borrow().live_keys.clone()))
+            .collect()
     }
 
     /// Returns the keys that a new ticket grants, as the operator has `requested`. Fails if the
     /// ticket is to grant the master key, and this node has no master key.
     pub(crate) fn ticket_grant(&self, requested: ClusterGrant) -> Result<Grant, CommandError> {
-        let has_master = |form: &Arc<ServiceShared>| {
-            is_cluster_wide(form) && form.keys.borrow().kind() == KeysKind::Master
+        let has_master = |shared: &Arc<ServiceShared>| {
+            is_cluster_wide(shared) && shared.keys.borrow().kind() == KeysKind::Master
         };
         match requested {
             ClusterGrant::None => Ok(Grant::None),
@@ -369,7 +371,7 @@ impl Keys {
         let served = self.registry.served();
         let receivers = self.receiving_services.lock();
         let names = receivers.iter().map(|service| &service.settings.name);
-        names.filter(|name| served.iter().all(|form| form.name() != *name)).cloned().collect()
+        names.filter(|name| served.iter().all(|shared| shared.name() != *name)).cloned().collect()
     }
 
     /// The names of the services that can get keys through a ticket: services with
@@ -415,8 +417,8 @@ impl Keys {
         let name = &handed.service;
         let onion = received.onion_address().to_string();
         let served = self.registry.served();
-        let existing = served.iter().find(|form| form.name() == name);
-        match served.iter().find(|form| form.onion == onion) {
+        let existing = served.iter().find(|shared| shared.name() == name);
+        match served.iter().find(|shared| shared.onion == onion) {
             Some(same) if same.name() != name => {
                 return Err(NotTaken::SameAddress(same.name().to_owned()));
             }
@@ -446,9 +448,9 @@ impl Keys {
         };
         let Some((keys, how)) = installed else { return Ok(None) };
         tracing::info!(service = name, "keys have come from another node: {how}");
-        // While a service is reconfigured, the registry has its old and its new form.
-        let forms = self.registry.all().into_iter().filter(|form| form.onion == onion);
-        forms.for_each(|form| form.set_keys(Arc::clone(&keys)));
+        // While a service is reconfigured, the registry has its old and its new generation.
+        let generations = self.registry.all().into_iter().filter(|shared| shared.onion == onion);
+        generations.for_each(|shared| shared.set_keys(Arc::clone(&keys)));
         if let (None, Some(FromCluster { settings, ports, circuit_limits, .. })) =
             (existing, receiver)
         {
@@ -469,9 +471,10 @@ fn serve_referred_client(
     client: &str,
 ) -> bool {
     let served = registry.served();
-    let mut services = served.iter().filter(|form| is_cluster_wide(form) && form.onion == onion);
+    let mut services =
+        served.iter().filter(|shared| is_cluster_wide(shared) && shared.onion == onion);
     let service = services.next().filter(|_| !change_lock.is_ending());
-    service.is_some_and(|form| form.service.take_referral(client) != Taken::Unable)
+    service.is_some_and(|shared| shared.service.take_referral(client) != Taken::Unable)
 }
 
 #[cfg(test)]

@@ -11,8 +11,6 @@
 //! A service that starts with locked keys still needs its onion address, for its introduction
 //! points and its status. So the address is stored in the state directory when the keys are first
 //! opened.
-//!
-//! A *form* is a service with one configuration. During a reload a service has two forms.
 
 #[cfg(feature = "cluster")]
 mod cluster;
@@ -233,7 +231,7 @@ impl SealedKeysContext<'_> {
                  --passphrase-fd"
             ));
         }
-        if let Some(running) = self.served.iter().find(|form| form.name() == name) {
+        if let Some(running) = self.served.iter().find(|shared| shared.name() == name) {
             let keys = Arc::clone(&running.keys.borrow());
             return match *keys {
                 ServiceKeys::Locked(_) => Ok(keys),
@@ -255,7 +253,8 @@ impl SealedKeysContext<'_> {
             ));
         };
         // A running service with this address and another name is the same service, renamed.
-        if let Some(running) = self.served.iter().find(|form| form.onion == address.to_string()) {
+        if let Some(running) = self.served.iter().find(|shared| shared.onion == address.to_string())
+        {
             let keys = Arc::clone(&running.keys.borrow());
             if matches!(*keys, ServiceKeys::Locked(_)) {
                 return Ok(keys);
@@ -329,10 +328,10 @@ impl Vault {
     /// release whose lock and wipe commands do not reach this process.
     pub fn drop_handed_over(&self) {
         let _guard = self.lock_count();
-        for form in self.registry.all() {
-            let keys = Arc::clone(&form.keys.borrow());
+        for shared in self.registry.all() {
+            let keys = Arc::clone(&shared.keys.borrow());
             if self.unlocker.has_opened(&keys) || keys.has_borrowed_credentials(clock::wall()) {
-                form.set_keys(Arc::new(ServiceKeys::Locked(Locked {
+                shared.set_keys(Arc::new(ServiceKeys::Locked(Locked {
                     address: keys.onion_address(),
                     kind: keys.kind(),
                     since: clock::wall(),
@@ -437,7 +436,7 @@ impl Vault {
             };
             let keys = ServiceKeys::Locked(Locked { address, kind, since, all, stored });
             service.set_keys(Arc::new(keys));
-            // While a service is reconfigured, the registry has its old and its new form.
+            // While a service is reconfigured, the registry has its old and its new generation.
             if !locked.iter().any(|name| name == service.name()) {
                 locked.push(service.name().to_owned());
             }
@@ -460,7 +459,7 @@ impl Vault {
     pub fn unlock(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
         let locks = *self.lock_count();
         let is_locked =
-            |form: &Arc<ServiceShared>| matches!(**form.keys.borrow(), ServiceKeys::Locked(_));
+            |shared: &Arc<ServiceShared>| matches!(**shared.keys.borrow(), ServiceKeys::Locked(_));
         let locked: Vec<_> = self.registry.all().into_iter().filter(is_locked).collect();
         // If the keys were locked again meanwhile, that lock wins, and the observer is not
         // notified.
@@ -471,8 +470,8 @@ impl Vault {
         if locked.is_empty() {
             // Nothing is locked on this node. The command still succeeds if this node has open keys
             // from a sealed file, and another node's keys were locked.
-            let sealed = self.registry.served().into_iter().filter(|form| self.is_sealed(form));
-            let open: Vec<String> = sealed.map(|form| form.name().to_owned()).collect();
+            let sealed = self.registry.served().into_iter().filter(|shared| self.is_sealed(shared));
+            let open: Vec<String> = sealed.map(|shared| shared.name().to_owned()).collect();
             return (!open.is_empty() && notify()).then_some(open).ok_or(VaultError::NothingLocked);
         }
         if passphrase.is_some() {
@@ -561,8 +560,8 @@ impl Vault {
     fn notify_and_wipe(&self, notify: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
         let services = self.drop_open_keys(true, notify)?;
         let mut first_error = stored_credentials::remove_except(self.state_dir(), |_| false).err();
-        for form in self.registry.all().iter().filter(|form| self.is_sealed(form)) {
-            let erased = form.service.erase_stored_points();
+        for shared in self.registry.all().iter().filter(|shared| self.is_sealed(shared)) {
+            let erased = shared.service.erase_stored_points();
             first_error = first_error.or(erased.err().map(|source| KeyError::Io {
                 action: "erase the introduction points in it",
                 path: self.state_dir().to_owned(),

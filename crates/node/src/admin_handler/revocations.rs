@@ -23,8 +23,9 @@ pub(super) async fn send_clients(
     registry: &ServiceRegistry,
     onion: &str,
 ) -> Result<(), Unreached> {
-    // During a reload, a service runs in two forms (old and new settings); use the newest.
-    let update = registry.forms(onion).pop().and_then(|shared| shared.service.clients_update());
+    // During a reload, a service runs in two generations (old and new settings); use the newest.
+    let update =
+        registry.generations(onion).pop().and_then(|shared| shared.service.clients_update());
     let Some(update) = update else { return Ok(()) };
     let update = serde_json::to_value(update);
     let update = update.map_err(|error| Unreached::Connection(error.to_string()))?;

@@ -489,7 +489,7 @@ fn may_take_over_unpublished(registry: &ServiceRegistry) -> bool {
     served.is_empty() || served.iter().any(waits)
 }
 
-/// Whether a reload is about to replace a service with a newer form (a copy with other settings).
+/// Whether a reload is about to replace a service with a newer generation.
 fn is_reloading(registry: &ServiceRegistry) -> bool {
     let serving =
         registry.all().iter().filter(|shared| shared.command() == RunCommand::Serve).count();
@@ -505,7 +505,7 @@ mod tests {
     use super::is_reloading;
 
     #[test]
-    fn a_service_changes_until_its_older_form_is_told_to_go() {
+    fn a_service_changes_until_its_older_generation_is_told_to_go() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let registry = registry(directory.path());
         let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]

@@ -87,7 +87,7 @@ impl InstanceTable {
     /// Replace each published point of this process. The old points answer until `grace_ends`.
     pub fn retire_points(&self, grace_ends: Instant) {
         self.grace_ends.send_replace(grace_ends);
-        self.form_points().retire(grace_ends);
+        self.point_store().retire(grace_ends);
     }
 
     /// Whether this machine is no longer selected, and its retired points still answer.
@@ -117,7 +117,7 @@ impl InstanceTable {
     /// control core calls this.
     pub fn set_roles(&self, roles: &[(Arc<LocalInstance>, Role)]) {
         for (local, role) in roles {
-            self.form_points().follow_role(local.entry.number, *role);
+            self.point_store().follow_role(local.entry.number, *role);
             local.role.send_replace(*role);
             if *role == Role::Closed {
                 local.forget_points();
@@ -163,7 +163,7 @@ impl InstanceTable {
             let session_id = keys.session_id();
             if points.clone().any(|point| *point.ipt_sid_key() == session_id) {
                 keys.set_published();
-                self.form_points().wake_writer();
+                self.point_store().wake_writer();
             }
             !keys.is_published()
         });

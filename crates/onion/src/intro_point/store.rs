@@ -2,17 +2,17 @@
 //! core, a reload and the end of the process. A point can be taken over with its keys alone,
 //! because a relay moves the point to the newest circuit that proves the point's key.
 //!
-//! * A *form* is the service under one configuration. During a reload, an old and a new form share
-//!   the store. Only one form of one process is *active* and sends ESTABLISH_INTRO for published
-//!   points, so two forms never compete for a point.
+//! * During a reload, the old and the new generation of the service share the store. Only one
+//!   generation of one process is *active* and sends ESTABLISH_INTRO for published points, so two
+//!   generations never compete for a point.
 //! * A *slot* is the place for one of an instance's points. Each slot has a task, which adds its
 //!   point to the store or *claims* a stored one ([`PointClaim`]). A point *lingers* when it has
 //!   left its slot but still answers clients with older descriptors.
 //! * A point *ends* when it must never be established again. The slots' tasks end points; so do the
 //!   flood defences, the removal of an instance, and the removal of an authorized client.
-//! * A point is *inheritable* from its first descriptor until it ends: a later form or process may
-//!   take it over. Only an inheritable point has a file, and stays in the store while no form
-//!   claims it.
+//! * A point is *inheritable* from its first descriptor until it ends: a later generation or
+//!   process may take it over. Only an inheritable point has a file, and stays in the store while
+//!   no generation claims it.
 //!
 //! The publisher runs the `writer`, which saves the points to disk (`files`).
 //!
@@ -44,25 +44,25 @@ pub(crate) use self::writer::{PointOwner, PointWriter};
 use crate::descriptor::short_point_id;
 use crate::limits;
 
-/// A form's phase, which decides what it may do with published points.
+/// A generation's phase, which decides what it may do with published points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FormPhase {
-    /// An older form or process may serve the points. This form only builds circuits to their
-    /// relays.
+pub(crate) enum GenerationPhase {
+    /// An older generation or process may serve the points. This generation only builds circuits to
+    /// their relays.
     Preparing,
-    /// This form establishes, replaces and ends the points.
+    /// This generation establishes, replaces and ends the points.
     Active,
-    /// A newer form or process takes the points over. This form still serves introductions, but
-    /// changes no point.
+    /// A newer generation or process takes the points over. This generation still serves
+    /// introductions, but changes no point.
     Yielded,
 }
 
 #[derive(Default)]
 struct PointStore {
     points: Mutex<Vec<Arc<KnownPoint>>>,
-    /// The number of the newest form whose publisher has started; 0 for none. Written by the
+    /// The number of the newest generation whose publisher has started; 0 for none. Written by the
     /// control core, as are `is_owner` and `is_deferred`.
-    active_form: AtomicU64,
+    active_generation: AtomicU64,
     /// Whether this process holds the state directory, and has read the files since it took over.
     is_owner: Arc<AtomicBool>,
     /// Whether taking the points over is deferred: in an upgrade, the old process keeps serving
@@ -76,52 +76,52 @@ struct PointStore {
     files: Mutex<Option<PointFiles>>,
 }
 
-/// One form's handle on the points of its address.
+/// One generation's handle on the points of its address.
 #[derive(Clone)]
-pub(crate) struct FormPoints {
+pub(crate) struct PointStoreHandle {
     store: Arc<PointStore>,
-    /// The form's number. A later form has a higher one.
-    form: u64,
+    /// The generation's number. A later generation has a higher one.
+    generation: u64,
     slots_per_instance: u8,
 }
 
-impl std::fmt::Debug for FormPoints {
+impl std::fmt::Debug for PointStoreHandle {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("FormPoints([redacted])")
+        formatter.write_str("PointStoreHandle([redacted])")
     }
 }
 
-impl FormPoints {
-    /// Creates a form with a new, empty store.
-    pub(crate) fn new(slots_per_instance: u8) -> FormPoints {
-        static NEXT_FORM: AtomicU64 = AtomicU64::new(1);
-        FormPoints {
+impl PointStoreHandle {
+    /// Creates a generation with a new, empty store.
+    pub(crate) fn new(slots_per_instance: u8) -> PointStoreHandle {
+        static NEXT_GENERATION: AtomicU64 = AtomicU64::new(1);
+        PointStoreHandle {
             store: Arc::default(),
-            form: NEXT_FORM.fetch_add(1, Ordering::Relaxed),
+            generation: NEXT_GENERATION.fetch_add(1, Ordering::Relaxed),
             slots_per_instance,
         }
     }
 
-    /// Makes this form use the store of an `older` form, in place of its own.
-    pub(crate) fn join(&mut self, older: &FormPoints) {
+    /// Makes this generation use the store of an `older` generation, in place of its own.
+    pub(crate) fn join(&mut self, older: &PointStoreHandle) {
         self.store = Arc::clone(&older.store);
     }
 
-    pub(crate) fn phase(&self) -> FormPhase {
+    pub(crate) fn phase(&self) -> GenerationPhase {
         match () {
-            () if self.store.active_form.load(Ordering::Acquire) < self.form => {
-                FormPhase::Preparing
+            () if self.store.active_generation.load(Ordering::Acquire) < self.generation => {
+                GenerationPhase::Preparing
             }
-            () if !self.owns_files() => FormPhase::Yielded,
-            () if self.store.is_deferred.load(Ordering::Relaxed) => FormPhase::Preparing,
-            () => FormPhase::Active,
+            () if !self.owns_files() => GenerationPhase::Yielded,
+            () if self.store.is_deferred.load(Ordering::Relaxed) => GenerationPhase::Preparing,
+            () => GenerationPhase::Active,
         }
     }
 
-    /// Make this form the active one, as its publisher does.
+    /// Make this generation the active one, as its publisher does.
     #[cfg(all(test, feature = "pow"))]
     pub(crate) fn activate(&self) {
-        self.store.active_form.store(self.form, Ordering::Release);
+        self.store.active_generation.store(self.generation, Ordering::Release);
         self.store.is_owner.store(true, Ordering::Relaxed);
     }
 
@@ -169,22 +169,22 @@ impl FormPoints {
         claim
     }
 
-    /// Claims an inheritable point that this form has not claimed yet. `fits` selects the point by
-    /// its instance and slot.
+    /// Claims an inheritable point that this generation has not claimed yet. `fits` selects the
+    /// point by its instance and slot.
     pub(crate) fn claim(&self, fits: impl Fn(&PointPlace) -> bool) -> Option<PointClaim> {
         let points = self.store.points.lock();
         let is_free = |point: &&Arc<KnownPoint>| {
-            let is_claimed = point.state().claims.contains(&self.form);
+            let is_claimed = point.state().claims.contains(&self.generation);
             !is_claimed && fits(&point.place()) && point.is_inheritable()
         };
         points.iter().find(is_free).map(|point| PointClaim::new(self, point))
     }
 
-    /// Returns the relays of the inheritable points that have a slot and that this form has not
-    /// claimed yet.
+    /// Returns the relays of the inheritable points that have a slot and that this generation has
+    /// not claimed yet.
     pub(crate) fn unclaimed_relays(&self) -> Vec<RelayIds> {
         let mut points = self.all();
-        points.retain(|point| !point.state().claims.contains(&self.form));
+        points.retain(|point| !point.state().claims.contains(&self.generation));
         points.retain(|point| point.place().slot.is_some() && point.is_inheritable());
         points.iter().map(|point| point.relay.clone()).collect()
     }
@@ -243,9 +243,9 @@ impl FormPoints {
     /// flood defence Hydra has replaced the instance with a standby, the points are only marked as
     /// `is_replaced`. They do not end, because the instance may be published again.
     pub(crate) fn follow_role(&self, instance: u16, role: Role) {
-        // Only the newest started form applies roles. It does so even after it has handed the files
-        // to a new process, because the upgrade may fail.
-        if self.store.active_form.load(Ordering::Acquire) != self.form {
+        // Only the newest started generation applies roles. It does so even after it has handed the
+        // files to a new process, because the upgrade may fail.
+        if self.store.active_generation.load(Ordering::Acquire) != self.generation {
             return;
         }
         for point in self.all().iter().filter(|point| point.place().instance == instance) {
@@ -290,9 +290,9 @@ impl FormPoints {
         self.wake_writer();
     }
 
-    /// Whether this form writes the files.
+    /// Whether this generation writes the files.
     fn owns_files(&self) -> bool {
-        self.store.active_form.load(Ordering::Acquire) == self.form
+        self.store.active_generation.load(Ordering::Acquire) == self.generation
             && self.store.is_owner.load(Ordering::Relaxed)
     }
 

@@ -1,8 +1,7 @@
 //! Establishes an introduction point on a new circuit, takes over its existing circuit after a
 //! reload, or moves it to a circuit on a better path.
 //!
-//! A *form* is the service under one configuration; during a reload the old form runs beside the
-//! new one. A *claim* is a form's handle on a stored point, with the point's keys and relay. A
+//! A *claim* is a generation's handle on a stored point, with the point's keys and relay. A
 //! *slot* holds one of the points that an instance publishes. A *lingering* point has no slot, and
 //! stays open only for clients with an older descriptor.
 
@@ -16,7 +15,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::Points;
 use super::retry::PointEvent;
-use crate::intro_point::store::{FormPhase, PointClaim};
+use crate::intro_point::store::{GenerationPhase, PointClaim};
 use crate::intro_point::{self, EstablishedPoint, IntroError};
 
 impl Points {
@@ -41,7 +40,8 @@ impl Points {
         if !claim.is_wanted_in(slot) {
             return Err(PointEvent::Spent);
         }
-        // Reuse the older form's circuit if it is on this core and has the same DoS parameters.
+        // Reuse the older generation's circuit if it is on this core and has the same DoS
+        // parameters.
         if let Some(point) = claim.established_on(core).filter(|point| point.dos == self.dos) {
             self.wait_until_active(slot, claim, &point.description).await?;
             if !point.circuit.is_closed() {
@@ -83,7 +83,7 @@ impl Points {
         let path = self.paths.slot(Some(slot));
         loop {
             self.pool.wait_for_better_path(&point.circuit, relay, path).await;
-            self.store.until(|| self.store.phase() == FormPhase::Active).await;
+            self.store.until(|| self.store.phase() == GenerationPhase::Active).await;
             match self.pool.build_point_circuit(Purpose::Point, false, relay, path).await {
                 Ok(circuit) => return circuit,
                 Err(error) => tracing::debug!(slot, "an introduction point cannot move: {error}"),
@@ -102,8 +102,8 @@ impl Points {
         relay: &OwnedCircTarget,
         circuit: BuiltPointCircuit,
     ) -> Arc<EstablishedPoint> {
-        // A newer form or process may have taken the point over during the build.
-        if self.store.phase() == FormPhase::Active
+        // A newer generation or process may have taken the point over during the build.
+        if self.store.phase() == GenerationPhase::Active
             && let Ok(moved) =
                 intro_point::establish(circuit, relay, &claim.keys, self.dos, &self.introductions)
                     .await
@@ -117,10 +117,10 @@ impl Points {
         point
     }
 
-    /// If the point was published before, waits until this form may take it over from the older
-    /// form or process. This form is in the phase `Preparing` until then. The older form or process
-    /// serves the point during the wait, so a slot's point is reported as established before the
-    /// wait.
+    /// If the point was published before, waits until this generation may take it over from the
+    /// older generation or process. This generation is in the phase `Preparing` until then. The
+    /// older generation or process serves the point during the wait, so a slot's point is reported
+    /// as established before the wait.
     async fn wait_until_active(
         &self,
         slot: Option<u8>,
@@ -130,14 +130,15 @@ impl Points {
         if !claim.keys.is_published() {
             return Ok(());
         }
-        let must_wait = || self.store.phase() == FormPhase::Preparing && claim.is_wanted_in(slot);
+        let must_wait =
+            || self.store.phase() == GenerationPhase::Preparing && claim.is_wanted_in(slot);
         if let Some(slot) = slot.filter(|_| must_wait()) {
             self.reported.set_point(slot.into(), Some(description.clone()));
         }
         self.store.until(|| !must_wait()).await;
         match self.store.phase() {
             _ if !claim.is_wanted_in(slot) => Err(PointEvent::Spent),
-            FormPhase::Active => Ok(()),
+            GenerationPhase::Active => Ok(()),
             _ => Err(PointEvent::Yielded),
         }
     }

@@ -10,7 +10,7 @@ use rustbalance_types::role::Role;
 
 use super::Points;
 use super::retry::{PointEvent, RetryState};
-use crate::intro_point::store::{FormPhase, PointClaim, PointPlace};
+use crate::intro_point::store::{GenerationPhase, PointClaim, PointPlace};
 
 impl Points {
     /// Establish the inherited points without a slot, for as long as the future is polled. Call it
@@ -24,10 +24,11 @@ impl Points {
             // In the phase `Yielded`, a newer configuration or process takes the points over.
             // Forget the points that were taken over. Do so in each pass during that phase, and in
             // the first pass after the phase.
-            if std::mem::replace(&mut has_yielded, phase == FormPhase::Yielded) || has_yielded {
+            if std::mem::replace(&mut has_yielded, phase == GenerationPhase::Yielded) || has_yielded
+            {
                 self.lingering.forget_closed();
             }
-            while phase == FormPhase::Active
+            while phase == GenerationPhase::Active
                 && let Some(claim) = self.store.claim(|place| self.inherits(place))
             {
                 claim.linger_at(self.local.entry.number);

@@ -88,7 +88,7 @@ impl Relays {
     pub(super) fn select_free(&self, netdir: &NetDir) -> Option<OwnedCircTarget> {
         let mut taken = self.reservations.relays();
         // Avoid the relays of stored points that this process is about to establish again.
-        taken.extend(self.table.form_points().unclaimed_relays());
+        taken.extend(self.table.point_store().unclaimed_relays());
         for external in self.table.external_instances().iter() {
             taken.extend(external.points().iter().filter_map(relay_of));
         }

@@ -9,12 +9,11 @@
 //! client directory is updated to match the list, if the directory is writable. Of two entries with
 //! the same name the later one wins, so nodes that exchange their lists end with the same clients.
 //!
-//! A process has one list for each onion address ([`address`]). After a reload, an old and a new
-//! configuration of a service can run side by side. Each is called a [`form`], and all forms share
-//! the list.
+//! A process has one list for each onion address ([`address`]). All generations of the service
+//! share the list.
 
 mod address;
-mod form;
+mod generation;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +24,7 @@ use rustbalance_types::{file_version, whole_file};
 use rustbalance_vault::client_keys::{self, ClientEntries, ClientEntry, ClientKey};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::form::ServiceClients;
+pub(crate) use self::generation::ServiceClients;
 use crate::limits::{AUTH_LINES_MULTIPLE, CLIENT_ENTRIES_MAX, CLIENTS_MAX};
 
 /// The stored list of a service's authorized and removed clients.

@@ -3,7 +3,7 @@
 //! methods. The file also connects [`Service`] to the [`PointWriter`], which stores the points on
 //! disk.
 //!
-//! `form_points()` is this service's handle on the points of its onion address. After a reload, the
+//! `point_store()` is this service's handle on the points of its onion address. After a reload, the
 //! old and the new [`Service`] share those points.
 
 use std::io;
@@ -36,17 +36,17 @@ impl Service {
         mask: FileMask,
         keys: &ServiceKeys,
     ) {
-        if let Some(older) = older.map(|older| older.form_points()) {
-            self.form_points.lock().join(&older);
+        if let Some(older) = older.map(|older| older.point_store()) {
+            self.point_store.lock().join(&older);
         } else {
             let directory =
                 points_directory(state_dir, &mask.name(keys.onion_address().to_string()));
             let files = PointFiles::new(directory, self.settings.single_onion.is_some());
-            self.form_points().open(files, keys, self.clients.digest());
+            self.point_store().open(files, keys, self.clients.digest());
         }
         // Clients know the inherited points, so their instances must stay in the descriptors
         // (`Role::Named`). Such an instance must not start as an unpublished standby.
-        for number in self.form_points().published_instances() {
+        for number in self.point_store().published_instances() {
             let local = self.local_instance(number.into());
             if let Some(local) = local.filter(|local| local.role() == Role::Standby) {
                 self.set_roles(&[(local, Role::Named)]);
@@ -57,37 +57,37 @@ impl Service {
     /// Whether this machine has a point that a later process could take over: one that was
     /// published, and has neither ended nor expired.
     pub fn has_inheritable_points(&self) -> bool {
-        !self.form_points().published_instances().is_empty()
+        !self.point_store().published_instances().is_empty()
     }
 
     /// Sets who serves the inherited points during an upgrade. With `is_deferred`, the old process
     /// goes on serving them, and this process only publishes them. Otherwise this process serves
     /// them.
     pub fn set_points_deferred(&self, is_deferred: bool) {
-        self.form_points().set_deferred(is_deferred);
+        self.point_store().set_deferred(is_deferred);
     }
 
     /// Takes the deferred points over from an old process that has died or hangs, and replaces one
     /// point of each instance.
     pub fn take_abandoned_points(&self) {
-        self.form_points().take_abandoned();
+        self.point_store().take_abandoned();
     }
 
     /// Whether a published point of the address has its circuit in this process.
     pub fn has_open_points(&self) -> bool {
-        self.form_points().has_open_point()
+        self.point_store().has_open_point()
     }
 
     /// Erases the files in which the points are stored. Called after the service's keys were
     /// locked. The points keep serving. Blocks.
     pub fn erase_stored_points(&self) -> io::Result<()> {
-        self.form_points().erase(false)
+        self.point_store().erase(false)
     }
 
     /// For a removed service: erases the files of its points, and ends the points. Their circuits
     /// stay open, but are not rebuilt once they close. Blocks.
     pub fn end_points(&self) -> io::Result<()> {
-        self.form_points().erase(true)
+        self.point_store().erase(true)
     }
 }
 
@@ -99,7 +99,7 @@ impl Service {
         keys: watch::Receiver<Arc<ServiceKeys>>,
         is_in_cluster: bool,
     ) -> PointWriter {
-        PointWriter::begin(Arc::<Service>::clone(self), self.form_points(), keys, is_in_cluster)
+        PointWriter::begin(Arc::<Service>::clone(self), self.point_store(), keys, is_in_cluster)
     }
 }
 

@@ -24,7 +24,7 @@ use crate::FileMask;
 use crate::config::ServiceSettings;
 use crate::descriptor::period::PeriodKeys;
 use crate::instance_table::InstanceTable;
-use crate::intro_point::store::FormPhase;
+use crate::intro_point::store::GenerationPhase;
 use crate::limits::POW_SYNC_MS;
 use crate::puzzle::Puzzle;
 
@@ -102,7 +102,7 @@ impl PowControl {
         });
         // Whether this configuration of the service is in charge of the points. In a reload or an
         // upgrade, another configuration or process may be in charge.
-        let is_active = table.form_points().phase() == FormPhase::Active;
+        let is_active = table.point_store().phase() == GenerationPhase::Active;
         flood.poll(settings, table, pow, is_active && has_all_keys, now);
         let current = flood.to_stored(pow, now_seconds);
         if is_active {

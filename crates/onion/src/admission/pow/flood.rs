@@ -67,7 +67,7 @@ impl FloodControl {
         may_change_points: bool,
         now: Instant,
     ) {
-        let points = table.form_points();
+        let points = table.point_store();
         let superseded = points.superseded();
         if !superseded.is_empty() {
             *pow.renewal_seen_at() = Some(now);

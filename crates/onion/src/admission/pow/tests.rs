@@ -306,7 +306,7 @@ fn a_refused_message_wears_nothing_and_is_served_once_however_often_it_comes_aga
 fn the_next_process_begins_with_the_effort_unless_that_is_old() {
     let (period, state) = (keys(), state());
     let mut flooded = PowProcess::new(&period, state.path());
-    flooded.service.form_points().activate();
+    flooded.service.point_store().activate();
     (0..20).for_each(|cookie| flooded.accept(cookie, None).expect("it is queued"));
     let efforts = [(); 3].map(|()| flooded.poll(START).effort);
     assert_eq!(efforts, [0, 0, 8]);

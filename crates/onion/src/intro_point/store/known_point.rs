@@ -46,8 +46,7 @@ pub(super) struct KnownPointState {
     pub(super) is_superseded: bool,
     /// Whether another process was using the point when its file was read.
     pub(super) is_of_old_process: bool,
-    /// The numbers of the forms that use the point. A *form* is the service under one
-    /// configuration; a reload can create a new one.
+    /// The numbers of the generations that use the point.
     pub(super) claims: Vec<u64>,
     circuit: Option<CircuitOnCore>,
 }
@@ -112,8 +111,8 @@ impl KnownPoint {
         })
     }
 
-    /// Whether a later form or process may take the point over: it was published, and has neither
-    /// ended nor expired.
+    /// Whether a later generation or process may take the point over: it was published, and has
+    /// neither ended nor expired.
     pub(super) fn is_inheritable(&self) -> bool {
         if !self.keys.is_published() || self.keys.replay_cache.is_full() {
             return false;

@@ -1,4 +1,4 @@
-//! Which points a later process or form inherits, with real files and without circuits.
+//! Which points a later process or generation inherits, with real files and without circuits.
 
 mod released;
 
@@ -17,7 +17,7 @@ use tor_linkspec::RelayIds;
 
 use super::claim::PointClaim;
 use super::{
-    FormPhase, KnownPoint, PointFiles, PointPlace, PointWriter, erase_unused_points,
+    GenerationPhase, KnownPoint, PointFiles, PointPlace, PointWriter, erase_unused_points,
     points_directory,
 };
 use crate::intro_point::PointKeys;
@@ -66,7 +66,7 @@ impl TestMachine {
         service.read_clients(&self.state_dir).expect("the clients can be read");
         let mut files = PointFiles::new(self.directory(), self.is_single_onion);
         files.boot[0] ^= self.boot;
-        service.form_points().open(files, &self.keys, service.clients.digest());
+        service.point_store().open(files, &self.keys, service.clients.digest());
         TestProcess { service, keys: watch::Sender::new(Arc::clone(&self.keys)), writer: None }
     }
 
@@ -123,17 +123,17 @@ impl TestProcess {
         let place = PointPlace { instance: 0, slot: Some(slot), ends };
         let point = KnownPoint::new(PointKeys::with_limit(1000), relay, place);
         point.keys.set_published();
-        let claim = self.service.form_points().add(point);
+        let claim = self.service.point_store().add(point);
         self.poll();
         claim
     }
 
     fn claim_all(&self) -> Vec<PointClaim> {
-        std::iter::from_fn(|| self.service.form_points().claim(|_| true)).collect()
+        std::iter::from_fn(|| self.service.point_store().claim(|_| true)).collect()
     }
 
-    fn phase(&self) -> FormPhase {
-        self.service.form_points().phase()
+    fn phase(&self) -> GenerationPhase {
+        self.service.point_store().phase()
     }
 
     fn stop(mut self) {
@@ -143,7 +143,7 @@ impl TestProcess {
 
 impl Drop for TestProcess {
     fn drop(&mut self) {
-        let points = self.service.form_points();
+        let points = self.service.point_store();
         *points.store.files.lock() = None;
         points.all().iter().for_each(|point| drop(point.keys.replay_cache.close()));
     }
@@ -358,9 +358,9 @@ fn in_an_upgrade_one_process_is_active_and_one_serves_a_message() {
     let new = machine.take_over(&old);
     let here = &new.claim_all()[0];
     assert_eq!(here.place().slot, Some(0), "there was no gap");
-    assert_eq!([old.phase(), new.phase()], [FormPhase::Yielded, FormPhase::Preparing]);
+    assert_eq!([old.phase(), new.phase()], [GenerationPhase::Yielded, GenerationPhase::Preparing]);
     new.service.set_points_deferred(false);
-    assert_eq!(new.phase(), FormPhase::Active);
+    assert_eq!(new.phase(), GenerationPhase::Active);
     let served = |point| Vec::from_iter((0..5000).map(|number| accepts(point, number)));
     let (by_old, by_new) = std::thread::scope(|scope| {
         let by_old = scope.spawn(|| served(&there));
@@ -383,7 +383,7 @@ fn an_old_process_that_dies_frees_one_slot_as_a_crash_does() {
     new.service.take_abandoned_points();
     let points = new.claim_all();
     assert_eq!(Vec::from_iter(points.iter().filter_map(|point| point.place().slot)), [1]);
-    assert_eq!((points.len(), new.phase()), (2, FormPhase::Active));
+    assert_eq!((points.len(), new.phase()), (2, GenerationPhase::Active));
 }
 
 #[test]
@@ -393,11 +393,11 @@ fn an_old_process_that_goes_on_follows_what_the_new_one_has_done() {
     let [kept, ended] = [1, 2].map(|slot| old.publish(slot));
     let new = machine.take_over(&old);
     new.service.set_points_deferred(false);
-    new.service.form_points().claim(|place| place.slot == Some(2)).expect("inherited").end();
+    new.service.point_store().claim(|place| place.slot == Some(2)).expect("inherited").end();
     let added = new.publish(2);
     new.stop();
     old.service.publish_right.give_back(Reason::HandedOver);
-    assert!(old.poll() && old.phase() == FormPhase::Active);
+    assert!(old.poll() && old.phase() == GenerationPhase::Active);
     assert!(kept.is_wanted_in(Some(1)) && !ended.is_wanted_in(Some(2)));
     assert!(old.claim_all()[0].keys.session_id() == added.keys.session_id());
     assert!(!machine.directory().join("synced").exists());
@@ -416,7 +416,7 @@ fn a_point_that_hydra_closes_during_a_failed_upgrade_stays_closed() {
 }
 
 #[test]
-fn the_forms_of_a_reload_share_their_points() {
+fn the_generations_of_a_reload_share_their_points() {
     let (machine, _root) = machine();
     let old = machine.start();
     let new = machine.prepare();
@@ -424,11 +424,11 @@ fn the_forms_of_a_reload_share_their_points() {
     new.service.inherit_points(Some(&old.service), &machine.state_dir, &machine.keys);
     let here = &new.claim_all()[0];
     here.end();
-    assert_eq!([old.phase(), new.phase()], [FormPhase::Active, FormPhase::Preparing]);
+    assert_eq!([old.phase(), new.phase()], [GenerationPhase::Active, GenerationPhase::Preparing]);
     let new = new.begin(false);
     there.end();
-    assert_eq!([old.phase(), new.phase()], [FormPhase::Yielded, FormPhase::Active]);
-    assert!(here.is_wanted_in(Some(0)), "only the active form ends a point");
+    assert_eq!([old.phase(), new.phase()], [GenerationPhase::Yielded, GenerationPhase::Active]);
+    assert!(here.is_wanted_in(Some(0)), "only the active generation ends a point");
     assert!(accepts(&there, 1) && !accepts(here, 1));
 }
 

@@ -1,10 +1,10 @@
 //! Keeps a file for each *inheritable* introduction point: a published point that a later process
 //! may take over. Runs on the control core.
 //!
-//! A *form* is the service under one configuration; a reload can create a new one. Each form has a
-//! writer, but only that of the newest (*active*) form writes. The form's publisher runs the
-//! writer, because a publisher starts only when its process holds the state directory and older
-//! forms have stopped publishing.
+//! Each generation of a service has a
+//! writer, but only that of the newest (*active*) generation writes. The generation's publisher
+//! runs the writer, because a publisher starts only when its process holds the state directory and
+//! older generations have stopped publishing.
 //!
 //! The files are encrypted with the service's keys. While those keys are locked, the writer only
 //! erases files.
@@ -20,7 +20,7 @@ use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
-use super::{FormPoints, KnownPoint, PointFiles};
+use super::{KnownPoint, PointFiles, PointStoreHandle};
 use crate::limits;
 
 /// The writer's view of the service whose points it stores.
@@ -41,10 +41,11 @@ pub(crate) trait PointOwner: Send + Sync {
     fn is_private(&self) -> bool;
 }
 
-/// Writes the points of one form. Dropping the writer of the active form closes the files.
+/// Writes the points of one generation. Dropping the writer of the active generation closes the
+/// files.
 pub(crate) struct PointWriter {
     service: Arc<dyn PointOwner>,
-    points: FormPoints,
+    points: PointStoreHandle,
     keys: watch::Receiver<Arc<ServiceKeys>>,
     /// Whether other nodes of a cluster serve the address too.
     is_in_cluster: bool,
@@ -53,27 +54,32 @@ pub(crate) struct PointWriter {
 }
 
 impl PointWriter {
-    /// Creates the writer, and makes its form the active one unless a newer form is active.
+    /// Creates the writer, and makes its generation the active one unless a newer generation is
+    /// active.
     pub(crate) fn begin(
         service: Arc<dyn PointOwner>,
-        points: FormPoints,
+        points: PointStoreHandle,
         keys: watch::Receiver<Arc<ServiceKeys>>,
         is_in_cluster: bool,
     ) -> PointWriter {
         let writer = PointWriter { service, points, keys, is_in_cluster, failures: Repeats::new() };
-        if !writer.has_newer_form() {
+        if !writer.has_newer_generation() {
             writer.poll();
-            writer.points.store.active_form.store(writer.points.form, Ordering::Release);
+            writer
+                .points
+                .store
+                .active_generation
+                .store(writer.points.generation, Ordering::Release);
             writer.points.note_change();
         }
         writer
     }
 
     /// Updates the files whenever the points or the keys change, or the service is handed over to
-    /// another process or back. Returns once a newer form is active.
+    /// another process or back. Returns once a newer generation is active.
     pub(crate) async fn run(&mut self) {
         let mut hand_overs = self.service.hand_overs();
-        while !self.has_newer_form() {
+        while !self.has_newer_generation() {
             self.poll();
             tokio::select! {
                 () = self.points.store.writer_wakeup.notified() => {}
@@ -178,8 +184,8 @@ impl PointWriter {
         self.points.note_change();
     }
 
-    fn has_newer_form(&self) -> bool {
-        self.points.store.active_form.load(Ordering::Acquire) > self.points.form
+    fn has_newer_generation(&self) -> bool {
+        self.points.store.active_generation.load(Ordering::Acquire) > self.points.generation
     }
 
     fn warn(&self, error: &io::Error) {
@@ -207,7 +213,7 @@ impl Drop for PointWriter {
     }
 }
 
-impl FormPoints {
+impl PointStoreHandle {
     /// Attaches `files` to the store, and reads their points unless the `keys` are locked. Writes
     /// nothing. Blocks.
     pub(crate) fn open(&self, mut files: PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {

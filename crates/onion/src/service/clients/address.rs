@@ -2,10 +2,9 @@
 //! address, and `Service` forwards its client operations to it. A service is *private* if it has
 //! client authorization, and otherwise *public*.
 //!
-//! After a reload, an old and a new configuration of a service can run side by side; each is called
-//! a *form*. All forms encrypt their descriptors for the same clients, regardless of their own
-//! settings. Every change goes through [`AddressClients::change`], which updates the introduction
-//! points and circuits of all forms.
+//! All generations of the service encrypt their descriptors for the same clients, regardless of
+//! their own settings. Every change goes through [`AddressClients::change`], which updates the
+//! introduction points and circuits of all generations.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,12 +15,12 @@ use rustbalance_types::clock;
 use rustbalance_types::file_version;
 use rustbalance_vault::client_keys::{ClientEntries, ClientKey, read_directory};
 
-use super::form::ServiceForm;
+use super::generation::ServiceGeneration;
 use super::{ClientBook, ClientsError, ClientsUpdate};
 use crate::config::ServiceSettings;
 use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 
-/// The clients of an address, and the forms that serve it.
+/// The clients of an address, and the generations that serve it.
 #[derive(Debug)]
 pub(crate) struct AddressClients {
     /// The service's name in the newest configuration.
@@ -35,8 +34,9 @@ pub(crate) struct AddressClients {
     book: ClientBook,
     /// For a public service: when another node last sent its clients.
     peer_list_received_at: Option<Instant>,
-    /// The forms that serve the address. Forms that have ended are dropped when one is added.
-    forms: Vec<Weak<ServiceForm>>,
+    /// The generations that serve the address. Generations that have ended are dropped when one is
+    /// added.
+    generations: Vec<Weak<ServiceGeneration>>,
     /// How often access was revoked, by removing clients or by making the service private.
     revocations: u64,
 }
@@ -49,15 +49,15 @@ impl AddressClients {
             state_dir: None,
             book: ClientBook::default(),
             peer_list_received_at: None,
-            forms: Vec::new(),
+            generations: Vec::new(),
             revocations: 0,
         }
     }
 
-    pub(super) fn add_form(&mut self, form: &Arc<ServiceForm>) {
-        let form = Arc::downgrade(form);
-        self.forms.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&form));
-        self.forms.push(form);
+    pub(super) fn add_generation(&mut self, generation: &Arc<ServiceGeneration>) {
+        let generation = Arc::downgrade(generation);
+        self.generations.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&generation));
+        self.generations.push(generation);
     }
 
     /// Applies the service name and the client directory of `settings`, and reads the clients. If a
@@ -185,7 +185,7 @@ impl AddressClients {
         // that client. Such a client has lost access, so replace the introduction points.
         let is_in_update = |key| update.entries.values().any(|entry| entry.key == Some(key));
         if !self.book.clients().all(|(_, key)| is_in_update(key)) {
-            self.forms().for_each(|form| form.revoke(false));
+            self.generations().for_each(|generation| generation.revoke(false));
         }
     }
 
@@ -198,8 +198,8 @@ impl AddressClients {
         Ok(())
     }
 
-    fn forms(&self) -> impl Iterator<Item = Arc<ServiceForm>> {
-        self.forms.iter().filter_map(Weak::upgrade)
+    fn generations(&self) -> impl Iterator<Item = Arc<ServiceGeneration>> {
+        self.generations.iter().filter_map(Weak::upgrade)
     }
 
     /// Returns the client directory and the list's file; `None` if the service is public or its
@@ -209,9 +209,9 @@ impl AddressClients {
         Some((self.directory.clone()?, path))
     }
 
-    /// Runs `work`, which may change the clients. If the clients change, all forms publish new
-    /// descriptors. If a client has lost access, the forms also replace their introduction points,
-    /// and may close their circuits.
+    /// Runs `work`, which may change the clients. If the clients change, all generations publish
+    /// new descriptors. If a client has lost access, the generations also replace their
+    /// introduction points, and may close their circuits.
     fn change<T>(&mut self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
         let was_public = self.directory.is_none();
         let old_keys = self.descriptor_readers();
@@ -219,13 +219,13 @@ impl AddressClients {
         let result = work(self);
         let new_keys = self.descriptor_readers();
         let has_turned_private = was_public && self.directory.is_some();
-        for form in self.forms() {
-            form.dispatcher.set_private(new_keys.is_some());
+        for generation in self.generations() {
+            generation.dispatcher.set_private(new_keys.is_some());
         }
         if new_keys == old_keys && !has_turned_private {
             return result;
         }
-        self.forms().for_each(|form| form.republish());
+        self.generations().for_each(|generation| generation.republish());
         let Some(new_keys) = new_keys else { return result };
         let revoked: Vec<_> = before.clients().filter(|(_, key)| !new_keys.contains(key)).collect();
         if has_turned_private || old_keys.is_none() || !revoked.is_empty() {
@@ -235,7 +235,7 @@ impl AddressClients {
             // while the service was public could go on opening streams indefinitely.
             let disconnects =
                 has_turned_private || revoked.iter().any(|(name, _)| wants_disconnect(name));
-            self.forms().for_each(|form| form.revoke(disconnects));
+            self.generations().for_each(|generation| generation.revoke(disconnects));
             self.revocations += 1;
         }
         let service = &self.service_name;

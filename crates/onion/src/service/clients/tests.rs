@@ -1,4 +1,4 @@
-//! The clients of an address: on several nodes, in several forms, and in two processes.
+//! The clients of an address: on several nodes, in several generations, and in two processes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -103,55 +103,57 @@ fn one_client_more_than_a_descriptor_holds_is_refused_with_the_number() {
     assert!(service.read_clients(place.path()).is_err() && names(&service).len() == CLIENTS_MAX);
 }
 
-/// A form of the service "main" or of another `name`, which has not read its clients.
-fn form(name: &str, clients_directory: Option<std::path::PathBuf>) -> Arc<Service> {
+/// A generation of the service "main" or of another `name`, which has not read its clients.
+fn generation(name: &str, clients_directory: Option<std::path::PathBuf>) -> Arc<Service> {
     let settings = ServiceSettings { clients_directory, ..ServiceSettings::for_tests(name) };
     Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None)
 }
 
-/// Whether a form closes its circuits once the grace of a revocation is over.
-fn disconnects(form: &Service) -> bool {
-    form.disconnect_if_due(clock::now() + Duration::from_secs(2 * CLIENT_GRACE_SECONDS))
+/// Whether a generation closes its circuits once the grace of a revocation is over.
+fn disconnects(generation: &Service) -> bool {
+    generation.disconnect_if_due(clock::now() + Duration::from_secs(2 * CLIENT_GRACE_SECONDS))
 }
 
 #[test]
-fn a_removal_reaches_an_older_form_of_another_name_and_directory() {
+fn a_removal_reaches_an_older_generation_of_another_name_and_directory() {
     let place = tempfile::tempdir().expect("a temporary directory");
     let (older, key) = (service(place.path()), generate().0);
     older.add_client("bob", key).expect("the name is free");
     let moved = place.path().join("moved");
     std::fs::create_dir(&moved).expect("there is room");
     std::fs::write(moved.join("bob.auth"), key.to_string()).expect("there is room");
-    let newer = form("renamed", Some(moved));
+    let newer = generation("renamed", Some(moved));
     let (retirements, arrived) = (older.retirements(), clock::now());
     newer.configure_clients(&older, place.path()).expect("all files are right");
-    assert!(!retirements.has_changed().expect("the form lives"), "no client is gone");
+    assert!(!retirements.has_changed().expect("the generation lives"), "no client is gone");
 
     newer.remove_client("bob", true).expect("bob is authorized");
     older.read_clients(place.path()).expect("all files are right");
-    assert!(names(&older).is_empty() && retirements.has_changed().expect("the form lives"));
+    assert!(names(&older).is_empty() && retirements.has_changed().expect("the generation lives"));
     assert!(!older.dispatcher.is_disconnected(arrived));
     assert!(disconnects(&older) && disconnects(&newer) && !disconnects(&older));
     assert!(older.dispatcher.is_disconnected(arrived), "a late rendezvous is cut too");
 }
 
 #[test]
-fn a_public_form_turns_private_with_its_successor_even_if_no_file_can_be_read() {
+fn a_public_generation_turns_private_with_its_successor_even_if_no_file_can_be_read() {
     let place = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(place.path().join("clients-main.json"), "{").expect("there is room");
-    let public = form("main", None);
-    let private = form("main", Some(place.path().join("clients")));
+    let public = generation("main", None);
+    let private = generation("main", Some(place.path().join("clients")));
     let retirements = public.retirements();
     private.configure_clients(&public, place.path()).expect_err("the book is damaged");
     assert_eq!(public.clients.descriptor_readers(), Some(Vec::new()));
-    assert!(public.clients.take_change() && retirements.has_changed().expect("the form lives"));
+    assert!(
+        public.clients.take_change() && retirements.has_changed().expect("the generation lives")
+    );
     assert!(disconnects(&public) && !disconnects(&private));
 }
 
 #[test]
 fn an_old_process_stays_private_after_a_failed_upgrade_until_its_next_reload() {
     let place = tempfile::tempdir().expect("a temporary directory");
-    let old = form("main", None);
+    let old = generation("main", None);
     old.configure_clients(&old, place.path()).expect("a public service has no files");
     let new = service(place.path());
     new.add_client("alice", generate().0).expect("the name is free");

@@ -68,10 +68,10 @@ fn the_descriptor_is_private_before_the_clients_are_known_and_public_once_all_no
     assert!(world.read_publicly().is_some());
 }
 
-/// While its key is locked, the form from before a reload goes on publishing, and all nodes may
-/// still report the service as public.
+/// While its key is locked, the generation from before a reload goes on publishing, and all nodes
+/// may still report the service as public.
 #[test]
-fn a_public_form_publishes_no_public_descriptor_once_its_address_is_private() {
+fn a_public_generation_publishes_no_public_descriptor_once_its_address_is_private() {
     let mut world = World::new(QUIET, seed());
     world.pass(MINUTE * 5);
     let state_dir = tempfile::tempdir().expect("a temporary directory");

@@ -17,7 +17,7 @@ use crate::admission::pow::renewal::{FloodSigns, PointRenewal};
 use crate::config::PowSettings;
 use crate::descriptor::short_point_id;
 use crate::intro_point::PointKeys;
-use crate::intro_point::store::{FormPoints, KnownPoint, PointClaim, PointPlace};
+use crate::intro_point::store::{KnownPoint, PointClaim, PointPlace, PointStoreHandle};
 use crate::limits::{
     INTRO_POINTS_DEFAULT, INTRODUCTIONS_PER_POINT_MAX, INTRODUCTIONS_PER_POINT_MIN,
     POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS, POW_UPDATE_SECONDS,
@@ -58,7 +58,7 @@ pub(super) struct SimulatedService {
     nonces: SpentNonces,
     seed_ends: Instant,
     renewal: PointRenewal,
-    store: FormPoints,
+    store: PointStoreHandle,
     /// The point of each slot, and when its successor is up if it needs one.
     slots: Vec<(PointClaim, Option<Instant>)>,
     pacing: Pacing,
@@ -82,7 +82,7 @@ impl SimulatedService {
             nonces: SpentNonces::default(),
             seed_ends: now + Duration::from_secs(POW_SEED_SECONDS),
             renewal: PointRenewal::new(0),
-            store: FormPoints::new(INTRO_POINTS_DEFAULT),
+            store: PointStoreHandle::new(INTRO_POINTS_DEFAULT),
             slots: Vec::new(),
             pacing: Pacing::new(now),
             uploads: VecDeque::new(),

@@ -257,7 +257,7 @@ impl World {
         self.launched - 1
     }
 
-    /// A reload gives the only node a new form, with a new publisher and new points.
+    /// A reload gives the only node a new generation, with a new publisher and new points.
     pub(crate) fn reload_alone(&mut self, old: usize) {
         let old = self.processes.remove(&old).expect("it runs");
         let new = self.start_node();

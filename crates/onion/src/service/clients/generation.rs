@@ -1,9 +1,9 @@
 //! Gives a service access to the authorized clients of its onion address, and carries out
 //! revocations.
 //!
-//! After a reload, an old and a new configuration of a service can run side by side. Each is called
-//! a *form*, and all forms share one client list. To revoke a client, each form *retires* its
-//! introduction points: it replaces them, and the old points answer only for a grace period.
+//! All generations of the service share one client list. To revoke a client, each generation
+//! *retires* its introduction points: it replaces them, and the old points answer only for a grace
+//! period.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,19 +25,19 @@ use crate::rendezvous::dispatch::Dispatcher;
 /// How long retired introduction points still answer.
 const GRACE: Duration = Duration::from_secs(CLIENT_GRACE_SECONDS);
 
-/// One form's handle on the authorized clients. All cores may use it.
+/// One generation's handle on the authorized clients. All cores may use it.
 #[derive(Debug)]
 pub(crate) struct ServiceClients {
-    /// The clients that all forms of the address share. The outer mutex lets [`Self::join`] switch
-    /// once to the clients of an older form.
+    /// The clients that all generations of the address share. The outer mutex lets [`Self::join`]
+    /// switch once to the clients of an older generation.
     address: Mutex<Arc<Mutex<AddressClients>>>,
-    form: Arc<ServiceForm>,
+    generation: Arc<ServiceGeneration>,
 }
 
-/// The part of a form that a change of the clients acts on: its descriptors, introduction points
-/// and circuits.
+/// The part of a generation that a change of the clients acts on: its descriptors, introduction
+/// points and circuits.
 #[derive(Debug)]
-pub(super) struct ServiceForm {
+pub(super) struct ServiceGeneration {
     pub(super) dispatcher: Arc<Dispatcher>,
     /// Whether the clients have changed since the publisher last asked.
     has_changed: AtomicBool,
@@ -48,17 +48,18 @@ pub(super) struct ServiceForm {
 }
 
 impl ServiceClients {
-    /// Creates the first form of an address. No client is authorized until the client list is read.
+    /// Creates the first generation of an address. No client is authorized until the client list is
+    /// read.
     pub(crate) fn new(settings: &ServiceSettings, dispatcher: Arc<Dispatcher>) -> ServiceClients {
         let has_changed = AtomicBool::new(false);
-        let form = Arc::new(ServiceForm {
+        let generation = Arc::new(ServiceGeneration {
             dispatcher,
             has_changed,
             pending_disconnects: Mutex::default(),
         });
         let mut address = AddressClients::new(settings);
-        address.add_form(&form);
-        ServiceClients { address: Mutex::new(Arc::new(Mutex::new(address))), form }
+        address.add_generation(&generation);
+        ServiceClients { address: Mutex::new(Arc::new(Mutex::new(address))), generation }
     }
 
     /// Run `work` on the clients of the address.
@@ -67,8 +68,8 @@ impl ServiceClients {
         work(&mut address.lock())
     }
 
-    /// Switches this form to the client list of `other`, and applies the service name and client
-    /// directory of `settings` to all forms. Blocks.
+    /// Switches this generation to the client list of `other`, and applies the service name and
+    /// client directory of `settings` to all generations. Blocks.
     pub(crate) fn join(
         &self,
         other: &ServiceClients,
@@ -79,16 +80,16 @@ impl ServiceClients {
         *self.address.lock() = address;
         self.with(|address| {
             let read = address.configure(settings, state_dir);
-            // Added after `configure`, whose revocations must not affect the new form: it has not
-            // served any of the revoked clients.
-            address.add_form(&self.form);
+            // Added after `configure`, whose revocations must not affect the new generation: it has
+            // not served any of the revoked clients.
+            address.add_generation(&self.generation);
             read
         })
     }
 
     /// Whether the clients have changed since the last call. Only the publisher may call this.
     pub(crate) fn take_change(&self) -> bool {
-        self.form.has_changed.swap(false, Ordering::Relaxed)
+        self.generation.has_changed.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the keys that descriptors are encrypted for; `None` for public descriptors.
@@ -110,7 +111,7 @@ impl ServiceClients {
     pub(crate) fn retire_points_if_revoked(&self, readers: Option<&[ClientKey]>) {
         let Some(authorized) = self.descriptor_readers() else { return };
         if readers.is_none_or(|readers| readers.iter().any(|key| !authorized.contains(key))) {
-            self.form.revoke(false);
+            self.generation.revoke(false);
         }
     }
 
@@ -120,23 +121,23 @@ impl ServiceClients {
     /// The time comes one and a half grace periods after the revocation. The extra half lets most
     /// rendezvous circuits that are being built finish first.
     pub(crate) fn disconnect_if_due(&self, now: Instant) -> bool {
-        let mut pending = self.form.pending_disconnects.lock();
+        let mut pending = self.generation.pending_disconnects.lock();
         let is_due = |grace_ends: Instant| grace_ends + GRACE / 2 <= now;
         let Some((first, last)) = pending.take_if(|(first, _)| is_due(*first)) else {
             return false;
         };
         *pending = (!is_due(last)).then_some((last, last));
-        self.form.dispatcher.disconnect(if is_due(last) { last } else { first });
+        self.generation.dispatcher.disconnect(if is_due(last) { last } else { first });
         true
     }
 }
 
-impl ServiceForm {
+impl ServiceGeneration {
     /// Makes the publisher build descriptors for the current clients.
     pub(super) fn republish(&self) {
         self.has_changed.store(true, Ordering::Relaxed);
         self.dispatcher.table.wake_publisher();
-        self.dispatcher.table.form_points().wake_writer();
+        self.dispatcher.table.point_store().wake_writer();
     }
 
     /// Retires the published points. With `disconnects`, all circuits close after the grace period.
