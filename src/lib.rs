@@ -76,18 +76,18 @@ mod compat;
 
 #[doc(inline)]
 pub use rustbalance_admin::status::{
-    FullStatus, ProcessStatus, ServiceState, ServiceStatus, ServiceStatusExtension, ServingLevel,
-    ServingStatus, ServingStep, StatusExtension, TurboStatus,
+    FullStatus, ServiceState, ServiceStatus, ServiceStatusExtension, ServingLevel, ServingStatus,
+    ServingStep, StatusExtension, TurboStatus,
 };
 #[doc(inline)]
 pub use rustbalance_admin::{TurboCommand, TurboRefused};
 #[doc(inline)]
 pub use rustbalance_config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
 #[doc(inline)]
-pub use rustbalance_config::{Config, ConfigError, FullConfig};
+pub use rustbalance_config::{ConfigError, FullConfig};
 #[doc(inline)]
 pub use rustbalance_node::{
-    AddedService, Changes, Launch, LaunchError, NewService, Notice, Progress, Running,
+    AddedService, Changes, Error, ErrorKind, Launch, NewService, Notice, Progress, Running,
     ServiceError, UnknownService, VaultError, install_crypto,
 };
 #[doc(inline)]
@@ -106,5 +106,23 @@ pub use rustbalance_vault::MasterKey;
 #[doc(inline)]
 pub use rustbalance_vault::sealed::Passphrase;
 
+/// The types that hold most fields of [`FullConfig`] and [`FullStatus`].
+///
+/// A program reads these fields through `FullConfig` and `FullStatus`, and need not name the types.
+/// The types here never gain a field, so that a program that builds or matches them keeps
+/// compiling. The fields of later releases are in `FullConfig` and `FullStatus` alone.
+pub mod parts {
+    #[doc(inline)]
+    pub use rustbalance_admin::status::ProcessStatus;
+    #[doc(inline)]
+    pub use rustbalance_config::Config;
+}
+
+// Programs for earlier releases use the names below. A new program needs none of them.
+#[doc(hidden)]
+pub use rustbalance_node::LaunchError;
+
 #[doc(hidden)]
 pub use self::compat::*;
+#[doc(hidden)]
+pub use self::parts::{Config, ProcessStatus};

@@ -18,8 +18,9 @@ pub mod generate {
 }
 
 pub mod launch {
-    pub use rustbalance_node::launch::{Launch, LaunchError, Notice, existing_keys};
+    pub use rustbalance_node::launch::existing_keys;
     pub use rustbalance_node::preflight::{check_handlers, check_sources};
+    pub use rustbalance_node::{Launch, LaunchError, Notice};
 }
 
 pub mod options {

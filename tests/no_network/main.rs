@@ -9,6 +9,7 @@ mod cpus;
 mod csr;
 mod directory;
 mod hostname;
+mod library;
 mod probe;
 mod process;
 mod released;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::AskError;
-use rustbalance_node::{LaunchError, standalone_probe};
+use rustbalance_node::standalone_probe;
 use rustbalance_onion::probe::{ProbeReport, ProbeStep, ProbeTarget};
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::client_keys::read_private;
@@ -58,9 +58,9 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
         ProbeRoute::Standalone { arti, state_dir } => {
             process::prepare();
             let made = standalone_probe::run(&arti, &state_dir, &target, client_key);
-            made.map_err(|error| match &error {
-                LaunchError::Config(_) => fail(EXIT_CONFIG, &error.to_string()),
-                LaunchError::Failed(text) => fail(EXIT_FAILED, text),
+            made.map_err(|error| {
+                let status = if error.is_transient() { EXIT_FAILED } else { EXIT_CONFIG };
+                fail(status, &error.to_string())
             })
         }
         ProbeRoute::Undecided => {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use rustbalance_config::FullConfig;
-use rustbalance_node::{Changes, Launch, LaunchError, Notice, PassedSockets, Progress, Running};
+use rustbalance_node::{Changes, Launch, Notice, PassedSockets, Progress, Running};
 use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
@@ -95,9 +95,12 @@ fn serve(
         .log_book(Arc::new(log_book::ProcessLogBook))
         .unlocker(unlocker)
         .take_over(args.take_over);
-    let running = launch.start(|notice| log_notice("", notice)).map_err(|error| match error {
-        LaunchError::Config(errors) => Failure::Config(errors),
-        LaunchError::Failed(error) => Failure::Failed(error),
+    let running = launch.spawn(|notice| log_notice("", notice)).map_err(|error| {
+        if error.is_transient() {
+            Failure::Failed(error.to_string())
+        } else {
+            Failure::Config(error.problems().to_vec())
+        }
     })?;
     let serving = async {
         let signals =
@@ -124,8 +127,8 @@ fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> 
 /// Logs a notice from a start or a reload, after `prefix`.
 fn log_notice(prefix: &str, notice: Notice) {
     match notice {
-        Notice::Warning(warning) => warn(&format_args!("{prefix}{warning}")),
-        Notice::NewKey(path) => inform(&format_args!("{prefix}made a new key: {}", path.display())),
+        Notice::Warning(_) => warn(&format_args!("{prefix}{notice}")),
+        Notice::NewKey(_) => inform(&format_args!("{prefix}{notice}")),
     }
 }
 
@@ -141,10 +144,9 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
         Ok(config) => config,
         Err(errors) => return refused(errors),
     };
-    let changes = match running.apply_full(&config, |notice| log_notice("SIGHUP: ", notice)) {
+    let changes = match running.reconfigure(&config, |notice| log_notice("SIGHUP: ", notice)) {
         Ok(changes) => changes,
-        Err(LaunchError::Config(errors)) => return refused(errors),
-        Err(LaunchError::Failed(error)) => return refused(vec![error]),
+        Err(error) => return refused(error.problems().to_vec()),
     };
     logging::set_level(&config.log);
     let Changes { added, changed, removed, listeners } = changes;

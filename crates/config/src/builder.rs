@@ -101,6 +101,7 @@ impl ConfigBuilder {
     /// # Errors
     /// As [`build_full`](Self::build_full). Also [`ConfigError::Wrong`] if a key is set for which
     /// only [`FullConfig`] has a field.
+    #[doc(hidden)]
     pub fn build(&self) -> Result<Config, ConfigError> {
         self.build_full()?.try_into()
     }

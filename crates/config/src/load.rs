@@ -125,6 +125,7 @@ impl Config {
     /// # Errors
     /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
     /// `Config` has no field.
+    #[doc(hidden)]
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
         FullConfig::load(file)?.try_into()
     }
@@ -134,6 +135,7 @@ impl Config {
     /// # Errors
     /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
     /// `Config` has no field.
+    #[doc(hidden)]
     pub fn from_value(value: &impl serde::Serialize, base: &Path) -> Result<Config, ConfigError> {
         FullConfig::from_value(value, base)?.try_into()
     }
@@ -143,6 +145,7 @@ impl Config {
     /// # Errors
     /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
     /// `Config` has no field.
+    #[doc(hidden)]
     pub fn from_text(text: &str, file: &Path) -> Result<Config, ConfigError> {
         FullConfig::from_text(text, file)?.try_into()
     }

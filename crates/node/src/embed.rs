@@ -31,7 +31,7 @@ impl Running {
 
 /// Install `ring` as the process's default rustls provider, which TLS to relays needs.
 ///
-/// Call it once, before [`crate::Launch::start`], unless the program installs a provider itself.
+/// Call it once, before [`crate::Launch::spawn`], unless the program installs a provider itself.
 /// Returns `false`, and changes nothing, if a provider is already installed.
 pub fn install_crypto() -> bool {
     rustls::crypto::ring::default_provider().install_default().is_ok()

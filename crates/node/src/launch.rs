@@ -1,11 +1,10 @@
 //! Starts the services of a checked configuration. The binary and an embedding program share this
 //! code.
 //!
-//! [`Launch::start`] first runs the checks of [`crate::preflight`], before anything is written and
+//! [`Launch::spawn`] first runs the checks of [`crate::preflight`], before anything is written and
 //! before a thread runs. It then takes the state directory, loads or generates the keys, and starts
 //! the threads. In an upgrade it first finds the old process, called the predecessor.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustbalance_components::daemons::DaemonOptions;
@@ -31,42 +30,19 @@ use tokio::sync::mpsc;
 
 use crate::admin_handler::{self, Predecessor};
 use crate::control_port::{ReloadQueue, ReloadRequest};
+use crate::error::{Error, ErrorKind};
 use crate::limits;
+use crate::notice::Notice;
 use crate::options::{Options, ServiceOptions, TurboOptions};
 pub use crate::preflight::existing_keys;
-use crate::preflight::{self, CheckedInputs, Lasts, StartKind, StartProblem};
+use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::running::Running;
 use crate::start::{StartError, prepare};
 use crate::state_files::full_disk_warning;
 
-/// Why [`Launch::start`] or [`Running::apply`] has failed. `Display` gives text for an operator.
-#[derive(Debug, thiserror::Error)]
-pub enum LaunchError {
-    /// The configuration, or a file or directory that it names, is wrong; one sentence for each
-    /// problem. The same call fails again until the operator changes something.
-    #[error("{}", .0.join("\n"))]
-    Config(Vec<String>),
-    /// The call has failed for a reason that may pass, such as an address in use. A retry may
-    /// succeed.
-    #[error("{0}")]
-    Failed(String),
-}
-
-/// A message from [`Launch::start`] or [`Running::apply`] that is not an error. Notices are not
-/// logged, so the caller should show them to the operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// A sentence about something that is probably a mistake, or that takes effect only after a
-    /// restart.
-    Warning(String),
-    /// A service had no key, so a new one was written to this file. The key determines the onion
-    /// address, so back the file up.
-    NewKey(PathBuf),
-}
-
 /// Starts the services of a configuration.
 ///
-/// Call [`Launch::new_full`], then any of the optional setters, then [`Launch::start`]. The
+/// Call [`Launch::new_full`], then any of the optional setters, then [`Launch::spawn`]. The
 /// services run on threads of their own, so the caller needs no async runtime.
 #[derive(Debug)]
 pub struct Launch {
@@ -82,13 +58,7 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// As [`Launch::new_full`], with default values for the configuration keys that only a
-    /// [`FullConfig`] has.
-    pub fn new(config: Config) -> Launch {
-        Launch::new_full(config.into())
-    }
-
-    /// Prepare to serve `config`. Nothing is read, written or started before [`Launch::start`].
+    /// Prepare to serve `config`. Nothing is read, written or started before [`Launch::spawn`].
     pub fn new_full(config: FullConfig) -> Launch {
         Launch {
             unlocker: Unlocker::new(config.vault.unlock.clone()),
@@ -176,18 +146,15 @@ impl Launch {
     /// configuration names the key's file. `notify` receives each [`Notice`] before this returns.
     ///
     /// # Errors
-    /// [`LaunchError`]; no service runs then. The checks of the configuration come before the first
+    /// [`Error`]; no service runs then. The checks of the configuration come before the first
     /// write.
-    pub fn start(self, mut notify: impl FnMut(Notice)) -> Result<Running, LaunchError> {
+    pub fn spawn(self, mut notify: impl FnMut(Notice)) -> Result<Running, Error> {
         let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker, .. } =
             self;
         let start_kind = if take_over { StartKind::Upgrade } else { StartKind::Normal };
         // Existing keys are read now, so that a refused start writes nothing.
-        let (mut problems, inputs) =
-            preflight::check(&config, &handlers, &sockets, start_kind, &unlocker);
-        problems.extend(preflight::control_problem(&config, start_kind));
-        let inputs = inputs.filter(|_| problems.is_empty());
-        let CheckedInputs { arti, keys } = inputs.ok_or_else(|| launch_error(problems))?;
+        let CheckedInputs { arti, keys } =
+            preflight::check(&config, &handlers, &sockets, start_kind, &unlocker)?;
         let cpus = pinning::available_cores().len();
         let in_process = config.turbo.instance_count(cpus) > 0;
         let workload = config.workload();
@@ -198,10 +165,10 @@ impl Launch {
         warnings.extend(unused_socket_warnings(&sockets, &config));
         warnings.extend(full_disk_warning(&config.state_dir));
         warnings.into_iter().map(Notice::Warning).for_each(&mut notify);
-        let daemons = daemon_options(&config, &plan, turbo).map_err(LaunchError::Config)?;
+        let daemons = daemon_options(&config, &plan, turbo).map_err(Error::config)?;
         let io_falls_back = io != IoChoice::Uring;
         let io = driver::choose(io, plan.data.len()).map_err(|error| {
-            LaunchError::Config(vec![format!("--io uring: {error}; or write auto or epoll")])
+            Error::config(vec![format!("--io uring: {error}; or write auto or epoll")])
         })?;
         let memory_max = config.memory_max.bytes(memory::available_bytes());
         let arti = with_bounded_queues(arti, memory_max);
@@ -213,7 +180,7 @@ impl Launch {
             Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
             None => (StateDir::take(&config.state_dir), arti),
         };
-        let state_dir = state_dir.map_err(|error| state_dir_error(&error))?;
+        let state_dir = state_dir.map_err(state_dir_error)?;
         if predecessor.is_none() {
             // `rustbalance turbo` stores the operator's choice of the number of instances in a
             // file. Log that choice if it still applies; otherwise remove the file.
@@ -224,7 +191,7 @@ impl Launch {
         let sealed_keys =
             SealedKeysContext { unlocker: &unlocker, served: Vec::new(), predecessors };
         let services = service_options(&config, keys, &sealed_keys, &mut notify)
-            .map_err(LaunchError::Config)?;
+            .map_err(|problems| Error::new(ErrorKind::Key, problems))?;
         let options = Options {
             admin_socket: Some(config.admin_socket()),
             onionbalance_socket: config.onionbalance_socket(),
@@ -267,18 +234,17 @@ fn start_threads(
     options: Options,
     config: FullConfig,
     reloads: ReloadQueue,
-) -> Result<Running, LaunchError> {
-    let failed = |error: StartError| LaunchError::Failed(error.to_string());
-    let config_error = |text| LaunchError::Config(vec![text]);
+) -> Result<Running, Error> {
+    let refused = |text| Error::new(ErrorKind::TakeOver, vec![text]);
     let inherit = |old| admin_handler::inherited_services(old, &config, &options.handlers);
-    let inherited = predecessor.as_ref().map(inherit).transpose().map_err(config_error)?;
-    let prepared = prepare(state_dir, options, config.extension.clone()).map_err(failed)?;
+    let inherited = predecessor.as_ref().map(inherit).transpose().map_err(refused)?;
+    let prepared = prepare(state_dir, options, config.extension.clone()).map_err(start_error)?;
     let added = &prepared.components.added;
     added.set_config(&config);
     added.inherit(inherited.unwrap_or_default()).map_err(|error| {
-        config_error(format!("cannot take over a service that was added at run time: {error}"))
+        refused(format!("cannot take over a service that was added at run time: {error}"))
     })?;
-    let mut running = prepared.start(predecessor, reloads).map_err(failed)?;
+    let mut running = prepared.start(predecessor, reloads).map_err(start_error)?;
     running.set_started_with(config);
     Ok(running)
 }
@@ -323,32 +289,32 @@ pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &Config) -
     sockets.unused(&config.listens).map(warning).collect()
 }
 
-/// Returns the error for a refused start: the permanent problems if there are any, otherwise the
-/// transient problems.
-fn launch_error(problems: Vec<StartProblem>) -> LaunchError {
-    let (permanent, transient): (Vec<_>, Vec<_>) =
-        problems.into_iter().partition(|problem| problem.lasts != Lasts::ForNow);
-    match permanent.is_empty() {
-        false => LaunchError::Config(permanent.into_iter().map(|problem| problem.text).collect()),
-        true => {
-            let texts: Vec<String> = transient.into_iter().map(|problem| problem.text).collect();
-            LaunchError::Failed(texts.join("\n"))
+/// Returns the error for a state directory that has passed the checks, and cannot be taken.
+fn state_dir_error(error: StateDirError) -> Error {
+    match &error {
+        // The lock's holder does not listen on the admin socket: it may be about to end.
+        StateDirError::InUse { .. } => {
+            Error::from_cause(ErrorKind::AlreadyRunning, error).transient()
         }
+        StateDirError::Full { .. } => Error::from_cause(ErrorKind::StateDir, error).transient(),
+        StateDirError::Io { source, .. } if is_lack_of_room(source) => {
+            Error::from_cause(ErrorKind::StateDir, error).transient()
+        }
+        _ => Error::from_cause(ErrorKind::StateDir, error),
     }
 }
 
-/// Returns the error for a state directory that has passed the checks, and cannot be taken.
-fn state_dir_error(error: &StateDirError) -> LaunchError {
-    match error {
-        // The lock's holder does not listen on the admin socket: it may be about to end.
-        StateDirError::InUse { .. } | StateDirError::Full { .. } => {
-            LaunchError::Failed(error.to_string())
+/// Returns the error for a start that has passed the checks, and has then failed.
+fn start_error(error: StartError) -> Error {
+    let kind = match error {
+        StartError::StateDir(_) | StartError::Revisions(_) | StartError::Daemons(_) => {
+            ErrorKind::StateDir
         }
-        StateDirError::Io { source, .. } if is_lack_of_room(source) => {
-            LaunchError::Failed(error.to_string())
-        }
-        _ => LaunchError::Config(vec![error.to_string()]),
-    }
+        StartError::NoService => ErrorKind::Config,
+        StartError::Listen(_) => ErrorKind::Address,
+        StartError::Cluster(_) | StartError::Thread(_) => ErrorKind::Other,
+    };
+    Error::from_cause(kind, error).transient()
 }
 
 /// Returns the old process, if an upgrade was requested and such a process runs. Otherwise checks
@@ -359,16 +325,18 @@ fn find_predecessor(
     stacks: u16,
     take_over: bool,
     notify: &mut impl FnMut(Notice),
-) -> Result<Option<Predecessor>, LaunchError> {
-    let config_error = |error| LaunchError::Config(vec![error]);
+) -> Result<Option<Predecessor>, Error> {
     if take_over {
         let found = admin_handler::find_predecessor(config, arti, stacks);
-        if let Some(predecessor) = found.map_err(config_error)? {
+        if let Some(predecessor) =
+            found.map_err(|text| Error::new(ErrorKind::TakeOver, vec![text]))?
+        {
             return Ok(Some(predecessor));
         }
         notify(Notice::Warning("no process to take over from: starting normally".into()));
     }
-    admin_handler::check_socket(config).map_err(config_error)?;
+    admin_handler::check_socket(config)
+        .map_err(|text| Error::new(ErrorKind::Address, vec![text]))?;
     Ok(None)
 }
 

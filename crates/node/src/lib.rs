@@ -26,15 +26,18 @@ mod admin_handler;
 #[cfg(not(feature = "admin"))]
 #[path = "no_admin_handler.rs"]
 mod admin_handler;
+mod compat;
 mod control_core;
 mod control_port;
 mod control_socket;
 mod data_core;
 mod data_cores;
 mod embed;
+mod error;
 mod handlers;
 pub mod launch;
 pub mod limits;
+mod notice;
 pub mod options;
 pub mod preflight;
 mod reload;
@@ -51,9 +54,12 @@ pub use rustbalance_components::keys::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
 pub use self::added::{AddedService, NewService, ServiceError};
+pub use self::compat::LaunchError;
 pub use self::control_port::ReloadRequest;
 pub use self::embed::install_crypto;
-pub use self::launch::{Launch, LaunchError, Notice};
+pub use self::error::{Error, ErrorKind};
+pub use self::launch::Launch;
+pub use self::notice::Notice;
 pub use self::options::{Options, ServiceOptions};
 pub use self::reload::Changes;
 pub use self::running::{Progress, Running, UnknownService};

@@ -107,7 +107,9 @@ pub(crate) fn check_socket(_: &Config) -> Result<(), String> {
 }
 
 /// Returns an error if the configuration asks for a dashboard, which this build lacks.
-pub(crate) fn dashboard_problem(config: &Config) -> Option<impl std::error::Error> {
+pub(crate) fn dashboard_problem(
+    config: &Config,
+) -> Option<impl std::error::Error + Send + Sync + 'static> {
     let text = "this program was built without a dashboard: take [admin] listen out, or build it \
                 with the feature `admin`";
     config.admin.listen.map(|_| std::io::Error::other(text))

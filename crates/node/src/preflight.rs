@@ -36,6 +36,7 @@ use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
 use rustbalance_vault::{KeyError, Protection, memory};
 
+use crate::error::{Cause, Error, ErrorKind};
 use crate::handlers::missing_handlers;
 use crate::state_files::{FileProblems, full_disk_warning};
 use crate::{admin_handler, control_socket};
@@ -92,8 +93,10 @@ impl StartKind {
 /// As [`problems`], without the problems of the control port, whose settings a `Config` lacks.
 pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
-    let (mut problems, _) =
-        check(&config.clone().into(), &handlers, &sockets, StartKind::Trial, &Unlocker::closed());
+    let full = FullConfig::from(config.clone());
+    let (found, _) =
+        find_problems(&full, &handlers, &sockets, StartKind::Trial, &Unlocker::closed());
+    let mut problems: Vec<_> = found.0.into_iter().map(|(problem, _)| problem).collect();
     if problems.iter().any(|problem| problem.lasts == Lasts::Running) {
         // The running process most likely holds the listeners' and the dashboard's addresses, so do
         // not report these addresses as separate problems.
@@ -111,12 +114,6 @@ pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
     let error = control_socket::check(config, is_running).err();
     problems.extend(error.map(|error| address_problem(CONTROL_PORT, &error, StartKind::Trial)));
     problems
-}
-
-/// Returns the problem that prevents opening the control port, if any.
-pub(crate) fn control_problem(config: &FullConfig, start_kind: StartKind) -> Option<StartProblem> {
-    let error = control_socket::check(config, start_kind == StartKind::Upgrade).err()?;
-    Some(address_problem(CONTROL_PORT, &error, start_kind))
 }
 
 /// Returns the problem of an address that cannot be listened at. The system's error is the source
@@ -169,16 +166,37 @@ const SOCKET: &str = "admin socket";
 const LISTENER: &str = "listener";
 const DASHBOARD: &str = "dashboard";
 const CONTROL_PORT: &str = "control port";
+const STATE_DIR: &str = "state_dir";
+const GUARDS: &str = "guards";
+const SINGLE_ONION: &str = "single onion";
 
-/// Make the checks that the module's documentation lists. Returns the problems, and the settings
-/// and keys that were read.
+/// Check a start that is about to happen. Returns the settings and keys that were read.
 pub(crate) fn check(
     config: &FullConfig,
     handlers: &Handlers,
     sockets: &PassedSockets,
     start_kind: StartKind,
     unlocker: &Unlocker,
-) -> (Vec<StartProblem>, Option<CheckedInputs>) {
+) -> Result<CheckedInputs, Error> {
+    let (mut problems, inputs) = find_problems(config, handlers, sockets, start_kind, unlocker);
+    if let Err(error) = control_socket::check(config, start_kind == StartKind::Upgrade) {
+        problems.add_address(CONTROL_PORT, error.into(), start_kind);
+    }
+    match inputs {
+        Some(inputs) if problems.0.is_empty() => Ok(inputs),
+        _ => Err(problems.into_error()),
+    }
+}
+
+/// Make the checks that the module's documentation lists. Returns the problems, and the settings
+/// and keys that were read.
+fn find_problems(
+    config: &FullConfig,
+    handlers: &Handlers,
+    sockets: &PassedSockets,
+    start_kind: StartKind,
+    unlocker: &Unlocker,
+) -> (Problems, Option<CheckedInputs>) {
     config.trust_group();
     let mut problems = Problems::default();
     let arti = problems.add_all("arti", check_arti(config));
@@ -193,15 +211,19 @@ pub(crate) fn check(
     let keys = match checked {
         Ok(()) => {
             if let Some(arti) = &arti {
-                problems.add_all("state_dir", check_arti_files(arti, &config.state_dir));
+                problems.add_all(STATE_DIR, check_arti_files(arti, &config.state_dir));
             }
-            problems.add_all::<()>("state_dir", Err(FileProblems::find(config).refusals));
-            existing_keys(config, unlocker).map_err(|errors| problems.0.extend(errors)).ok()
+            problems.add_all::<()>(STATE_DIR, Err(FileProblems::find(config).refusals));
+            let add = |found: Vec<StartProblem>| {
+                problems.0.extend(found.into_iter().map(|problem| (problem, None)));
+            };
+            existing_keys(config, unlocker).map_err(add).ok()
         }
         Err(error) => {
             let is_full = matches!(error, StateDirError::Full { .. });
             let lasts = if is_full { Lasts::ForNow } else { Lasts::Always };
-            problems.add("state_dir", error.to_string(), lasts);
+            let problem = StartProblem { what: STATE_DIR, text: error.to_string(), lasts };
+            problems.0.push((problem, Some(error.into())));
             None
         }
     };
@@ -216,28 +238,33 @@ pub(crate) fn check(
         problems.add(SOCKET, error, lasts);
     }
     if let Err(error) = check_sources(config) {
-        problems.add("guards", error, Lasts::ForNow);
+        problems.add(GUARDS, error, Lasts::ForNow);
     }
     let listens = config.listens.iter().filter(|_| start_kind != StartKind::Upgrade);
     for error in listens.filter_map(|listen| ClientListener::check(listen, sockets).err()) {
-        problems.0.push(address_problem(LISTENER, &error, start_kind));
+        problems.add_address(LISTENER, error.into(), start_kind);
     }
     if start_kind != StartKind::Upgrade
         && let Some(error) = admin_handler::dashboard_problem(config)
     {
-        problems.0.push(address_problem(DASHBOARD, &error, start_kind));
+        problems.add_address(DASHBOARD, error.into(), start_kind);
     }
     let inputs = arti.zip(keys).map(|(arti, keys)| CheckedInputs { arti, keys });
-    (problems.0, inputs)
+    (problems, inputs)
 }
 
-/// Collects the problems that the checks find.
+/// Collects the problems that the checks find, each with the error that it was made from, if any.
 #[derive(Default)]
-struct Problems(Vec<StartProblem>);
+struct Problems(Vec<(StartProblem, Option<Cause>)>);
 
 impl Problems {
     fn add(&mut self, what: &'static str, text: String, lasts: Lasts) {
-        self.0.push(StartProblem { what, text, lasts });
+        self.0.push((StartProblem { what, text, lasts }, None));
+    }
+
+    /// Add the problem of an address that cannot be listened at.
+    fn add_address(&mut self, what: &'static str, error: Cause, start_kind: StartKind) {
+        self.0.push((address_problem(what, &*error, start_kind), Some(error)));
     }
 
     /// Add each error of `checked` as a problem with [`Lasts::Always`]. Returns the value if
@@ -249,6 +276,29 @@ impl Problems {
         };
         errors.into_iter().for_each(|text| self.add(what, text, Lasts::Always));
         None
+    }
+
+    /// Returns the error for a refused start: the permanent problems if there are any, otherwise
+    /// the transient problems.
+    fn into_error(mut self) -> Error {
+        let is_transient = self.0.iter().all(|(problem, _)| problem.lasts == Lasts::ForNow);
+        self.0.retain(|(problem, _)| is_transient || problem.lasts != Lasts::ForNow);
+        let texts = self.0.iter().map(|(problem, _)| problem.text.clone()).collect();
+        let error = match self.0.into_iter().next() {
+            Some((first, cause)) => Error::new(error_kind(&first), texts).with_cause(cause),
+            None => Error::config(texts),
+        };
+        if is_transient { error.transient() } else { error }
+    }
+}
+
+fn error_kind(problem: &StartProblem) -> ErrorKind {
+    match problem.what {
+        _ if problem.lasts == Lasts::Running => ErrorKind::AlreadyRunning,
+        KEY | SINGLE_ONION => ErrorKind::Key,
+        STATE_DIR => ErrorKind::StateDir,
+        SOCKET | LISTENER | DASHBOARD | CONTROL_PORT | GUARDS => ErrorKind::Address,
+        _ => ErrorKind::Config,
     }
 }
 
@@ -367,7 +417,7 @@ pub fn existing_keys(
                     && let onion = keys.onion_address().to_string()
                     && let Some(text) = refusal(&config.state_dir, &service.settings, &onion)
                 {
-                    errors.push(StartProblem { what: "single onion", text, lasts: Lasts::Always });
+                    errors.push(StartProblem { what: SINGLE_ONION, text, lasts: Lasts::Always });
                     continue;
                 }
                 let address = match &found {

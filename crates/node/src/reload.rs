@@ -1,5 +1,5 @@
 //! Applies a changed configuration: adds, changes and removes services while the other services
-//! keep running. SIGHUP and [`Running::apply`] lead here.
+//! keep running. SIGHUP and [`Running::reconfigure`] lead here.
 //!
 //! A service is identified by its onion address. When its name or its settings change, a new
 //! generation of the service starts while the old generation keeps running. The
@@ -24,13 +24,13 @@ use rustbalance_proxy::listener::Occupied;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
 
-use crate::launch::{
-    LaunchError, Notice, cluster_keyed_services, service_options, unused_socket_warnings,
-};
+use crate::error::{Cause, Error, ErrorKind};
+use crate::launch::{cluster_keyed_services, service_options, unused_socket_warnings};
+use crate::notice::Notice;
 use crate::preflight::{check_handlers, check_standby, existing_keys};
 use crate::running::Running;
 
-/// The changes that [`Running::apply`] has begun, by service name.
+/// The changes that [`Running::reconfigure`] has begun, by service name.
 ///
 /// A service is in no list if only its ports, backends or circuit limits have changed. A service
 /// that keeps its name and gets another key is in both `added` and `removed`.
@@ -47,32 +47,13 @@ pub struct Changes {
 }
 
 impl Running {
-    /// Serve these services from now on, as [`Running::apply`] does for a configuration.
+    /// Serve these services from now on, as [`Running::reconfigure`] does for a configuration.
     ///
     /// # Errors
     /// [`ChangeError`]; nothing has changed then.
     #[doc(hidden)]
     pub fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
         set_services(&self.components.registry, &self.components.change_lock, wanted)
-    }
-
-    /// As [`Running::apply_full`], but takes a [`Config`], which lacks some configuration keys.
-    ///
-    /// # Errors
-    /// As [`Running::apply_full`]. Also fails if the running configuration sets a key that only a
-    /// [`FullConfig`] has, since the change would drop that key.
-    pub fn apply(
-        &self,
-        config: &Config,
-        notify: impl FnMut(Notice),
-    ) -> Result<Changes, LaunchError> {
-        let config = FullConfig::from(config.clone());
-        if *self.components.extension.borrow() != config.extension {
-            let error = "the running configuration has a key that `Config` cannot carry: call \
-                         `apply_full` with a `FullConfig`";
-            return Err(LaunchError::Config(vec![error.to_owned()]));
-        }
-        self.apply_full(&config, notify)
     }
 
     /// Change to another configuration without a restart, as SIGHUP does for the binary.
@@ -89,37 +70,37 @@ impl Running {
     /// [`Notice`] for each new key, and for each changed setting that needs a restart.
     ///
     /// # Errors
-    /// [`LaunchError`]; the services stay as they were. Only a failure of the last step, which
+    /// [`Error`]; the services stay as they were. Only a failure of the last step, which
     /// opens the listeners' sockets, comes after the services have changed.
-    pub fn apply_full(
+    pub fn reconfigure(
         &self,
         config: &FullConfig,
         mut notify: impl FnMut(Notice),
-    ) -> Result<Changes, LaunchError> {
+    ) -> Result<Changes, Error> {
         if std::path::absolute(&config.state_dir).ok() != std::path::absolute(&self.state_path).ok()
         {
             let error = "state_dir cannot change while the service runs: restart to change it";
-            return Err(LaunchError::Config(vec![error.to_owned()]));
+            return Err(Error::config(vec![error.to_owned()]));
         }
         if config.single_onion().is_some() != self.components.registry.common().is_single_onion {
             let error = "[single_onion] cannot change while the service runs: restart to change it";
-            return Err(LaunchError::Config(vec![error.to_owned()]));
+            return Err(Error::config(vec![error.to_owned()]));
         }
         check_handlers(config, &self.components.registry.common().handlers)
-            .map_err(LaunchError::Config)?;
-        check_standby(config).map_err(LaunchError::Config)?;
+            .map_err(Error::config)?;
+        check_standby(config).map_err(Error::config)?;
         let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
         if has_pow && !self.components.registry.common().daemons.borrow().is_empty() {
             let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
                          solve a puzzle; restart to apply this change";
-            return Err(LaunchError::Config(vec![error.to_owned()]));
+            return Err(Error::config(vec![error.to_owned()]));
         }
         let lock_count = *self.components.vault.lock_count();
         let unlocker = self.components.vault.unlocker();
         // Encrypted key files are opened as the new `[vault] unlock` says.
         unlocker.follow(&config.vault.unlock);
         let keys = existing_keys(config, unlocker).map_err(|problems| {
-            LaunchError::Config(problems.into_iter().map(|problem| problem.text).collect())
+            Error::new(ErrorKind::Key, problems.into_iter().map(|problem| problem.text).collect())
         })?;
         // Refuse if a running service has lost its key file: a new key would change its address.
         let served = self.services();
@@ -137,7 +118,7 @@ impl Running {
             .collect();
         let problems = [lost_key_errors, self.address_change_errors(config, &keys)].concat();
         if !problems.is_empty() {
-            return Err(LaunchError::Config(problems));
+            return Err(Error::new(ErrorKind::Key, problems));
         }
         let mut notices = Vec::new();
         let result = self.apply_locked(config, keys, lock_count, |notice| notices.push(notice));
@@ -184,8 +165,8 @@ impl Running {
         config.services.iter().zip(keys).filter_map(error_message).collect()
     }
 
-    /// The part of [`Running::apply`] that runs under the [`ChangeLock`], which allows one change
-    /// at a time. It changes nothing until its checks have passed.
+    /// The part of [`Running::reconfigure`] that runs under the [`ChangeLock`], which allows one
+    /// change at a time. It changes nothing until its checks have passed.
     ///
     /// Locking the vault wipes the decrypted keys from memory. `lock_count` is how often the vault
     /// had been locked before `keys` were read. If the count has risen since, the change is
@@ -196,46 +177,43 @@ impl Running {
         keys: Vec<Option<Found>>,
         lock_count: u64,
         mut notify: impl FnMut(Notice),
-    ) -> Result<Changes, LaunchError> {
-        let failed = |error: &dyn std::error::Error| LaunchError::Failed(error.to_string());
+    ) -> Result<Changes, Error> {
         let registry = &self.components.registry;
         let listeners = &self.components.listeners;
-        let _one_at_a_time = self.components.change_lock.begin().map_err(|error| failed(&error))?;
+        let _one_at_a_time = self.components.change_lock.begin().map_err(change_error)?;
         let served = self.services();
         let mut keyless = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
         if keyless.any(|(service, _)| served.contains(&service.settings.name)) {
             // The keys have arrived from another node since the files were read.
-            return Err(LaunchError::Failed(
-                "a service's keys have just arrived from another node: try again".into(),
-            ));
+            let text = "a service's keys have just arrived from another node: try again";
+            return Err(Error::new(ErrorKind::Busy, vec![text.to_owned()]).transient());
         }
-        let listens =
-            listeners.plan(&config.listens, Occupied::Refuse).map_err(|error| failed(&error))?;
+        let listens = listeners.plan(&config.listens, Occupied::Refuse).map_err(listen_error)?;
         let lock_count_guard = self.components.vault.lock_count();
         if *lock_count_guard != lock_count {
-            return Err(failed(&VaultError::LockedMeanwhile));
+            return Err(Error::from_cause(ErrorKind::Busy, VaultError::LockedMeanwhile).transient());
         }
         let unlocker = self.components.vault.unlocker();
         let sealed_keys =
             SealedKeysContext { unlocker, served: registry.configured(), predecessors: None };
         let wanted = service_options(config, keys, &sealed_keys, &mut notify)
-            .map_err(LaunchError::Config)?;
+            .map_err(|problems| Error::new(ErrorKind::Key, problems))?;
         let from_cluster = cluster_keyed_services(config);
         let added = &self.components.added;
         let is_none_left = wanted.is_empty() && from_cluster.is_empty() && added.list().is_empty();
         if is_none_left && (!served.is_empty() || config.cluster.enabled) {
-            return Err(failed(&ChangeError::NoService));
+            return Err(change_error(ChangeError::NoService));
         }
         let conflicts = added.conflicts(&wanted);
         if !conflicts.is_empty() {
-            return Err(LaunchError::Config(conflicts));
+            return Err(Error::config(conflicts));
         }
         // The extension holds the settings that `Config` lacks. `change_services` reads them, so
         // they are set first, and restored if it fails.
         let old_extension = self.components.extension.send_replace(config.extension.clone());
         let mut changes = change_services(registry, wanted).map_err(|error| {
             self.components.extension.send_replace(old_extension);
-            failed(&error)
+            change_error(error)
         })?;
         self.components.cluster.reconfigure(from_cluster);
         self.components.vault.reconfigure(config);
@@ -258,10 +236,23 @@ impl Running {
             notify(Notice::Warning(text.to_owned()));
         }
         // Listeners change after the services, since they forward clients to the services.
-        changes.listeners = listeners.apply(listens).map_err(|error| failed(&error))?;
-        listeners.update_daemon_listeners().map_err(|error| failed(&error))?;
+        changes.listeners = listeners.apply(listens).map_err(listen_error)?;
+        listeners.update_daemon_listeners().map_err(listen_error)?;
         Ok(changes)
     }
+}
+
+fn change_error(error: ChangeError) -> Error {
+    let kind = match error {
+        ChangeError::Ending | ChangeError::HandingOver => ErrorKind::Busy,
+        ChangeError::NoService => ErrorKind::Config,
+        ChangeError::Revisions(_) => ErrorKind::StateDir,
+    };
+    Error::from_cause(kind, error).transient()
+}
+
+fn listen_error(error: impl Into<Cause>) -> Error {
+    Error::from_cause(ErrorKind::Address, error).transient()
 }
 
 fn set_services(

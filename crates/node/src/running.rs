@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures::channel::oneshot;
-use rustbalance_admin::status::{FullStatus, ProcessStatus, TurboStatus};
+use rustbalance_admin::status::{FullStatus, TurboStatus};
 use rustbalance_admin::{
     ClusterAnswer, ClusterCommand, ClusterRefused, SwapAnswer, SwapRefused, SwapRequest,
     TurboCommand, TurboRefused,
@@ -60,7 +60,7 @@ pub struct Progress {
 #[error("there is no service {0:?}")]
 pub struct UnknownService(String);
 
-/// The handle to the services that [`crate::Launch::start`] has started.
+/// The handle to the services that [`crate::Launch::spawn`] has started.
 ///
 /// Its methods can be called from any thread. To end without cutting streams, call
 /// [`Running::drain`], await [`Running::ended`], and call [`Running::join`]. Dropping the handle
@@ -99,11 +99,6 @@ impl Running {
         full_status(&self.components)
     }
 
-    /// As [`Running::full_status`], without the fields that [`ProcessStatus`] lacks.
-    pub fn status(&self) -> ProcessStatus {
-        self.full_status().process
-    }
-
     /// Replace a published instance with a standby instance, as `rustbalance hydra swap` does. An
     /// instance is a set of introduction points and circuits. The points of a standby instance are
     /// established, but not published. Returns at once; the status shows the progress.
@@ -118,9 +113,9 @@ impl Running {
     /// Change the number of instances (sets of introduction points and circuits), as `rustbalance
     /// turbo` does.
     ///
-    /// Returns the new target at once; [`Running::status`] shows the progress. The choice is stored
-    /// in the state directory, and holds until [`TurboCommand::Reset`], or until a configuration
-    /// with another `[turbo]` is [applied](Running::apply).
+    /// Returns the new target at once; [`Running::full_status`] shows the progress. The choice is
+    /// stored in the state directory, and holds until [`TurboCommand::Reset`], or until a
+    /// configuration with another `[turbo]` is [applied](Running::reconfigure).
     ///
     /// # Errors
     /// [`TurboRefused`]; nothing has changed then.
@@ -190,7 +185,7 @@ impl Running {
 
     /// Replace all virtual ports of the service with this name. Open streams keep their backends.
     ///
-    /// The change is not permanent. The next [`Running::apply`] restores the ports in the
+    /// The change is not permanent. The next [`Running::reconfigure`] restores the ports in the
     /// configuration. For a service from [`Running::add_service`], the next upgrade restores the
     /// ports with which it was added.
     ///
@@ -235,7 +230,7 @@ impl Running {
     /// cores.
     ///
     /// Returns before the service is published: await [`AddedService::reachable`]. The service's
-    /// key is never written to disk. The service survives [`Running::apply_full`] and an upgrade,
+    /// key is never written to disk. The service survives [`Running::reconfigure`] and an upgrade,
     /// but not a restart. [`Progress`] ignores added services.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 
-use crate::launch::LaunchError;
+use crate::error::{Error, ErrorKind};
 use crate::limits;
 
 /// The probe's own directory, below the state directory.
@@ -25,31 +25,33 @@ const DIRECTORY: &str = "probe";
 /// provider.
 ///
 /// # Errors
-/// [`LaunchError`], if the probe could not begin.
+/// [`Error`], if the probe could not begin.
 pub fn run(
     arti: &toml::Table,
     state_dir: &Path,
     target: &ProbeTarget,
     client_key: Option<SecretBytes<32>>,
-) -> Result<ProbeReport, LaunchError> {
+) -> Result<ProbeReport, Error> {
     let directory = state_dir.join(DIRECTORY);
     let mut tables = arti.clone();
     // Tor's clients use the lite mode; the default here is that of a service.
     tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "lite" }.into());
     let settings = ArtiSettings::check(&tables, &directory)
-        .map_err(|errors| LaunchError::Config(errors.iter().map(ToString::to_string).collect()))?;
-    crate::preflight::check_arti_files(&settings, &directory).map_err(LaunchError::Config)?;
+        .map_err(|errors| Error::config(errors.iter().map(ToString::to_string).collect()))?;
+    crate::preflight::check_arti_files(&settings, &directory)
+        .map_err(|problems| Error::new(ErrorKind::StateDir, problems))?;
     let _locked = lock(&directory, target.time_limit())?;
-    let driver = Driver::new()
-        .map_err(|error| LaunchError::Failed(format!("cannot start the probe: {error}")))?;
+    let failed = |text| Error::new(ErrorKind::Other, vec![text]).transient();
+    let driver =
+        Driver::new().map_err(|error| failed(format!("cannot start the probe: {error}")))?;
     let report = driver.block_on(visit(&settings, target, client_key).boxed_local());
     runtime::blocking::wait_for_disk();
-    report.map_err(|error| LaunchError::Failed(error.to_string()))
+    report.map_err(|error| failed(error.to_string()))
 }
 
 /// Takes the probe's directory. Waits up to `wait_max` while another probe has it: a monitor may
 /// start the probes of several services at once.
-fn lock(directory: &Path, wait_max: Duration) -> Result<StateDir, LaunchError> {
+fn lock(directory: &Path, wait_max: Duration) -> Result<StateDir, Error> {
     let deadline = clock::now() + wait_max;
     loop {
         match StateDir::take(directory) {
@@ -58,12 +60,13 @@ fn lock(directory: &Path, wait_max: Duration) -> Result<StateDir, LaunchError> {
                 std::thread::sleep(Duration::from_millis(limits::PROBE_LOCK_POLL_MS));
             }
             Err(StateDirError::InUse { path }) => {
-                return Err(LaunchError::Failed(format!(
+                let text = format!(
                     "another probe still uses {}; give each probe its own state directory",
                     path.display()
-                )));
+                );
+                return Err(Error::new(ErrorKind::AlreadyRunning, vec![text]).transient());
             }
-            Err(error) => return Err(LaunchError::Config(vec![error.to_string()])),
+            Err(error) => return Err(Error::from_cause(ErrorKind::StateDir, error)),
         }
     }
 }

@@ -86,6 +86,8 @@ impl AdminHandler {
 }
 
 /// Returns the reason why the dashboard cannot bind its address, if there is one.
-pub(crate) fn dashboard_problem(config: &Config) -> Option<impl std::error::Error> {
+pub(crate) fn dashboard_problem(
+    config: &Config,
+) -> Option<impl std::error::Error + Send + Sync + 'static> {
     http::check(config.admin.listen?).err()
 }

@@ -1,0 +1,80 @@
+//! The methods and the error type with which programs for earlier releases start and reload. Each
+//! method calls the current one, and converts. The documentation does not show them.
+
+use rustbalance_admin::status::ProcessStatus;
+use rustbalance_config::{Config, FullConfig};
+
+use crate::error::Error;
+use crate::launch::Launch;
+use crate::notice::Notice;
+use crate::reload::Changes;
+use crate::running::Running;
+
+/// An [`Error`] without its kind and its source.
+#[derive(Debug, thiserror::Error)]
+pub enum LaunchError {
+    /// A permanent error, with one sentence for each problem.
+    #[error("{}", .0.join("\n"))]
+    Config(Vec<String>),
+    /// A transient error: a retry may succeed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+fn launch_error(error: Error) -> LaunchError {
+    if error.is_transient() {
+        LaunchError::Failed(error.to_string())
+    } else {
+        LaunchError::Config(error.problems().to_vec())
+    }
+}
+
+impl Launch {
+    /// As [`Launch::new_full`], with default values for the configuration keys that only a
+    /// [`FullConfig`] has.
+    #[doc(hidden)]
+    pub fn new(config: Config) -> Launch {
+        Launch::new_full(config.into())
+    }
+
+    /// As [`Launch::spawn`], but fails with a [`LaunchError`].
+    #[doc(hidden)]
+    pub fn start(self, notify: impl FnMut(Notice)) -> Result<Running, LaunchError> {
+        self.spawn(notify).map_err(launch_error)
+    }
+}
+
+impl Running {
+    /// As [`Running::reconfigure`], but fails with a [`LaunchError`].
+    #[doc(hidden)]
+    pub fn apply_full(
+        &self,
+        config: &FullConfig,
+        notify: impl FnMut(Notice),
+    ) -> Result<Changes, LaunchError> {
+        self.reconfigure(config, notify).map_err(launch_error)
+    }
+
+    /// As [`Running::apply_full`], but takes a [`Config`]. Also fails if the running configuration
+    /// sets a key that only a [`FullConfig`] has, since the change would drop that key.
+    #[doc(hidden)]
+    pub fn apply(
+        &self,
+        config: &Config,
+        notify: impl FnMut(Notice),
+    ) -> Result<Changes, LaunchError> {
+        let config = FullConfig::from(config.clone());
+        if *self.components.extension.borrow() != config.extension {
+            let error = "the running configuration has a key that `Config` cannot carry: call \
+                         `apply_full` with a `FullConfig`";
+            return Err(LaunchError::Config(vec![error.to_owned()]));
+        }
+        self.apply_full(&config, notify)
+    }
+
+    /// As [`Running::full_status`], without the fields that [`ProcessStatus`] lacks.
+    #[doc(hidden)]
+    pub fn status(&self) -> ProcessStatus {
+        self.full_status().process
+    }
+}

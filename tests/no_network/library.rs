@@ -1,0 +1,111 @@
+//! The kinds and sources of the library's errors, and the text of its notices.
+
+use std::error::Error as _;
+use std::io;
+use std::net::TcpListener;
+
+use rustbalance::{Error, ErrorKind, FullConfig, Launch, LaunchError, Notice, Running};
+use support::program::{NO_NETWORK, Place};
+
+/// Write a configuration whose one service has this backend, with `tables` after the service.
+fn configure(place: &Place, backend: &str, tables: &str) {
+    place.configure(&format!(
+        "state_dir = \"state\"\n[turbo]\ninstances = 1\n[[service]]\nname = \"main\"\n\
+         [[service.port]]\nvirtual = 80\n{backend}\n{tables}\n{NO_NETWORK}"
+    ));
+}
+
+fn load(place: &Place) -> FullConfig {
+    FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right")
+}
+
+/// Load and start as a program does, with one error type for both.
+fn spawn(place: &Place) -> Result<Running, Error> {
+    rustbalance::install_crypto();
+    Launch::new_full(FullConfig::load(&place.path("rustbalance.toml"))?).spawn(drop)
+}
+
+fn refusal(place: &Place) -> Error {
+    spawn(place).err().expect("the start is refused")
+}
+
+fn system_error(error: &Error) -> Option<io::ErrorKind> {
+    error.source()?.downcast_ref::<io::Error>().map(io::Error::kind)
+}
+
+/// A listener of the test, and a table `[[listen]]` with the same address.
+fn occupied_address() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+    let address = listener.local_addr().expect("it is bound");
+    (listener, format!("[[listen]]\naddress = \"{address}\"\nvirtual = 80"))
+}
+
+#[test]
+fn an_address_in_use_is_transient_and_has_the_systems_error_as_its_source() {
+    let place = Place::new();
+    let (_listener, listen) = occupied_address();
+    configure(&place, "hello = true", &listen);
+    let at_start = refusal(&place);
+    let released = Launch::new_full(load(&place)).start(drop).err();
+    assert!(matches!(released, Some(LaunchError::Failed(text)) if text == at_start.to_string()));
+
+    let with_listener = load(&place);
+    configure(&place, "hello = true", "");
+    let running = spawn(&place).expect("no network is needed");
+    let at_reload = running.reconfigure(&with_listener, drop).expect_err("the address is in use");
+    for error in [at_start, at_reload] {
+        assert_eq!(error.kind(), ErrorKind::Address, "{error}");
+        assert!(error.is_transient(), "{error}");
+        assert_eq!(system_error(&error), Some(io::ErrorKind::AddrInUse), "{error}");
+    }
+}
+
+#[test]
+fn a_refused_start_lists_its_permanent_problems_and_no_transient_one() {
+    let place = Place::new();
+    let (_listener, listen) = occupied_address();
+    configure(&place, "backends = [\"handler:shop\", \"handler:wiki\"]", &listen);
+    let error = refusal(&place);
+    assert_eq!((error.kind(), error.is_transient()), (ErrorKind::Config, false), "{error}");
+    assert!(error.source().is_none(), "{error}");
+    let [first, second] = error.problems() else { panic!("one for each handler: {error}") };
+    assert!(first.contains("shop") && second.contains("wiki"), "{error}");
+    assert_eq!(error.to_string(), format!("{first}\n{second}"));
+    let released = Launch::new_full(load(&place)).start(drop).err();
+    assert!(matches!(released, Some(LaunchError::Config(texts)) if texts == error.problems()));
+}
+
+#[test]
+fn each_thing_that_an_operator_has_to_mend_has_its_kind() {
+    let place = Place::new();
+    let error = refusal(&place);
+    assert_eq!(error.kind(), ErrorKind::Config, "{error}");
+    assert_eq!(system_error(&error), Some(io::ErrorKind::NotFound), "there is no file yet");
+
+    configure(&place, "hello = true", "");
+    let config = load(&place);
+    std::fs::write(place.path("state"), "").expect("the place is writable");
+    let error = Launch::new_full(config.clone()).spawn(drop).err().expect("`state` is a file");
+    assert_eq!(error.kind(), ErrorKind::StateDir, "{error}");
+    std::fs::remove_file(place.path("state")).expect("the file is there");
+
+    let running = spawn(&place).expect("no network is needed");
+    assert_eq!(refusal(&place).kind(), ErrorKind::AlreadyRunning);
+
+    std::fs::remove_file(place.path("state/main.key")).expect("the start has made a key");
+    let error = running.reconfigure(&config, drop).expect_err("the key is gone");
+    assert_eq!((error.kind(), error.is_transient()), (ErrorKind::Key, false), "{error}");
+}
+
+#[test]
+fn a_notice_prints_as_a_sentence_for_the_operator() {
+    let place = Place::new();
+    configure(&place, "hello = true", "");
+    rustbalance::install_crypto();
+    let mut lines = Vec::new();
+    let launch = Launch::new_full(load(&place));
+    let _running = launch.spawn(|notice| lines.push(notice.to_string())).expect("it starts");
+    let expected = format!("made a new key: {}", place.path("state/main.key").display());
+    assert!(lines.contains(&expected), "{lines:?}");
+    assert_eq!(Notice::Warning("the disk is full".to_owned()).to_string(), "the disk is full");
+}
