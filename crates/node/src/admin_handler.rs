@@ -10,11 +10,15 @@
 //! Compiled with the feature `admin`; otherwise `no_admin_handler.rs` replaces it.
 
 mod dashboard;
+#[path = "lifecycle/upgrade/links.rs"]
 mod links;
 mod probes;
+#[path = "lifecycle/upgrade/ration.rs"]
 mod ration;
+#[path = "lifecycle/upgrade/revocations.rs"]
 mod revocations;
 mod services;
+#[path = "lifecycle/upgrade/take_over.rs"]
 mod upgrade;
 
 use std::net::SocketAddr;

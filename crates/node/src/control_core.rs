@@ -8,7 +8,9 @@
 mod add_onion;
 mod control_port;
 mod controlled_process;
+#[path = "lifecycle/drain.rs"]
 mod drain;
+#[path = "lifecycle/passed_connections.rs"]
 mod passed_connections;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
