@@ -62,7 +62,9 @@ pub fn read_regular_text(path: &Path, bytes_max: u64) -> io::Result<String> {
 pub fn read(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
     let file = open(path)?;
     let is_pipe = file.metadata()?.file_type().is_fifo();
-    let (mut file, mut bytes, mut pauses) = (file.take(bytes_max as u64 + 1), Vec::new(), 0);
+    let mut file = file.take(bytes_max as u64 + 1);
+    let mut bytes = Vec::new();
+    let mut pauses = 0;
     while let Err(error) = file.read_to_end(&mut bytes) {
         if error.kind() != io::ErrorKind::WouldBlock {
             return Err(error);

@@ -2,7 +2,7 @@
 //! `onion` allocates the numbers. `proxy` sends them to backends in tor's form of the PROXY
 //! protocol header (the *PROXY line*). `components` finds the circuit for a number.
 //!
-//! Numbers run from 1 to [`CIRCUIT_NUMBER_MAX`]. The process has one counter, so a number is reused
+//! Numbers run from 1 to `CIRCUIT_NUMBER_MAX`. The process has one counter, so a number is reused
 //! only after all others. For a circuit of an in-process instance, the number is the `serial` of
 //! its [`CircuitId`]. Other circuits arrive through a *listener*, a socket on which another program
 //! brings clients. That program chooses the serial, so such a circuit gets a separate number when a
@@ -13,11 +13,11 @@
 //! reads `0/N` as the circuit with number N, on any instance; see [`id`].
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{LazyLock, MutexGuard};
 
 use crate::limits::{
-    CIRCUIT_NUMBER_MAX, CIRCUIT_NUMBER_UPGRADE_OFFSET, LISTEN_INSTANCE_FIRST, LISTENER_NUMBERS_MAX,
+    CIRCUIT_NUMBER_MAX, CIRCUIT_NUMBER_PROCESS_OFFSET, LISTEN_INSTANCE_FIRST, LISTENER_NUMBERS_MAX,
 };
 use crate::stream::CircuitId;
 use crate::sync::Mutex;
@@ -55,34 +55,30 @@ pub fn peek_next() -> u32 {
     COUNTER.0.load(Ordering::Relaxed) & CIRCUIT_NUMBER_MAX
 }
 
-/// In the new process of an upgrade, move the counter far ahead of the old process's, so that their
-/// numbers do not collide. `old_next` is the old process's [`peek_next`]. Call this before the
-/// first circuit opens.
-pub fn begin_apart_from(old_next: u32) {
-    COUNTER.begin_apart_from(old_next);
+/// Move the counter far ahead of another process's counter, so that their numbers do not collide.
+/// `other_next` is that process's [`peek_next`]. Call this before the first circuit opens.
+pub fn begin_apart_from(other_next: u32) {
+    COUNTER.begin_apart_from(other_next);
 }
 
 /// Returns the number of a circuit. A listener's circuit gets one now if it has none.
 pub fn of(circuit: CircuitId) -> u32 {
-    match circuit.instance < LISTEN_INSTANCE_FIRST {
-        true => circuit.serial,
-        false => listener_numbers().number(circuit, &COUNTER),
+    if circuit.instance < LISTEN_INSTANCE_FIRST {
+        circuit.serial
+    } else {
+        LISTENER_NUMBERS.lock().number(circuit, &COUNTER)
     }
 }
 
-/// Returns the ID `0/number`, by which a command names the circuit with this number. The ID stays
-/// valid across an upgrade.
+/// Returns the ID `0/number`, by which a command names the circuit with this number. The ID does
+/// not depend on the instance, or the process, that carries the circuit.
 pub fn id(number: u32) -> CircuitId {
     CircuitId { instance: 0, serial: number }
 }
 
 /// Returns the circuit with this number, if it is a listener's circuit and still remembered.
 pub fn listener_circuit(number: u32) -> Option<CircuitId> {
-    listener_numbers().circuit(number)
-}
-
-fn listener_numbers() -> MutexGuard<'static, ListenerNumbers> {
-    LISTENER_NUMBERS.lock()
+    LISTENER_NUMBERS.lock().circuit(number)
 }
 
 impl NumberSource {
@@ -96,8 +92,8 @@ impl NumberSource {
         }
     }
 
-    fn begin_apart_from(&self, old_next: u32) {
-        self.0.store(old_next.wrapping_add(CIRCUIT_NUMBER_UPGRADE_OFFSET), Ordering::Relaxed);
+    fn begin_apart_from(&self, other_next: u32) {
+        self.0.store(other_next.wrapping_add(CIRCUIT_NUMBER_PROCESS_OFFSET), Ordering::Relaxed);
     }
 }
 

@@ -74,118 +74,57 @@ impl Drop for OpenGuard {
     }
 }
 
-/// Define two methods for a counter: `$note` increments it, and `$read` returns it.
-macro_rules! counter {
-    ($(#[$doc:meta])* $note:ident, $read:ident, $field:ident) => {
+/// Defines two methods for each entry `note => field`: `note` increments the field, and a method
+/// with the field's name returns it.
+macro_rules! counters {
+    ($($(#[$doc:meta])* $note:ident => $field:ident;)*) => {$(
         $(#[$doc])*
         pub fn $note(&self) {
             self.$field.fetch_add(1, Ordering::Relaxed);
         }
 
         /// Returns the count so far.
-        pub fn $read(&self) -> u64 {
+        pub fn $field(&self) -> u64 {
             self.$field.load(Ordering::Relaxed)
         }
-    };
+    )*};
 }
 
 impl InstanceCounters {
-    counter!(
+    counters! {
         /// Count an INTRODUCE2 that has arrived.
-        note_introduction,
-        introductions_total,
-        introductions_total
-    );
-    counter!(
+        note_introduction => introductions_total;
         /// Count an INTRODUCE2 at an introduction point that was never published.
-        note_introduction_unnamed,
-        introductions_unnamed_total,
-        introductions_unnamed_total
-    );
-    counter!(
+        note_introduction_unnamed => introductions_unnamed_total;
         /// Count an invalid INTRODUCE2.
-        note_introduction_invalid,
-        introductions_invalid_total,
-        introductions_invalid_total
-    );
-    counter!(
+        note_introduction_invalid => introductions_invalid_total;
         /// Count an INTRODUCE2 that came while we had no Tor directory information.
-        note_introduction_no_directory,
-        introductions_no_directory_total,
-        introductions_no_directory_total
-    );
-    counter!(
+        note_introduction_no_directory => introductions_no_directory_total;
         /// Count an INTRODUCE2 on which our own code panicked.
-        note_introduction_panicked,
-        introductions_panicked_total,
-        introductions_panicked_total
-    );
-    counter!(
+        note_introduction_panicked => introductions_panicked_total;
         /// Count a refused replay.
-        note_replay_refused,
-        replays_refused_total,
-        replays_refused_total
-    );
-    counter!(
+        note_replay_refused => replays_refused_total;
         /// Count a request that was dropped because there was no room.
-        note_queue_full,
-        queue_full_total,
-        queue_full_total
-    );
-    counter!(
+        note_queue_full => queue_full_total;
         /// Count a request that was handed to another core.
-        note_handed_off,
-        handed_off_total,
-        handed_off_total
-    );
-    counter!(
+        note_handed_off => handed_off_total;
         /// Count a request that was handed to another node of the cluster.
-        note_handed_to_nodes,
-        handed_to_nodes_total,
-        handed_to_nodes_total
-    );
-    counter!(
+        note_handed_to_nodes => handed_to_nodes_total;
         /// Count a request that was handed to another node because every local core was full.
-        note_handed_for_room,
-        handed_for_room_total,
-        handed_for_room_total
-    );
-    counter!(
+        note_handed_for_room => handed_for_room_total;
         /// Count a rendezvous that was built.
-        note_rendezvous,
-        rendezvous_total,
-        rendezvous_total
-    );
-    counter!(
+        note_rendezvous => rendezvous_total;
         /// Count a rendezvous that could not be built.
-        note_rendezvous_failed,
-        rendezvous_failed_total,
-        rendezvous_failed_total
-    );
-    counter!(
+        note_rendezvous_failed => rendezvous_failed_total;
         /// Count a rendezvous that was never begun because circuit creation was throttled.
-        note_rendezvous_braked,
-        rendezvous_braked_total,
-        rendezvous_braked_total
-    );
-    counter!(
+        note_rendezvous_braked => rendezvous_braked_total;
         /// Count a rendezvous that was given up for a newer one.
-        note_rendezvous_given_up,
-        rendezvous_given_up_total,
-        rendezvous_given_up_total
-    );
-    counter!(
+        note_rendezvous_given_up => rendezvous_given_up_total;
         /// Count a rendezvous that was closed for being idle.
-        note_rendezvous_idle_closed,
-        rendezvous_idle_closed_total,
-        rendezvous_idle_closed_total
-    );
-    counter!(
+        note_rendezvous_idle_closed => rendezvous_idle_closed_total;
         /// Count a refused stream.
-        note_stream_refused,
-        streams_refused_total,
-        streams_refused_total
-    );
+        note_stream_refused => streams_refused_total;
+    }
 
     /// Count a new rendezvous as open until the returned guard is dropped.
     #[must_use]
@@ -255,11 +194,13 @@ impl InstanceCounters {
     }
 
     /// Count payload bytes from a client.
+    #[inline]
     pub fn add_bytes_in(&self, bytes: usize) {
         self.bytes_in_total.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Count payload bytes to a client.
+    #[inline]
     pub fn add_bytes_out(&self, bytes: usize) {
         self.bytes_out_total.fetch_add(bytes as u64, Ordering::Relaxed);
     }

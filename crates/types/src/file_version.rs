@@ -29,9 +29,10 @@ struct StatedVersion {
 /// # Errors
 /// An error that [`is_later`] recognises.
 pub fn check(version: u64) -> io::Result<()> {
-    match version > VERSION {
-        true => Err(io::Error::new(io::ErrorKind::InvalidData, LaterVersion(version))),
-        false => Ok(()),
+    if version > VERSION {
+        Err(io::Error::new(io::ErrorKind::InvalidData, LaterVersion(version)))
+    } else {
+        Ok(())
     }
 }
 
@@ -65,8 +66,8 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// [`whole_file::replace`] for a JSON file. The version on disk is checked first: during an upgrade
-/// that then failed, a later release may have rewritten the file.
+/// [`whole_file::replace`] for a JSON file. The version on disk is checked first, because a process
+/// of a later release may have rewritten the file since it was read.
 ///
 /// # Errors
 /// The system's error, or as [`check`].

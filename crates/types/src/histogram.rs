@@ -93,7 +93,7 @@ impl Percentiles {
     }
 
     /// Formats one of the two values: `<20 ms`, `<2 s` or `>30 s`.
-    pub fn bound_text(bound_ms: Option<u64>) -> String {
+    fn bound_text(bound_ms: Option<u64>) -> String {
         match bound_ms {
             Some(ms @ ..1000) => format!("<{ms} ms"),
             Some(ms) => format!("<{} s", ms / 1000),

@@ -45,13 +45,14 @@ pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
 
 /// The largest circuit number. Scripts that read the number from tor's PROXY protocol header use
 /// signed 32-bit integers.
-pub const CIRCUIT_NUMBER_MAX: u32 = (1 << 31) - 1;
+pub(crate) const CIRCUIT_NUMBER_MAX: u32 = (1 << 31) - 1;
 
-/// In an upgrade, the new process starts its circuit numbers this far ahead of the old process.
-/// Even under a flood the old process needs a day to open this many circuits. A larger offset would
-/// make the numbers wrap around sooner; with this one they do so at the eighth upgrade. Numbers
-/// should rarely be reused, because a front end may still ban the number of an earlier circuit.
-pub(crate) const CIRCUIT_NUMBER_UPGRADE_OFFSET: u32 = 1 << 28;
+/// A process that continues another one's service starts its circuit numbers this far ahead. Even
+/// under a flood the other process needs a day to open this many circuits. A larger offset would
+/// make the numbers wrap around sooner; with this one they do so after eight such changes of
+/// process. Numbers should rarely be reused, because a front end may still ban the number of an
+/// earlier circuit.
+pub(crate) const CIRCUIT_NUMBER_PROCESS_OFFSET: u32 = 1 << 28;
 
 /// How many circuits of listeners have their numbers remembered, at about 50 bytes each.
 pub(crate) const LISTENER_NUMBERS_MAX: usize = 131_072;
@@ -112,4 +113,4 @@ const _: () = assert!(POINT_LINGER_SECONDS >= DESCRIPTOR_LIFETIME_MINUTES as u64
 const _: () = assert!(RELAY_BUFFER_BYTES >= 498);
 // The largest number is also the mask of the counter.
 const _: () = assert!((CIRCUIT_NUMBER_MAX + 1).is_power_of_two());
-const _: () = assert!(CIRCUIT_NUMBER_UPGRADE_OFFSET <= CIRCUIT_NUMBER_MAX / 2);
+const _: () = assert!(CIRCUIT_NUMBER_PROCESS_OFFSET <= CIRCUIT_NUMBER_MAX / 2);

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::clock;
@@ -38,13 +38,13 @@ pub enum LevelRefused {
     /// There is no log book.
     #[error("the program that embeds RustBalance gives no access to its log")]
     NoLogBook,
-    /// The directives are wrong.
+    /// The filter directives cannot be parsed.
     #[error(
         "{reason}; write off, error, warn, info or debug, and TARGET=LEVEL for parts of the \
          program, as in info,rustbalance=debug"
     )]
     Directives {
-        /// What is wrong with them.
+        /// The mistake in the directives.
         reason: String,
     },
 }
@@ -58,7 +58,7 @@ pub struct Entry {
     pub at: SystemTime,
     /// Its severity.
     pub level: tracing::Level,
-    /// The service that it is about, if it is about one.
+    /// The name of the service that the event concerns, if any.
     pub service: Option<String>,
     /// The message, with onion addresses, relays and client circuits redacted.
     pub text: String,
@@ -85,10 +85,6 @@ impl Entries {
         Entries { list: Mutex::new(List { newest: 0, entries: VecDeque::new() }) }
     }
 
-    fn list(&self) -> MutexGuard<'_, List> {
-        self.list.lock()
-    }
-
     /// Add an event with the current time, and redact identifying values in its text. Events at
     /// `debug` and `trace` level are ignored, because they may show such values on purpose.
     pub fn add(&self, level: tracing::Level, service: Option<String>, text: &str) {
@@ -97,7 +93,7 @@ impl Entries {
         }
         let text = scrub(text);
         let text = text[..text.floor_char_boundary(limits::EVENT_TEXT_BYTES_MAX)].to_owned();
-        let mut list = self.list();
+        let mut list = self.list.lock();
         list.newest += 1;
         let entry = Entry { number: list.newest, at: clock::wall(), level, service, text };
         if list.entries.len() >= limits::EVENTS_MAX {
@@ -108,7 +104,7 @@ impl Entries {
 
     /// Returns the entries whose number is above `number`, the oldest first.
     pub fn after(&self, number: u64) -> Vec<Arc<Entry>> {
-        let list = self.list();
+        let list = self.list.lock();
         let newer = usize::try_from(list.newest.saturating_sub(number)).unwrap_or(usize::MAX);
         let older = list.entries.len().saturating_sub(newer);
         list.entries.iter().skip(older).map(Arc::clone).collect()

@@ -17,8 +17,8 @@ pub fn is_mount_point(path: &Path) -> bool {
     mount_of(path).is_some_and(|(point, _)| path.canonicalize().is_ok_and(|real| real == point))
 }
 
-/// Returns the root of the mount that has `path`: the file or directory of its file system that is
-/// mounted. That is `/`, except for a bind mount.
+/// Returns the root of the mount that contains `path`, as a path within the mounted file system.
+/// The root is `/`, except for a bind mount.
 pub fn root_of(path: &Path) -> Option<String> {
     mount_of(path).map(|(_, root)| root)
 }
@@ -28,16 +28,18 @@ pub fn is_read_only(path: &Path) -> bool {
     statvfs(path).is_ok_and(|mount| mount.flags().contains(FsFlags::ST_RDONLY))
 }
 
-/// Returns the mount point and the root of the mount that has `path`.
+/// Returns the mount point and the root of the mount that contains `path`.
 fn mount_of(path: &Path) -> Option<(PathBuf, String)> {
     let table = bounded_file::read(Path::new(TABLE), TABLE_BYTES_MAX).ok()?;
     find(&String::from_utf8_lossy(&table), &path.canonicalize().ok()?)
 }
 
-/// Finds the mount that has the path `real`, which contains no link. The fourth field of a line is
-/// the root, and the fifth is the mount point. A later line covers an earlier one.
+/// Finds the mount that contains the path `real`, which must have no symbolic link. The fourth
+/// field of a line is the root, and the fifth is the mount point. A later line covers an earlier
+/// one.
 fn find(table: &str, real: &Path) -> Option<(PathBuf, String)> {
     real.ancestors().find_map(|point| {
+        // The table has octal escapes for backslashes and white space.
         let escaped = point.to_string_lossy().replace('\\', "\\134").replace(' ', "\\040");
         let escaped = escaped.replace('\t', "\\011").replace('\n', "\\012");
         table.lines().rev().find_map(|line| {

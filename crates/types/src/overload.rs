@@ -24,11 +24,12 @@ impl Shortage {
     /// so scale small counts up first.
     pub fn of(used: u64, max: u64, scarce_percent: u64) -> Option<Shortage> {
         let above = |percent: u64| used / 100 >= max / 10_000 * percent;
-        match () {
-            () if above(100) => Some(Shortage::Full),
-            () if above(scarce_percent) => Some(Shortage::Scarce),
-            () if above(limits::SHORT_PERCENT) => Some(Shortage::Short),
-            () => None,
+        if above(100) {
+            Some(Shortage::Full)
+        } else if above(scarce_percent) {
+            Some(Shortage::Scarce)
+        } else {
+            above(limits::SHORT_PERCENT).then_some(Shortage::Short)
         }
     }
 }
@@ -42,6 +43,7 @@ pub fn set_scarce(scarce: bool) {
 }
 
 /// Whether memory is scarce.
+#[inline]
 pub fn is_scarce() -> bool {
     SCARCE.load(Ordering::Relaxed)
 }
@@ -49,11 +51,11 @@ pub fn is_scarce() -> bool {
 /// Why a circuit was closed to make room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClosedFor {
-    /// It never had a stream.
+    /// The circuit never had a stream.
     Unused,
-    /// All its streams had ended.
+    /// All streams of the circuit had ended.
     Idle,
-    /// It held the most bytes.
+    /// The circuit held the most bytes.
     Bytes,
 }
 

@@ -53,7 +53,8 @@ const ED_IDENTITY_CHARS: usize = 43;
 /// IPv6 address that stands for a client's circuit. A nickname or an `at ADDRESS` that follows a
 /// relay's identity is redacted with it.
 pub fn scrub(text: &str) -> Cow<'_, str> {
-    let (mut out, mut rest) = (String::new(), text);
+    let mut out = String::new();
+    let mut rest = text;
     let mut is_scrubbed = false;
     while let Some(first) = rest.chars().next() {
         let in_word = |c: char| c.is_ascii_alphanumeric();

@@ -18,7 +18,6 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use crate::clock;
@@ -73,13 +72,11 @@ impl Repeats {
     /// As [`Self::say`], with the current time as an argument.
     pub fn say_at(&self, now: Instant) -> Option<LeftOut> {
         let mut logged = self.logged.lock();
-        match &mut *logged {
-            Some(logged) => allow_repeat(logged, now),
-            never => {
-                *never = Some(LastLogged { at: now, left_out: 0 });
-                Some(LeftOut(0))
-            }
+        if let Some(logged) = &mut *logged {
+            return allow_repeat(logged, now);
         }
+        *logged = Some(LastLogged { at: now, left_out: 0 });
+        Some(LeftOut(0))
     }
 }
 
@@ -104,13 +101,9 @@ pub struct Causes {
 }
 
 impl Causes {
-    fn list(&self) -> MutexGuard<'_, HashMap<String, LastLogged>> {
-        self.logged.lock()
-    }
-
     /// As [`Repeats::say_at`], for the cause with this name.
     pub fn say(&self, cause: &str, now: Instant) -> Option<LeftOut> {
-        let mut list = self.list();
+        let mut list = self.logged.lock();
         if let Some(logged) = list.get_mut(cause) {
             return allow_repeat(logged, now);
         }
@@ -127,7 +120,7 @@ impl Causes {
     /// those among them that have had warnings suppressed since, with the count.
     pub fn take_quiet(&self, now: Instant) -> Vec<(String, LeftOut)> {
         let mut quiet = Vec::new();
-        self.list().retain(|cause, logged| {
+        self.logged.lock().retain(|cause, logged| {
             let is_over = now.saturating_duration_since(logged.at) >= QUIET_TIME;
             if is_over && logged.left_out > 0 {
                 quiet.push((cause.clone(), LeftOut(logged.left_out)));
@@ -183,7 +176,7 @@ mod tests {
             let now = start + Duration::from_millis(number);
             assert!(causes.say(&number.to_string(), now).is_some());
         }
-        assert_eq!(causes.list().len(), limits::REPEAT_CAUSES_MAX);
-        assert!(!causes.list().contains_key("0"));
+        assert_eq!(causes.logged.lock().len(), limits::REPEAT_CAUSES_MAX);
+        assert!(!causes.logged.lock().contains_key("0"));
     }
 }

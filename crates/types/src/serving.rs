@@ -1,11 +1,12 @@
-//! The answer to one question: does a new client get through here?
+//! The types that report whether a service can serve a new client, in this process.
 //!
-//! A client needs each [`ServingStep`] in turn. The answer names the first step that fails, and the
-//! cause. `rustbalance_policy::serving` computes the answer for each service and port. Readiness,
-//! the status, the metrics and the cluster's choices all read that one answer.
+//! A client needs each [`ServingStep`] in turn. A [`ServingStatus`] names the first step that
+//! fails, and the cause. `rustbalance_policy::serving` computes it for each service and port.
+//! Readiness, the status, the metrics and the cluster all use that one result.
 //!
-//! Silence, time-outs and load are no input. So clients can change the answer in one way only: by a
-//! flood that keeps memory short, although the circuits that hold the most are closed.
+//! A silent backend, a time-out or a high load does not count as a failure, because clients can
+//! cause these. The only failure that clients can cause is a flood that keeps memory short even
+//! while the largest circuits are being closed.
 
 use std::fmt;
 
@@ -61,7 +62,7 @@ pub struct ServingStatus {
     pub cause: Option<String>,
     /// When `level` or `step` last changed (RFC 3339, UTC).
     pub since: Option<String>,
-    /// The answer for each of a service's ports. Empty for a process and for a Tor stack.
+    /// The same for each of a service's ports. Empty for a process and for a Tor stack.
     pub ports: Vec<PortServingStatus>,
 }
 

@@ -38,7 +38,7 @@ const FORMAT: u32 = 1;
 /// Why a state directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StateDirError {
-    /// It cannot be made or read.
+    /// The directory, or a file in it, cannot be created or used.
     #[error(
         "cannot {action} {path}: {source}; give this user access, or choose another directory \
          with --state-dir or state_dir"
@@ -52,13 +52,13 @@ pub enum StateDirError {
         #[source]
         source: std::io::Error,
     },
-    /// It is not a directory.
+    /// The path is not a directory.
     #[error("state_dir {path} is not a directory; name another one")]
     NotADirectory {
         /// The path.
         path: PathBuf,
     },
-    /// Others can read or write it.
+    /// Other users can read or write the directory.
     #[error(
         "state_dir {path} is open to other users (mode {mode:03o}); {fix}",
         path = .path.display(), fix = mode_fix(.path, *.mode)
@@ -69,7 +69,7 @@ pub enum StateDirError {
         /// Its permission bits.
         mode: u32,
     },
-    /// It belongs to another user.
+    /// The directory belongs to another user.
     #[error(
         "state_dir {path} belongs to another user (uid {owner}); {fix}",
         path = .path.display(), fix = owner_fix(.path, *.owner, *.us)
@@ -95,7 +95,7 @@ pub enum StateDirError {
         /// Free inodes on the file system.
         files: u64,
     },
-    /// Another process uses it.
+    /// Another process has locked the directory.
     #[error(
         "state_dir {path} is in use by another RustBalance; stop it, or name another state_dir"
     )]
@@ -103,7 +103,7 @@ pub enum StateDirError {
         /// The path.
         path: PathBuf,
     },
-    /// A newer version wrote it, or its file `format` is damaged.
+    /// A newer version wrote the directory, or its file `format` is damaged.
     #[error("{}", format_problem(.path, .found))]
     Newer {
         /// The path.
@@ -111,6 +111,12 @@ pub enum StateDirError {
         /// The format found.
         found: String,
     },
+}
+
+/// Returns a function that converts the system's error of this `action` on `path`.
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> StateDirError {
+    let path = path.to_owned();
+    move |source| StateDirError::Io { action, path, source }
 }
 
 /// Returns the advice for a directory that belongs to another user. Root is not advised to `chown`
@@ -182,16 +188,12 @@ impl StateDir {
     /// # Errors
     /// [`StateDirError`].
     pub fn check(path: &Path) -> Result<(), StateDirError> {
-        let io = |action, path: &Path| {
-            let path = path.to_owned();
-            move |source| StateDirError::Io { action, path, source }
-        };
         let metadata = match std::fs::metadata(path) {
             Ok(metadata) => metadata,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return check_can_be_made(path);
             }
-            Err(error) => return Err(io("read", path)(error)),
+            Err(error) => return Err(io_error("read", path)(error)),
         };
         if !metadata.is_dir() {
             return Err(StateDirError::NotADirectory { path: path.to_owned() });
@@ -216,34 +218,29 @@ impl StateDir {
     /// # Errors
     /// [`StateDirError`]; a directory that was refused is left as it was.
     pub fn take(path: &Path) -> Result<StateDir, StateDirError> {
-        let io = |action, path: &Path| {
-            let path = path.to_owned();
-            move |source| StateDirError::Io { action, path, source }
-        };
         Self::check(path)?;
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(path)
-            .map_err(io("make", path))?;
+            .map_err(io_error("make", path))?;
         Self::check(path)?;
         let state_dir = StateDir { path: path.to_owned(), lock: open_lock(path)? };
         state_dir.lock()?;
         trusted_group::adopt_arti_files(&path.join("arti"))
-            .map_err(|(file, source)| io("take over", &file)(source))?;
+            .map_err(|(file, source)| io_error("take over", &file)(source))?;
         let format = path.join("format");
         if !format.metadata().is_ok_and(|file| file.len() > 0) {
             match whole_file::replace(&format, format!("{FORMAT}\n").as_bytes()) {
                 // An empty file counts as this format, so it may stay.
                 Err(error) if is_lack_of_room(&error) && format.exists() => {}
-                written => written.map_err(io("write", &format))?,
+                written => written.map_err(io_error("write", &format))?,
             }
         }
         Ok(state_dir)
     }
 
-    /// Open a directory without locking it, while another process holds the lock. The new process
-    /// of an upgrade starts in this way.
+    /// Open a directory without locking it, while another process holds the lock.
     ///
     /// # Errors
     /// [`StateDirError`].
@@ -260,9 +257,8 @@ impl StateDir {
         match self.lock.try_lock() {
             Ok(()) => Ok(()),
             Err(TryLockError::WouldBlock) => Err(StateDirError::InUse { path: self.path.clone() }),
-            Err(TryLockError::Error(source)) => {
-                let path = self.path.join("lock");
-                Err(StateDirError::Io { action: "lock", path, source })
+            Err(TryLockError::Error(error)) => {
+                Err(io_error("lock", &self.path.join("lock"))(error))
             }
         }
     }
@@ -288,11 +284,7 @@ impl StateDir {
     /// # Errors
     /// [`StateDirError::Io`].
     pub fn give_up(&self) -> Result<(), StateDirError> {
-        self.lock.unlock().map_err(|source| StateDirError::Io {
-            action: "unlock",
-            path: self.path.join("lock"),
-            source,
-        })
+        self.lock.unlock().map_err(io_error("unlock", &self.path.join("lock")))
     }
 
     /// The directory.
@@ -340,11 +332,8 @@ fn check_can_be_made(path: &Path) -> Result<(), StateDirError> {
 /// existing ancestor.
 fn check_writable(path: &Path, existing: &Path) -> Result<(), StateDirError> {
     let action = if path == existing { "write to" } else { "make" };
-    access(existing, AccessFlags::W_OK | AccessFlags::X_OK).map_err(|error| StateDirError::Io {
-        action,
-        path: path.to_owned(),
-        source: error.into(),
-    })
+    let allowed = access(existing, AccessFlags::W_OK | AccessFlags::X_OK);
+    allowed.map_err(std::io::Error::from).map_err(io_error(action, path))
 }
 
 /// Check that there is room for a first start. The arguments are those of [`check_writable`].

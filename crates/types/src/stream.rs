@@ -57,7 +57,8 @@ impl CircuitId {
     /// The circuit's source address in a PROXY header, within C tor's `fc00:dead:beef:4dad::/64`.
     pub fn address(self) -> Ipv6Addr {
         let [a, b, c, d] = CIRCUIT_PREFIX;
-        let (high, low) = ((self.serial >> 16) as u16, self.serial as u16);
+        let high = (self.serial >> 16) as u16;
+        let low = self.serial as u16;
         Ipv6Addr::new(a, b, c, d, 0, self.instance, high, low)
     }
 

@@ -1,4 +1,5 @@
-//! The group of the setting `trusted_group`, and what it changes in the checks of permissions.
+//! Holds the group ID of the setting `trusted_group`, which relaxes the checks of permissions on
+//! key files and on the state directory.
 //!
 //! Without that setting, only this user and root may have access to the keys and the state.
 //! Kubernetes cannot make such a volume without root: it gives the volume to a group (`fsGroup`),
@@ -68,16 +69,18 @@ pub fn is_volume(path: &Path) -> bool {
     get().is_some() && is_open_volume(path)
 }
 
-/// Returns the end of a refusal of `path`: the setting with which this user could accept it. The
-/// text is empty if there is none.
+/// Returns the text to append to an error about the permissions of `path`. The text names the value
+/// of `trusted_group` with which `path` would be accepted. It is empty if no value helps.
 pub fn advice(path: &Path) -> String {
     let Ok(file) = path.metadata() else { return String::new() };
     let is_open = is_open_volume(path);
     let passes_group_on = file.mode() & SET_GROUP_ID != 0;
+    // New files in an open volume get our own group, unless the directory passes its group on.
     let group = if is_open && !passes_group_on { getegid() } else { Gid::from_raw(file.gid()) };
     let is_member = group == getegid() || getgroups().is_ok_and(|ours| ours.contains(&group));
     let is_for_group = file.mode() & GROUP_BITS != 0 && file.mode() & OTHERS_WRITE == 0;
-    let helps = is_member && (is_open || is_for_group) && get() != Some(group.as_raw());
+    let is_trusted_already = get() == Some(group.as_raw());
+    let helps = is_member && (is_open || is_for_group) && !is_trusted_already;
     if !helps || geteuid().is_root() {
         return String::new();
     }
