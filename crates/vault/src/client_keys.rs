@@ -308,9 +308,12 @@ fn read_file(name: String, path: &Path) -> Result<ClientFile, ClientFileCause> {
     // The file may hold a private key by mistake, so it is read as a secret.
     let bytes = secret::read(file, CLIENT_FILE_BYTES_MAX).map_err(ClientFileCause::Read)?;
     let text = Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned());
-    let key = text.parse().map_err(|error| match bytes.len() < CLIENT_FILE_BYTES_MAX {
-        true => ClientFileCause::Key(error),
-        false => ClientFileCause::TooLarge,
+    let key = text.parse().map_err(|error| {
+        if bytes.len() < CLIENT_FILE_BYTES_MAX {
+            ClientFileCause::Key(error)
+        } else {
+            ClientFileCause::TooLarge
+        }
     })?;
     let cleaned = as_tor_reads(&text);
     let is_loaded_by_tor = !name.is_empty() && cleaned.is_ascii() && cleaned.contains(':');

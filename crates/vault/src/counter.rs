@@ -7,11 +7,8 @@
 //! same counters as C tor. The cipher is implemented here, because arti's implementation
 //! (`AesOpeKey`) needs the blinded secret key itself, and cannot be built from the digest.
 
-use std::fmt;
-
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::Digest as _;
-use rustbalance_types::redact::REDACTED;
 use tor_llcrypto::cipher::aes::Aes256Ctr;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
@@ -65,7 +62,8 @@ impl CounterKey {
         let steps = u64::from(seconds.saturating_add(1));
         let mut cipher = Aes256Ctr::new(self.0.expose().into(), &[0; 16].into());
         let mut stream = Zeroizing::new([0_u8; CHUNK_BYTES]);
-        let (mut counter, mut bytes_left) = (steps, steps * 2);
+        let mut counter = steps;
+        let mut bytes_left = steps * 2;
         while bytes_left > 0 {
             let length = usize::try_from(bytes_left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
             let chunk = &mut stream[..length];
@@ -76,12 +74,6 @@ impl CounterKey {
             bytes_left -= length as u64;
         }
         counter
-    }
-}
-
-impl fmt::Debug for CounterKey {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(REDACTED)
     }
 }
 

@@ -173,7 +173,7 @@ impl Window {
         Window::starting(self.period(index), u32::try_from(last.checked_sub(first)?).ok()?)
     }
 
-    /// All its periods.
+    /// Returns the window's periods, in order.
     pub fn periods(self) -> impl Iterator<Item = TimePeriod> {
         (0..self.periods).map(move |index| self.period(index))
     }
@@ -212,7 +212,8 @@ impl Window {
     /// Returns the position of `period` in the window. The two may differ in their offset (the
     /// start of period 0), because key derivation does not use the offset.
     fn index(self, period: TimePeriod) -> Result<u32, NoCredentials> {
-        let (ours, theirs) = (self.first.length().as_minutes(), period.length().as_minutes());
+        let ours = self.first.length().as_minutes();
+        let theirs = period.length().as_minutes();
         if ours != theirs {
             return Err(NoCredentials::Length { ours, theirs });
         }
@@ -336,8 +337,10 @@ impl Credentials {
             let bytes = header[at..].first_chunk().expect("it is within the header");
             u32::from_be_bytes(*bytes)
         };
+        let minutes = number(60);
+        let offset = number(64);
         let first = u64::from(number(68)) << 32 | u64::from(number(72));
-        let (minutes, offset, periods) = (number(60), number(64), number(76));
+        let periods = number(76);
         let out_of_range = CredentialsError::Damaged("a number is out of range");
         if minutes > PERIOD_MINUTES_MAX || first >= u64::from(u32::MAX) {
             return Err(out_of_range);

@@ -71,7 +71,7 @@ pub enum KeyFormatError {
     /// PEM without an Ed25519 private key.
     #[error("the PEM file holds no Ed25519 private key in PKCS#8 ({reason}); give another file")]
     Pem {
-        /// What was found instead. Contains no key material.
+        /// Describes what was found instead. Contains no key material.
         reason: String,
     },
 }
@@ -170,14 +170,14 @@ pub enum KeyError {
     /// An operation on the file or its directory has failed.
     #[error("key {path}: cannot {action}: {source}; {fix}", path = .path.display())]
     Io {
-        /// What was attempted.
+        /// The action that failed.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
         /// The error of that operation.
         #[source]
         source: std::io::Error,
-        /// What to do.
+        /// Advice for the operator.
         fix: &'static str,
     },
     /// The path names something other than a regular file, such as a directory or a pipe.
@@ -197,10 +197,10 @@ pub enum KeyError {
     Exposed {
         /// The key file.
         path: PathBuf,
-        /// What is wrong with the file or with a directory above it.
+        /// The objection to the file, or to a directory above it.
         #[source]
         source: fs_mistrust::Error,
-        /// What to do.
+        /// Advice for the operator.
         fix: String,
     },
     /// The contents are not a valid master key.
@@ -208,7 +208,7 @@ pub enum KeyError {
     Format {
         /// The key file.
         path: PathBuf,
-        /// What is wrong.
+        /// The mistake in the contents.
         #[source]
         source: KeyFormatError,
     },
@@ -235,7 +235,7 @@ pub enum KeyError {
     Credentials {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The mistake in the contents.
         #[source]
         source: CredentialsError,
     },

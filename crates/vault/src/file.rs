@@ -119,9 +119,7 @@ pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
         _ => failed("link the new file to this name", source),
     })?;
     drop(temporary);
-    File::open(&directory)
-        .and_then(|directory| directory.sync_all())
-        .map_err(|source| failed("sync its directory to the disk", source))
+    whole_file::sync_name(path).map_err(|source| failed("sync its directory to the disk", source))
 }
 
 /// Returns the path of the file that holds the onion address of the keys in the file `sealed`. A

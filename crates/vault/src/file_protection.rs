@@ -30,7 +30,7 @@ const OTHERS_WRITE: u32 = 0o022;
 /// The sticky bit. In a directory that has it, only a file's owner may replace the file.
 const STICKY: u32 = 0o1000;
 
-/// What keeps other users from reading a key file and from replacing it.
+/// The mechanism that keeps other users from reading a key file and from replacing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileProtection {
     /// The permissions of the file, and those of every directory above it.
@@ -195,9 +195,10 @@ pub(crate) fn inspect(
     };
     let our_user = nix::unistd::geteuid().as_raw();
     let credentials_dir = credentials_dir.and_then(|dir| dir.canonicalize().ok());
-    let run_device = match directory == Path::new(DOCKER_SECRETS) {
-        true => Some(Path::new("/run").metadata()?.dev()),
-        false => None,
+    let run_device = if directory == Path::new(DOCKER_SECRETS) {
+        Some(Path::new("/run").metadata()?.dev())
+    } else {
+        None
     };
     Ok(Facts {
         our_user,

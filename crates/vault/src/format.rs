@@ -69,10 +69,12 @@ pub fn parse(bytes: &[u8]) -> Result<(Secret, KeyFormat), KeyFormatError> {
 
 /// Returns the error for a file that is not a key, from its first `bytes` and its `length`.
 pub(crate) fn not_a_key_error(bytes: &[u8], length: usize) -> KeyFormatError {
-    match () {
-        () if bytes.starts_with(CREDENTIALS_MAGIC) => KeyFormatError::Credentials,
-        () if is_sealed(bytes) => KeyFormatError::Sealed,
-        () => KeyFormatError::Unknown { bytes: length },
+    if bytes.starts_with(CREDENTIALS_MAGIC) {
+        KeyFormatError::Credentials
+    } else if is_sealed(bytes) {
+        KeyFormatError::Sealed
+    } else {
+        KeyFormatError::Unknown { bytes: length }
     }
 }
 

@@ -64,7 +64,8 @@ pub struct Unlocked {
 impl Statement for NodeGrant {
     fn message(&self) -> Vec<u8> {
         let flags = [u8::from(self.kind == KeysKind::Master), u8::from(self.is_strict)];
-        let (label, address) = (b"rustbalance node grant 1\n", self.address.to_string());
+        let label = b"rustbalance node grant 1\n";
+        let address = self.address.to_string();
         [&label[..], &self.machine, &flags, &self.at_ms.to_be_bytes(), address.as_bytes()].concat()
     }
 }
@@ -98,7 +99,8 @@ impl<T: Statement> MasterSigned<T> {
 /// (`rustbalance cluster approve CODE`). The code is 80 bits of a digest of the node's identity,
 /// the public key in its request, and its network address.
 pub fn approval_code(machine: &[u8; 32], key: &[u8; 32], address: SocketAddr) -> String {
-    let (label, address) = (b"rustbalance approval 1\n", address.to_string());
+    let label = b"rustbalance approval 1\n";
+    let address = address.to_string();
     let digest = Sha3_256::digest([&label[..], machine, key, address.as_bytes()].concat());
     let groups = digest[..10].chunks(2).map(|pair| format!("{:02x}{:02x}", pair[0], pair[1]));
     groups.collect::<Vec<_>>().join("-")

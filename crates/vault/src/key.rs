@@ -12,8 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::address::OnionAddress;
 use crate::error::{KeyError, KeyFormatError};
-pub use crate::expanded_key::Secret;
-use crate::expanded_key::keypair;
+use crate::expanded_key::{Secret, keypair};
 use crate::file_protection::FileProtection;
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::memory::Protection;

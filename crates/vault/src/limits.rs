@@ -31,14 +31,12 @@ pub const KEY_FILE_BYTES_MAX: usize = 4096;
 /// credentials of four periods finds no copy of a blinded key's nonce prefix in memory
 /// (`vault::tests::memory`). Without the overwriting it finds six.
 pub const SECRET_STACK_BYTES: usize = 128 << 10;
-/// Maximum size of the decrypted keys that the old process hands to the new one in an upgrade. They
-/// take 1.2 MB for a service with a year's credentials, and 200 bytes for a service with its master
-/// key.
+/// Maximum size of the decrypted keys that a process exports to another process. They take 1.2 MB
+/// for a service with a year's credentials, and 200 bytes for a service with its master key.
 pub const SHARED_BYTES_MAX: usize = 128 << 20;
-/// In an upgrade, the old process hands the decrypted keys over in an in-memory file. Without
-/// memfd_secret(2), the old process keeps that file out of swap (mlock(2)) for this long. The new
-/// process reads the keys right after its configuration. If the new process is slower than this,
-/// the keys can be swapped out.
+/// Decrypted keys are exported in an in-memory file. Without memfd_secret(2), the exporting process
+/// keeps that file out of swap (mlock(2)) for this long. The importing process reads the keys right
+/// after its configuration. If that takes longer, the keys can be swapped out.
 pub(crate) const SHARED_SECONDS_MAX: u64 = 60;
 
 // Requests for a certificate.

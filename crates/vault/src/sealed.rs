@@ -114,9 +114,10 @@ impl Opener {
     /// [`SealedError::NoPassphrase`], [`SealedError::NoIdentity`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Opener, SealedError> {
         let is_identity = |line: &[u8]| line.starts_with(b"AGE-SECRET-KEY-");
-        match bytes.split(|byte| *byte == b'\n').any(is_identity) {
-            true => Opener::identities(bytes),
-            false => Passphrase::from_bytes(bytes).map(Opener::Passphrase),
+        if bytes.split(|byte| *byte == b'\n').any(is_identity) {
+            Opener::identities(bytes)
+        } else {
+            Passphrase::from_bytes(bytes).map(Opener::Passphrase)
         }
     }
 
@@ -127,9 +128,10 @@ impl Opener {
     pub fn identities(bytes: &[u8]) -> Result<Opener, SealedError> {
         let file = IdentityFile::from_buffer(bytes).map_err(|_| SealedError::NoIdentity)?;
         let identities = file.into_identities().map_err(|_| SealedError::NoIdentity)?;
-        match identities.is_empty() {
-            true => Err(SealedError::NoIdentity),
-            false => Ok(Opener::Identities(identities)),
+        if identities.is_empty() {
+            Err(SealedError::NoIdentity)
+        } else {
+            Ok(Opener::Identities(identities))
         }
     }
 

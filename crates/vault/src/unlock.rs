@@ -11,14 +11,14 @@
 //! A plain file is simply parsed. For a sealed file, the first of these cases applies:
 //!
 //! 1. A file with the same bytes is open already, and the keys are not locked: its keys are shared.
-//! 2. The old process of an upgrade has handed over the decrypted contents: they are parsed.
+//! 2. Another process has exported the decrypted contents to this one: they are parsed.
 //! 3. The keys are locked, or no passphrase or identity is available: it is [`Found::Sealed`].
 //! 4. It is decrypted, with a passphrase or identity that was given, typed or read from a file.
 //!
 //! A process has one [`Unlocker`]. It runs on the calling thread, which must not be one that serves
 //! clients. A typed or supplied passphrase is kept for the other services' files until the process
-//! has started, and then wiped. In an upgrade the new process gets the decrypted contents through a
-//! file descriptor ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
+//! has started, and then wiped. The decrypted contents can be exported through a file descriptor
+//! ([`Unlocker::hand_over`]), so that another process needs no passphrase.
 
 #[cfg(feature = "cluster")]
 pub mod cluster_keys;
@@ -85,7 +85,7 @@ pub struct Unlocker {
     passphrase: Mutex<Option<Passphrase>>,
     /// Keys that are in use, by the digest of their sealed file.
     opened: Mutex<Vec<(SealedDigest, Weak<ServiceKeys>)>>,
-    /// Decrypted contents from the old process of an upgrade, by the digest of the sealed file.
+    /// Decrypted contents from another process, by the digest of the sealed file.
     inherited: Mutex<Vec<(SealedDigest, SecretSlice)>>,
     /// Mappings that keep the in-memory files of [`Unlocker::hand_over`] out of swap, each with the
     /// time at which it may be dropped.
@@ -168,7 +168,7 @@ impl Unlocker {
         self
     }
 
-    /// Add the decrypted contents that the old process of an upgrade has written to `fd` with
+    /// Add the decrypted contents that another process has written to `fd` with
     /// [`Unlocker::hand_over`].
     ///
     /// # Errors
@@ -243,9 +243,8 @@ impl Unlocker {
         self.opened.lock().iter().any(|(_, entry)| is_same(entry))
     }
 
-    /// Returns a file descriptor with the contents of all open sealed files, for the new process of
-    /// an upgrade; `None` if no sealed file is open. Any process with the descriptor can read the
-    /// contents.
+    /// Returns a file descriptor with the contents of all open sealed files, for another process;
+    /// `None` if no sealed file is open. Any process with the descriptor can read the contents.
     ///
     /// # Errors
     /// The error of the system call that has failed.
@@ -273,7 +272,7 @@ impl Unlocker {
         Ok(Some(file))
     }
 
-    /// Unmap the in-memory files of [`Unlocker::hand_over`] whose time is up. The new process
+    /// Unmap the in-memory files of [`Unlocker::hand_over`] whose time is up. The other process
     /// should have read them by now.
     #[doc(hidden)]
     pub fn expire_handed_over(&self, now: Instant) {
@@ -385,18 +384,17 @@ impl Unlocker {
     /// ask again, up to [`PASSPHRASE_TRIES_MAX`] times in all.
     fn ask(&self, path: &Path, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealedError> {
         let prompt = self.prompt.lock().ok_or(SealedError::NoTerminal)?;
-        let mut last_error = SealedError::Wrong;
         for _ in 0..PASSPHRASE_TRIES_MAX {
             let passphrase = prompt(path)?;
             match Opener::Passphrase(passphrase.clone()).open(sealed) {
-                Err(error @ SealedError::Wrong) => last_error = error,
+                Err(SealedError::Wrong) => {}
                 opened => {
                     *self.passphrase.lock() = Some(passphrase);
                     return opened;
                 }
             }
         }
-        Err(last_error)
+        Err(SealedError::Wrong)
     }
 }
 

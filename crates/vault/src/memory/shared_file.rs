@@ -1,5 +1,5 @@
-//! A file in memory that carries secrets to a child of this process. `Unlocker` uses it to hand
-//! decrypted keys to the new process of an upgrade.
+//! A file in memory that carries secrets to a child of this process. `Unlocker` uses it to export
+//! decrypted keys.
 //!
 //! The file comes from memfd_secret(2). If the kernel refuses, it is an ordinary memfd_create(2)
 //! file, whose pages can be swapped unless some process has them mapped and locked. So the parent
