@@ -288,7 +288,7 @@ impl ServiceWatch {
             }
             standing => standing,
         };
-        let (changes, state) = self.swaps.poll((&views, standing), rules, now);
+        let (changes, state) = self.swaps.poll(&views, standing, rules, now);
         let replacement = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();
         if state == HydraState::Swapping
             && let Some((replaced, _)) = replacement

@@ -37,7 +37,7 @@ pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
 /// The divisor for pauses in a flood. The detector measures how long the rate has been high. During
 /// a pause, it subtracts the pause's length divided by this number. So bursts are not detected if
 /// the pauses are this many times as long as the bursts.
-pub const HYDRA_PAUSES_PART: u32 = 4;
+pub const HYDRA_PAUSE_DIVISOR: u32 = 4;
 /// A high rate is a flood only if it does *harm*. It counts as harm if this percentage of
 /// introductions, or of rendezvous, fails.
 pub const HYDRA_HARM_PERCENT_DEFAULT: u8 = 50;
@@ -54,7 +54,7 @@ pub const HYDRA_BUSY_PERCENT_DEFAULT: u8 = 90;
 /// A flood counts as over after this time without harm, even if the rate is still high. The
 /// baseline is frozen during a flood, so a high rate may only mean that there are more honest
 /// clients now.
-pub const HYDRA_HEALED_SECONDS: u64 = 300;
+pub const HYDRA_RECOVERY_SECONDS: u64 = 300;
 
 // Hydra's swaps.
 
@@ -96,16 +96,17 @@ pub const ROULETTE_EPOCH_SECONDS_MAX: u64 = 86_400;
 pub const ROULETTE_READY_PERCENT: u32 = 80;
 /// The longest postponement of an epoch, in percent of its length. Afterwards, the epoch's nodes
 /// that are not ready are replaced by other nodes, chosen at random.
-pub const ROULETTE_PUT_OFF_PERCENT_MAX: u32 = 50;
+pub const ROULETTE_POSTPONE_PERCENT_MAX: u32 = 50;
 /// How long an epoch lasts at Roulette's fastest level, `panic`.
 pub const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
 /// How long a node's old introduction points answer at the level `panic`, if they are not reused.
 pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
-/// A machine that has left the cluster may return within this time, as in an upgrade. During this
-/// time, the machine still counts as a member, and keeps its place among the published machines.
+/// A machine that has left the cluster may return within this time, for example with a new process.
+/// During this time, the machine still counts as a member, and keeps its place among the published
+/// machines.
 pub const CLUSTER_RETURN_SECONDS: u64 = 30;
-/// A standby replaces a published machine that has been unable to serve for this long. An upgrade
-/// interrupts a machine's reports for less time.
+/// A standby replaces a published machine that has been unable to serve for this long. A change of
+/// a machine's process interrupts its reports for less time.
 pub(crate) const CLUSTER_FAILURE_SECONDS: u64 = 5;
 
 // Bounds of a cluster that the configuration and the command line need too.
@@ -129,7 +130,7 @@ pub const CLUSTER_TICKET_BYTES_MAX: usize = 16 << 10;
 
 // An epoch can be postponed long enough for a node whose points come up just as the previous epoch
 // ends.
-const _: () = assert!(100 - ROULETTE_READY_PERCENT < ROULETTE_PUT_OFF_PERCENT_MAX);
+const _: () = assert!(100 - ROULETTE_READY_PERCENT < ROULETTE_POSTPONE_PERCENT_MAX);
 // Even if an HSDir is down, one swap a minute is possible.
 const _: () =
     assert!(HYDRA_ALL_UPLOADS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX < HYDRA_SWAP_SECONDS);

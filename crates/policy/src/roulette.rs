@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{
     CLUSTER_MEMBERS_MAX, CLUSTER_RETURN_SECONDS, HYDRA_SWAP_SECONDS, HYDRA_SWAPS_BURST,
-    ROULETTE_PANIC_SECONDS, ROULETTE_PUT_OFF_PERCENT_MAX, ROULETTE_READY_PERCENT,
+    ROULETTE_PANIC_SECONDS, ROULETTE_POSTPONE_PERCENT_MAX, ROULETTE_READY_PERCENT,
 };
 
 /// How often new machines are drawn.
@@ -216,13 +216,22 @@ pub enum Kept {
     Other,
 }
 
+/// When the current epoch began, and by how much it is lengthened.
+#[derive(Clone, Copy, Debug)]
+struct EpochTiming {
+    /// The epoch's number.
+    epoch: u64,
+    /// When this scheduler first saw the epoch.
+    start: Duration,
+    /// The random factor on the epoch's length.
+    factor: f64,
+}
+
 /// Decides the next selection, on the cluster's leader.
 #[derive(Debug)]
 pub struct Scheduler {
     rules: Rules,
-    /// Three facts about the current epoch: its number, the time at which this scheduler first saw
-    /// it, and the random factor by which it is lengthened.
-    epoch_timing: Option<(u64, Duration, f64)>,
+    epoch_timing: Option<EpochTiming>,
     /// When each machine was last seen as a member. A machine that has left stays here for a short
     /// time.
     member_at: BTreeMap<Name32, Duration>,
@@ -282,19 +291,22 @@ impl Scheduler {
         rng: &mut dyn CryptoRng,
     ) -> Duration {
         self.member_at.extend(members.iter().map(|id| (*id, now)));
-        // An upgrade takes a machine out of the cluster for a second, so do not forget it at once.
+        // A machine leaves the cluster for a second when its process is replaced, so do not forget
+        // it at once.
         let return_time = Duration::from_secs(CLUSTER_RETURN_SECONDS);
         self.member_at.retain(|_, at| now.saturating_sub(*at) < return_time);
         let before = self.swaps.replace(selection.swaps).unwrap_or(selection.swaps);
         let swaps_max = u64::from(self.rules.swaps_per_hour);
-        (0..selection.swaps.saturating_sub(before).min(swaps_max))
-            .for_each(|_| self.allowance.note(now));
+        let new_swaps = selection.swaps.saturating_sub(before).min(swaps_max);
+        (0..new_swaps).for_each(|_| self.allowance.note(now));
         match self.epoch_timing {
-            Some((epoch, start, _)) if epoch == selection.epoch => start,
+            Some(timing) if timing.epoch == selection.epoch => timing.start,
             _ => {
                 // Lengthen the epoch at random, so that an observer cannot predict its end. Never
                 // shorten it, because clients could not keep up.
-                self.epoch_timing = Some((selection.epoch, now, rng.random_range(1.0..1.1)));
+                let factor = rng.random_range(1.0..1.1);
+                self.epoch_timing =
+                    Some(EpochTiming { epoch: selection.epoch, start: now, factor });
                 now
             }
         }
@@ -331,7 +343,7 @@ impl Scheduler {
         {
             return Some(replaced);
         }
-        self.rotate(now, selection, pool, (start, length), rng)
+        self.rotate(now, selection, pool, start, length, rng)
     }
 
     /// Returns the next epoch's selection if that is due, or fills up the current one. The current
@@ -341,7 +353,8 @@ impl Scheduler {
         now: Duration,
         selection: &Selection,
         pool: Pool<'_>,
-        (start, length): (Duration, Duration),
+        start: Duration,
+        length: Duration,
         rng: &mut dyn CryptoRng,
     ) -> Option<Selection> {
         let Pool { members, able, ready, flooded, .. } = pool;
@@ -356,9 +369,9 @@ impl Scheduler {
             [&on_time, &healthy].into_iter().find(|set| set.len() >= 2 * self.rules.draw);
         let drawable = drawable.unwrap_or(able);
         let draw = self.rules.draw.min(drawable.len() / 2);
-        let end = start + length.mul_f64(self.epoch_timing.map_or(1.0, |(_, _, factor)| factor));
+        let end = start + length.mul_f64(self.epoch_timing.map_or(1.0, |timing| timing.factor));
         // Wait a limited time for late machines of the next epoch, if the current ones are healthy.
-        let is_postponed = now < end + length * ROULETTE_PUT_OFF_PERCENT_MAX / 100
+        let is_postponed = now < end + length * ROULETTE_POSTPONE_PERCENT_MAX / 100
             && selection.named.iter().all(|id| healthy.contains(id))
             && selection.next.iter().any(|id| is_late(id) && !flooded.contains(id));
         // `next` is empty before the first draw, and after a change of level.

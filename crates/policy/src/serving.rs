@@ -1,5 +1,5 @@
 //! Decides whether a new client gets through to one service. `rustbalance_components::serving`
-//! reports the faults that it sees now, and everything else asks this one value.
+//! reports the current faults to a [`ServingState`], and other components query that state:
 //!
 //! ```text
 //!   faults now --> ServingState::note --+--> has_fault:  where the next client goes
@@ -7,10 +7,11 @@
 //!                                       '--> status:     readiness, metrics, the dashboard
 //! ```
 //!
-//! A fault *has lasted* when it was there at every check for its step's delay. A restart of a
-//! backend or the loss of one link is shorter, and so changes neither readiness nor a descriptor. A
-//! fault ends with the first check that does not find it. A service that is down, as it is at its
-//! start, stays down until a check finds no fault that stops all clients.
+//! Each step (guards, backend and so on) has a delay. A fault *has lasted* once every check during
+//! that delay has found it. A backend's restart or the loss of one link takes less time, and so
+//! changes neither readiness nor a descriptor. A fault ends with the first check that does not find
+//! it. A service that is down, as it is at its start, stays down until a check finds no fault that
+//! stops all clients.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -26,8 +27,8 @@ pub enum FaultScope {
     All,
     /// The clients of this virtual port.
     Port(u16),
-    /// Clients of this machine's instances, while a remote instance serves. The service is not
-    /// down, but those instances give up their work.
+    /// The clients of this machine's instances, while a remote instance still serves. The service
+    /// is not down, but the local instances stop taking clients.
     Local,
     /// Some clients or none, because another stack or instance serves. Also the scope of a fault
     /// that clients can cause.
@@ -76,7 +77,7 @@ fn delay(step: ServingStep) -> Duration {
 }
 
 impl ServingState {
-    /// Takes in the `faults` of one check of a service that has these `ports`.
+    /// Records the `faults` of one check of a service that has these `ports`.
     pub fn note(
         &mut self,
         faults: Vec<ServingFault>,
@@ -129,7 +130,7 @@ impl ServingState {
         self.first_stopping(|open| open.has_lasted && open.fault.step == step).is_some()
     }
 
-    /// Returns the answer for the status document.
+    /// Returns the state in the form of the status document.
     pub fn status(&self) -> ServingStatus {
         let mut status = ServingStatus::default();
         status.level = self.level;

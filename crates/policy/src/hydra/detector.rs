@@ -40,6 +40,15 @@ struct FloodSample {
     counts: Counts,
 }
 
+/// A stretch of time with a high rate of introductions.
+#[derive(Clone, Copy, Debug)]
+struct HighRatePeriod {
+    /// The sample at which the high rate began.
+    start: FloodSample,
+    /// When the rate was last seen to be high.
+    last_high_at: Instant,
+}
+
 /// The flood detector of one instance of one service.
 #[derive(Clone, Debug)]
 pub struct Detector {
@@ -47,9 +56,8 @@ pub struct Detector {
     last: Option<FloodSample>,
     /// The usual rate, in introductions per second.
     baseline: f64,
-    /// Set while the rate is high. Holds the sample at which the high rate began, and the last time
-    /// at which the rate was high. A short pause does not clear it.
-    high_period: Option<(FloodSample, Instant)>,
+    /// Set while the rate is high. A short pause does not clear it.
+    high_period: Option<HighRatePeriod>,
     /// How long the rate has been high, up to [`Hydra::hold`], the time after which a high rate can
     /// count as a flood. A pause reduces this value by only a fraction of the pause's length, so
     /// that an intermittent flood is detected too.
@@ -107,14 +115,16 @@ impl Detector {
         let rate = counts.introductions.saturating_sub(last.counts.introductions) as f64 / seconds;
         let usual = self.baseline.max(f64::from(rules.rate_floor));
         if rate > usual * f64::from(rules.rate_factor) {
-            self.high_period.get_or_insert((last, now)).1 = now;
+            let start = self.high_period.map_or(last, |period| period.start);
+            self.high_period = Some(HighRatePeriod { start, last_high_at: now });
             self.high_for = (self.high_for + since_last).min(rules.hold);
         } else {
             let is_short_pause = |at| now.saturating_duration_since(at) < rules.hold / 2;
-            self.high_period = self.high_period.filter(|(_, at)| is_short_pause(*at));
+            self.high_period =
+                self.high_period.filter(|period| is_short_pause(period.last_high_at));
             // A reload may have shortened `rules.hold`.
             let high_for = self.high_for.min(rules.hold);
-            self.high_for = high_for.saturating_sub(since_last / limits::HYDRA_PAUSES_PART);
+            self.high_for = high_for.saturating_sub(since_last / limits::HYDRA_PAUSE_DIVISOR);
         }
         let harmed =
             self.is_harmed(sample, last, rules) || self.is_harmed_since_rise(sample, rules);
@@ -124,7 +134,7 @@ impl Detector {
             self.harmless_since = None;
         } else {
             let since = *self.harmless_since.get_or_insert(now);
-            let recovery_time = Duration::from_secs(limits::HYDRA_HEALED_SECONDS);
+            let recovery_time = Duration::from_secs(limits::HYDRA_RECOVERY_SECONDS);
             self.flooded &= now.saturating_duration_since(since) < recovery_time;
         }
         if !self.flooded {
@@ -137,13 +147,13 @@ impl Detector {
     /// [`Self::is_harmed`] measures a longer window, in which earlier, harmless traffic could hide
     /// that harm.
     fn is_harmed_since_rise(&self, now: FloodSample, rules: &Hydra) -> bool {
-        self.high_period.as_ref().is_some_and(|(since, _)| {
-            let window = now.at.saturating_duration_since(since.at);
+        self.high_period.as_ref().is_some_and(|HighRatePeriod { start, .. }| {
+            let window = now.at.saturating_duration_since(start.at);
             // Starting `failed` and `waiting` at `u64::MAX` makes their increase zero, so they are
             // ignored. Both mislead in so short a window. `waiting` grows with a single client, if
             // the queue was empty. `failed` grows briefly when a guard has died and all clients
             // that used that guard return at once.
-            let from = Counts { failed: u64::MAX, waiting: u64::MAX, ..since.counts };
+            let from = Counts { failed: u64::MAX, waiting: u64::MAX, ..start.counts };
             (rules.hold..2 * rules.hold).contains(&window)
                 && has_harmed(&from, &now.counts, window, rules)
         })

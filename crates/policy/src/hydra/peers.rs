@@ -1,4 +1,4 @@
-//! What Hydra, the defence against floods, needs to know about the cluster. The *peers* are the
+//! The facts about the cluster that Hydra, the defence against floods, needs. The *peers* are the
 //! other nodes that serve the same onion address. `components::cluster` records the facts, and
 //! `components::hydra` reads them.
 //!
@@ -6,7 +6,6 @@
 //! *swap*, an unpublished (standby) node replaces a selected one. A *round* is one build and upload
 //! of descriptors; the publishing node announces each round in the cluster's Raft log.
 
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use rustbalance_types::sync::Mutex;
@@ -83,15 +82,11 @@ struct PeerFacts {
 }
 
 impl PeerState {
-    fn lock(&self) -> MutexGuard<'_, PeerFacts> {
-        self.0.lock()
-    }
-
     /// Records a peer's baseline: its usual rate of introductions per instance. A node that
     /// replaces a peer gets the peer's traffic at once, and must not mistake that for a flood. So
     /// the highest baseline is kept for a while, even if its peer has died.
     pub fn note_baseline(&self, baseline: u32, now: Instant) {
-        let mut facts = self.lock();
+        let mut facts = self.0.lock();
         let age_max = Duration::from_secs(HYDRA_PEER_BASELINE_SECONDS);
         let is_still_highest = |(highest, at): &(u32, Instant)| {
             baseline < *highest && now.saturating_duration_since(*at) < age_max
@@ -103,7 +98,7 @@ impl PeerState {
 
     /// Record the log index of the service's last round of descriptors.
     pub fn note_round(&self, index: u64, now: Instant) {
-        let mut facts = self.lock();
+        let mut facts = self.0.lock();
         match facts.last_round {
             Some((last, _)) if last == index => {}
             Some((last, _)) if last < index => facts.last_round = Some((index, Some(now))),
@@ -114,12 +109,12 @@ impl PeerState {
 
     /// Returns the peers' highest recent baseline; `None` if no peer has reported a baseline.
     pub fn baseline(&self) -> Option<u32> {
-        self.lock().baseline.map(|(baseline, _)| baseline)
+        self.0.lock().baseline.map(|(baseline, _)| baseline)
     }
 
     /// Record the cluster's decision for this node.
     pub fn note_standing(&self, standing: NodeStanding, now: Instant) {
-        let mut facts = self.lock();
+        let mut facts = self.0.lock();
         let before = std::mem::replace(&mut facts.standing, standing);
         if !before.is_replaced() && standing.is_replaced() {
             facts.replaced_at = Some(now);
@@ -130,19 +125,19 @@ impl PeerState {
     /// so that its points may close at any moment. Points that are open for longer are still needed
     /// by clients, because HSDirs have not accepted new descriptors.
     pub fn is_just_replaced(&self, now: Instant) -> bool {
-        let since = self.lock().replaced_at.map(|at| now.saturating_duration_since(at));
+        let since = self.0.lock().replaced_at.map(|at| now.saturating_duration_since(at));
         since.is_some_and(|since| since.as_secs() < HYDRA_FRESH_POINTS_SECONDS_MAX)
     }
 
     /// The cluster's decision for this node.
     pub fn standing(&self) -> NodeStanding {
-        self.lock().standing
+        self.0.lock().standing
     }
 
     /// Records what the HSDirs store. For the meaning of the arguments, see
     /// [`Self::accepted_selection`] and, for `is_dropped`, [`Self::have_hsdirs_dropped_node`].
     pub fn note_hsdirs(&self, accepted_selection: Option<u64>, is_dropped: bool) {
-        let mut facts = self.lock();
+        let mut facts = self.0.lock();
         facts.accepted_selection = accepted_selection;
         facts.have_hsdirs_dropped_node = is_dropped;
     }
@@ -150,38 +145,38 @@ impl PeerState {
     /// If this node has uploaded descriptors and HSDirs have accepted them, returns the Raft log
     /// index of the selection that those descriptors list.
     pub fn accepted_selection(&self) -> Option<u64> {
-        self.lock().accepted_selection
+        self.0.lock().accepted_selection
     }
 
     /// Whether half of the HSDirs that clients ask have descriptors without this node.
     pub fn have_hsdirs_dropped_node(&self) -> bool {
-        self.lock().have_hsdirs_dropped_node
+        self.0.lock().have_hsdirs_dropped_node
     }
 
     /// Records whether every peer reports which points are in the descriptors that it has uploaded.
     /// Earlier releases do not report that.
     pub fn note_all_report_points(&self, all_report: bool) {
-        self.lock().all_report_points = all_report;
+        self.0.lock().all_report_points = all_report;
     }
 
     /// Whether every peer reports which points are in the descriptors that it has uploaded.
     pub fn all_report_points(&self) -> bool {
-        self.lock().all_report_points
+        self.0.lock().all_report_points
     }
 
     /// Records whether nodes that this one does not reach may publish without it.
     pub fn note_cut_off(&self, is_cut_off: bool) {
-        self.lock().is_cut_off = is_cut_off;
+        self.0.lock().is_cut_off = is_cut_off;
     }
 
     /// Whether nodes that this one does not reach may publish without it.
     pub fn is_cut_off(&self) -> bool {
-        self.lock().is_cut_off
+        self.0.lock().is_cut_off
     }
 
     /// When the last round of descriptors was announced.
     pub fn announced_at(&self) -> Option<Instant> {
-        self.lock().last_round.and_then(|(_, at)| at)
+        self.0.lock().last_round.and_then(|(_, at)| at)
     }
 }
 

@@ -163,7 +163,8 @@ impl Swaps {
     /// cluster publishes this node's points.
     pub fn poll(
         &mut self,
-        (locals, standing): (&[LocalSnapshot], NodeStanding),
+        locals: &[LocalSnapshot],
+        standing: NodeStanding,
         rules: &Hydra,
         now: Instant,
     ) -> (RoleChanges, HydraState) {
@@ -182,8 +183,8 @@ impl Swaps {
         if !is_node_published && changes.is_empty() {
             return (self.close_unpublished(locals, standing, rules, now), HydraState::Calm);
         }
-        let mut flooded = locals.iter().filter(|local| local.role == Role::Named && local.flooded);
-        let Some(flooded) = flooded.next().filter(|_| changes.is_empty()) else {
+        let flooded = locals.iter().find(|local| local.role == Role::Named && local.flooded);
+        let Some(flooded) = flooded.filter(|_| changes.is_empty()) else {
             return (changes, HydraState::Calm);
         };
         if rules.mode != HydraMode::Auto {
@@ -244,9 +245,10 @@ impl Swaps {
         };
         let successor = locals.iter().find(is_ready).ok_or(Refused::NoStandby)?;
         let elapsed = self.elapsed(now);
-        match self.rate_limit.may(rules.swaps_per_hour, elapsed) {
-            true => Ok(successor.number),
-            false => Err(Refused::Exhausted),
+        if self.rate_limit.may(rules.swaps_per_hour, elapsed) {
+            Ok(successor.number)
+        } else {
+            Err(Refused::Exhausted)
         }
     }
 

@@ -5,8 +5,8 @@
 //! | the published machine | keeps its place |
 //! |---|---|
 //! | is silent, has no points, or takes no clients | for `CLUSTER_FAILURE_SECONDS` |
-//! | has left the cluster, as in an upgrade | for [`CLUSTER_RETURN_SECONDS`] |
-//! | is flooded | until the flood ends, since floods are Hydra's matter |
+//! | has left the cluster | for [`CLUSTER_RETURN_SECONDS`] |
+//! | is flooded | until the flood ends, because Hydra handles floods |
 //!
 //! The last two rows apply only while another published machine serves. Every member polls its own
 //! [`FailureTimers`], so that a new leader does not begin the waits anew.
@@ -54,7 +54,8 @@ impl FailureTimers {
                 timer.left_at = Some(now);
             }
             if !has_standby {
-                // When a backend of all machines returns, a standby may be the first to notice.
+                // Restart the timer. If a backend that all machines share recovers, a standby may
+                // notice that first, and must not replace this machine at once.
                 timer.since = now;
                 continue;
             }

@@ -39,8 +39,8 @@ pub(super) fn replace_failed(
         if !changed.played.contains(&successor) {
             changed.played.push(successor);
         }
-        // The next epoch draws another machine for the successor. An empty list would make that
-        // epoch begin at once.
+        // Remove the successor from the next epoch, which then draws another machine. `next` must
+        // not become empty, because the next epoch would then begin at once.
         changed.next.retain(|id| *id != successor);
         if changed.next.is_empty() {
             changed.next.push(*failed);
@@ -65,8 +65,9 @@ pub(super) fn balance(
     }
     let mut wanted = members.len().saturating_sub(standby).max(1);
     if !selection.named.is_empty() {
-        // A known machine that has just joined again adds a place, and has no points yet. Keep the
-        // place for that machine.
+        // When a known machine joins again, one more machine is wanted. But the known machine has
+        // no points yet. Wait for its points, instead of publishing a standby that an attacker does
+        // not know.
         let is_awaited = |id: &&Name32| {
             members.contains(*id) && !able.contains(*id) && !selection.named.contains(*id)
         };

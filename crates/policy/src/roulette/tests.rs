@@ -70,7 +70,7 @@ impl Table {
     /// The machines of the next epoch.
     fn turn(&mut self, all: &BTreeSet<Name32>) -> Vec<Name32> {
         if !self.pass(all, all) {
-            let (_, since, _) = self.scheduler.epoch_timing.expect("it has looked");
+            let since = self.scheduler.epoch_timing.expect("it has looked").start;
             self.now = self.now.max(since + self.shortest);
             assert!((0..130).any(|_| self.pass(all, all)), "an epoch ends");
         }
@@ -288,7 +288,11 @@ fn the_next_draw_is_random() {
         let before = table.selection.clone();
         // What is drawn now is the epoch after the next.
         table.selection.epoch += 1;
-        table.scheduler.epoch_timing = Some((table.selection.epoch, Duration::ZERO, 0.0));
+        table.scheduler.epoch_timing = Some(super::EpochTiming {
+            epoch: table.selection.epoch,
+            start: Duration::ZERO,
+            factor: 0.0,
+        });
         assert!(table.pass(&all, &all));
         let next = &table.selection.next;
         let left = |one: &&Name32| !before.played.contains(one) && !before.next.contains(one);

@@ -173,7 +173,7 @@ fn a_flood_is_over_five_minutes_after_it_and_changes_nothing_of_what_is_usual() 
     // Honest clients have become more meanwhile.
     let more = Second { introductions: 200, ..usual };
     let over = (1..1000).find(|_| !instance.pass(more)).expect("it ends");
-    let healed = limits::HYDRA_HEALED_SECONDS;
+    let healed = limits::HYDRA_RECOVERY_SECONDS;
     assert!((healed..=healed + limits::HYDRA_HARM_SECONDS_MAX + 1).contains(&over), "{over}");
 }
 

@@ -169,12 +169,12 @@ fn its_points_stay_while_no_hsdir_takes_a_descriptor_and_while_its_heir_has_none
     assert_eq!(world.with(Role::Replaced), [0]);
     world.seen[2].points = 0;
     let (changes, _) =
-        world.swaps.poll((&world.seen, NodeStanding::Selected), &world.rules, world.now);
+        world.swaps.poll(&world.seen, NodeStanding::Selected, &world.rules, world.now);
     world.apply(changes);
     assert_eq!(world.with(Role::Named), [0, 1, 2], "clients find it again");
     // Of the three, the one without points goes.
     let (changes, _) =
-        world.swaps.poll((&world.seen, NodeStanding::Selected), &world.rules, world.now);
+        world.swaps.poll(&world.seen, NodeStanding::Selected, &world.rules, world.now);
     assert_eq!(changes, [(2, Role::Replaced)]);
 }
 
