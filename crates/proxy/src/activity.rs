@@ -7,8 +7,9 @@
 //! ```
 //!
 //! Each stream has a [`StreamWatch`], which writes to its backend's [`BackendActivity`] at these
-//! events only. It takes no lock, and reads only the core's cached clock. The status reads the
-//! figures. No decision does, because a client can cause silence.
+//! events only. The watch takes no lock, and reads only the core's cached clock. The status reads
+//! the figures. They never affect the choice of a backend, because a client can make a backend look
+//! silent.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -42,9 +43,9 @@ pub(crate) struct BackendActivity {
     bytes_in_total: AtomicU64,
     bytes_out_total: AtomicU64,
     unanswered_total: AtomicU64,
-    /// When the first stream since the backend's last answer has asked, in [`now_ms`]; 0 if none.
+    /// When the first request since the backend's last answer was sent, in [`now_ms`]; 0 if none.
     asked_at_ms: AtomicU64,
-    /// Streams that have asked since the backend's last answer.
+    /// The number of streams that have sent a request since the backend's last answer.
     asked_in_a_row: AtomicU64,
     /// Why a connection or a check last failed, and when, in [`now_ms`].
     last_error: Mutex<Option<(String, u64)>>,
@@ -67,7 +68,7 @@ pub(crate) struct StreamWatch {
     phase: AnswerPhase,
     /// When the wait for the first byte began: at the client's first byte, or at the connection.
     waits_since: Instant,
-    /// Bytes from the client that the backend's total does not have yet.
+    /// Bytes from the client that were not added to the backend's total yet.
     bytes_in: u64,
     /// The same for bytes to the client.
     bytes_out: u64,

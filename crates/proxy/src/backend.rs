@@ -57,12 +57,13 @@ impl ConnectError {
     }
 }
 
-/// Whether a port can serve a stream, the best first. A port has the state of its best backend.
+/// Whether a backend can serve a stream, from the best state to the worst. A port has the state of
+/// its best backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackendAvailability {
     /// The backend accepts connections, or was not tried yet.
     Open,
-    /// The backend has not accepted in time. Clients can cause that by their number.
+    /// The backend has not accepted in time. Too many clients can cause that.
     Unanswered,
     /// The backend refuses, fails its checks, has no address, or is drained.
     Closed,
@@ -84,8 +85,8 @@ pub(crate) struct Backend {
     /// back-off. A time in the past means that the next stream is the trial. The trial moves this
     /// time forward, so that other streams keep skipping the backend.
     back_off_until_ms: AtomicU64,
-    /// Whether the last failure to connect was one that clients can cause by their number: a
-    /// time-out, or the full backlog of a unix socket.
+    /// Whether the last failure to connect was one that too many clients can cause: a time-out, or
+    /// the full backlog of a unix socket.
     was_too_busy: AtomicBool,
     /// Whether health checks have marked the backend down.
     checked_down: AtomicBool,
@@ -145,26 +146,28 @@ impl BackendSlot {
             Err(_) => Err(ConnectError::Timeout),
         };
         match &connected {
-            Ok(_) => self.backend.note_healthy(),
-            // A local lack of file descriptors is not the backend's fault.
-            Err(ConnectError::Exhausted(_)) => {}
-            // A host name that is not resolved yet starts no back-off either. The backend is up as
-            // soon as the name resolves.
-            Err(_) if self.backend.path.is_unknown() => {}
-            Err(error) => {
-                self.backend.was_too_busy.store(error.may_be_load(), Ordering::Relaxed);
-                self.backend.note_refused(self.trial_until_ms.take().is_some());
-            }
-        }
-        match &connected {
             Ok(_) => {
+                self.backend.note_healthy();
                 self.trial_until_ms = None;
                 let took = time::cached_now().saturating_duration_since(begun);
                 self.backend.activity.connect_times.note(took);
             }
-            Err(error) => self.backend.report_failure(error),
+            Err(error) => self.note_failure(error),
         }
         connected
+    }
+
+    /// Reports a failed connection, and starts or lengthens the back-off if the backend is at
+    /// fault.
+    fn note_failure(&mut self, error: &ConnectError) {
+        // A local lack of file descriptors is not the backend's fault. Neither is a host name that
+        // is not resolved yet: the backend is up as soon as the name resolves.
+        if !matches!(error, ConnectError::Exhausted(_)) && !self.backend.path.is_unknown() {
+            self.backend.was_too_busy.store(error.may_be_load(), Ordering::Relaxed);
+            let was_trial = self.trial_until_ms.take().is_some();
+            self.backend.note_refused(was_trial);
+        }
+        self.backend.report_failure(error);
     }
 }
 
@@ -271,8 +274,11 @@ impl Backend {
         let open_max = connections_max.map_or(u64::MAX, u64::from);
         let add_if_room = |open: u64| (open < open_max).then_some(open + 1);
         self.open.fetch_update(Ordering::AcqRel, Ordering::Relaxed, add_if_room).ok()?;
-        let (backend, queue) = (Arc::clone(self), Arc::clone(queue));
-        let mut slot = BackendSlot { backend, queue, trial_until_ms: None };
+        let mut slot = BackendSlot {
+            backend: Arc::clone(self),
+            queue: Arc::clone(queue),
+            trial_until_ms: None,
+        };
         let until = self.back_off_until_ms.load(Ordering::Relaxed);
         if until != 0 && !last_resort {
             slot.trial_until_ms = Some(self.claim_trial(until)?);
@@ -307,14 +313,14 @@ impl Backend {
     /// still in a long back-off.
     pub(crate) fn shorten_back_off(&self) {
         self.failed_in_a_row.fetch_min(1, Ordering::Relaxed);
-        let soon = now_ms() + limits::BACKEND_ALL_OUT_MS_MAX;
+        let soon = now_ms() + limits::BACKEND_ALL_DOWN_MS_MAX;
         self.back_off_until_ms.fetch_min(soon, Ordering::Relaxed);
     }
 
     /// Returns the length of the back-off, which doubles with each consecutive refusal.
     fn back_off_ms(&self) -> u64 {
         let doublings = self.failed_in_a_row.load(Ordering::Relaxed).saturating_sub(1).min(16);
-        (limits::BACKEND_ASIDE_MS_MIN << doublings).min(limits::BACKEND_ASIDE_MS_MAX)
+        (limits::BACKEND_BACK_OFF_MS_MIN << doublings).min(limits::BACKEND_BACK_OFF_MS_MAX)
     }
 
     /// Records that a stream failed to connect. The first failure starts a back-off, and only a
@@ -324,7 +330,7 @@ impl Backend {
         if in_trial {
             self.failed_in_a_row.fetch_add(1, Ordering::Relaxed);
             self.back_off_until_ms.store(now_ms() + self.back_off_ms(), Ordering::Relaxed);
-        } else if self.replace_back_off(0, now_ms() + limits::BACKEND_ASIDE_MS_MIN) {
+        } else if self.replace_back_off(0, now_ms() + limits::BACKEND_BACK_OFF_MS_MIN) {
             self.failed_in_a_row.store(1, Ordering::Relaxed);
             self.note_state();
         }
@@ -463,7 +469,7 @@ mod tests {
 
     use super::{Backend, BackendSlot};
     use crate::config::BackendAddress;
-    use crate::limits::BACKEND_ASIDE_MS_MIN;
+    use crate::limits::BACKEND_BACK_OFF_MS_MIN;
     use crate::queue::Queue;
     use crate::reach::{Reach, SocketKind};
 
@@ -502,11 +508,11 @@ mod tests {
             fail(place).await;
         }
         assert!(!backend.is_up() && backend.port_state() == super::BackendAvailability::Closed);
-        assert_eq!(backend.back_off_ms(), BACKEND_ASIDE_MS_MIN);
+        assert_eq!(backend.back_off_ms(), BACKEND_BACK_OFF_MS_MIN);
         for _ in 0..16 {
             fail(&mut place(&backend, true).expect("a place out of turn")).await;
         }
-        assert_eq!(backend.back_off_ms(), BACKEND_ASIDE_MS_MIN);
+        assert_eq!(backend.back_off_ms(), BACKEND_BACK_OFF_MS_MIN);
         assert_eq!(backend.status(80).failed_total, 32);
     }
 
@@ -532,7 +538,7 @@ mod tests {
         let its_turn = || backend.back_off_until_ms.store(1, std::sync::atomic::Ordering::Relaxed);
         its_turn();
         fail(&mut place(&backend, false).expect("the trial")).await;
-        assert_eq!(backend.back_off_ms(), 2 * BACKEND_ASIDE_MS_MIN);
+        assert_eq!(backend.back_off_ms(), 2 * BACKEND_BACK_OFF_MS_MIN);
         its_turn();
         let trial = place(&backend, false).expect("the trial");
         assert!(!backend.is_up() && place(&backend, false).is_none());

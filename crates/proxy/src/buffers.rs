@@ -48,7 +48,8 @@ impl Buffer {
 
     /// Records that `length` bytes were read into [`Buffer::room`].
     pub(crate) fn filled(mut self, length: usize) -> Buffer {
-        (self.start, self.end) = (0, length.min(self.bytes.len()));
+        self.start = 0;
+        self.end = length.min(self.bytes.len());
         self
     }
 

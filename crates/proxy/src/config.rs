@@ -214,9 +214,10 @@ impl PortTarget {
     /// The default of [`PortConfig::connect_timeout`]: 5 s, or 60 s with an onion service as
     /// backend.
     pub fn connect_timeout(&self) -> Duration {
-        Duration::from_secs(match self.is_far() {
-            true => limits::ONION_CONNECT_SECONDS_DEFAULT,
-            false => limits::BACKEND_CONNECT_SECONDS_DEFAULT,
+        Duration::from_secs(if self.is_far() {
+            limits::ONION_CONNECT_SECONDS_DEFAULT
+        } else {
+            limits::BACKEND_CONNECT_SECONDS_DEFAULT
         })
     }
 }

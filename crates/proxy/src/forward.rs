@@ -126,9 +126,10 @@ impl ForwardDirection {
                 continue;
             }
             let is_high_volume = self.full_in_a_row >= limits::SPLICE_AFTER_FULL_BUFFERS;
-            let received = match is_high_volume && !self.never_splice {
-                true => ready!(self.poll_splice_in(cx, source))?,
-                false => Some(ready!(self.poll_receive(cx, source))?),
+            let received = if is_high_volume && !self.never_splice {
+                ready!(self.poll_splice_in(cx, source))?
+            } else {
+                Some(ready!(self.poll_receive(cx, source))?)
             };
             match received {
                 Some(0) => {

@@ -71,14 +71,12 @@ pub async fn watch(proxy: Weak<Plane>) {
         return;
     }
     loop {
-        let (mut changed, watched, named) = match proxy.upgrade() {
-            Some(proxy) => (
-                proxy.backends_changed.subscribe(),
-                watched_backends(&proxy),
-                named_backends(&proxy),
-            ),
-            None => return,
-        };
+        let Some(current) = proxy.upgrade() else { return };
+        let mut changed = current.backends_changed.subscribe();
+        let watched = watched_backends(&current);
+        let named = named_backends(&current);
+        // The checks must not keep the proxy alive.
+        drop(current);
         let tasks = std::pin::pin!(async {
             let checks = join_all(watched.into_iter().map(WatchedBackend::watch));
             let look_ups = named.into_iter().map(|(backend, interval)| look_up(backend, interval));
@@ -153,7 +151,9 @@ async fn look_up(backend: Arc<Backend>, interval: Duration) {
 impl WatchedBackend {
     /// Check the backend repeatedly, for as long as the future is polled.
     async fn watch(self) {
-        let (mut passed, mut failed) = (0_u32, 0_u32);
+        // The numbers of consecutive checks that have passed, and that have failed.
+        let mut passed = 0_u32;
+        let mut failed = 0_u32;
         loop {
             // For a backend that is an onion service, wait until Tor is ready.
             self.backend.path().ready().await;

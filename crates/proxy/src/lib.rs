@@ -128,18 +128,14 @@ impl Plane {
 
     /// A proxy for these ports, whose backends may also be handlers and onion services.
     pub fn with_reach(ports: Vec<PortConfig>, reach: Reach) -> Arc<Plane> {
-        let gates = Gates::new(CircuitLimits::default());
-        let backends_changed = watch::Sender::default();
-        let has_health_task = AtomicBool::new(false);
-        let isolation = Apart::from_all_others();
         let proxy = Plane {
             ports: RwLock::default(),
             reach,
-            isolation,
-            gates,
-            backends_changed,
+            isolation: Apart::from_all_others(),
+            gates: Gates::new(CircuitLimits::default()),
+            backends_changed: watch::Sender::default(),
             check_extensions: RwLock::default(),
-            has_health_task,
+            has_health_task: AtomicBool::new(false),
             answers: Arc::default(),
         };
         proxy.set_ports(ports);
@@ -206,7 +202,9 @@ impl Plane {
         let matching = ports.iter().filter(|range| port.is_none_or(|port| range.serves(port)));
         let backends = matching.flat_map(|port| &port.backends).map(|entry| &entry.backend);
         let of_address = |backend: &&Arc<Backend>| backend.address().to_string() == address;
-        backends.filter(of_address).map(|backend| backend.set_command(command)).count()
+        let found: Vec<&Arc<Backend>> = backends.filter(of_address).collect();
+        found.iter().for_each(|backend| backend.set_command(command));
+        found.len()
     }
 
     /// Set the limits of every client circuit; they apply from the circuit's next stream on.
@@ -315,7 +313,8 @@ impl Plane {
         let deadline =
             time::cached_now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
         let mut reason = EndReason::ConnectRefused;
-        let (mut tried, mut waiting) = (BackendSet::default(), None::<QueueEntry>);
+        let mut tried = BackendSet::default();
+        let mut waiting = None::<QueueEntry>;
         loop {
             let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
                 return refuse(incoming, EndReason::ConnectRefused, counters).await;
@@ -326,10 +325,8 @@ impl Plane {
             waiting = waiting.filter(|entry| entry.is_in_lane(lane));
             // A new stream must not take a free slot from the streams that already wait.
             let is_new = waiting.is_none() && tried.is_empty();
-            let chosen = match is_new && port.queue.has_waiting_streams(lane) {
-                true => Choice::Full,
-                false => port.choose(circuit, lane, &tried),
-            };
+            let must_queue = is_new && port.queue.has_waiting_streams(lane);
+            let chosen = if must_queue { Choice::Full } else { port.choose(circuit, lane, &tried) };
             match chosen {
                 Choice::Slot(index, mut slot) if !time_left.is_zero() => {
                     waiting = None;
@@ -357,12 +354,12 @@ impl Plane {
                     }
                 }
                 Choice::Full => {
-                    let (length_max, timeout) = (port.config.queue_max, port.config.queue_timeout);
+                    let PortConfig { queue_max, queue_timeout, .. } = port.config;
                     // Free slots go to the parties in turn. A party is one circuit, or all clients
                     // of a listener that gets no circuit IDs.
                     let party = incoming.party();
                     waiting =
-                        waiting.or_else(|| port.queue.enter(party, lane, length_max, timeout));
+                        waiting.or_else(|| port.queue.enter(party, lane, queue_max, queue_timeout));
                     let may_retry = match &mut waiting {
                         Some(waiting) => waiting.wait(!tried.is_empty()).await,
                         None => false,
@@ -372,7 +369,8 @@ impl Plane {
                     }
                     // Forget which backends refused this stream: by now they are in back-off or
                     // have recovered. A stream that kept skipping them would block the queue.
-                    (ports, tried) = (self.ports(), BackendSet::default());
+                    tried = BackendSet::default();
+                    ports = self.ports();
                 }
                 Choice::Slot(..) | Choice::None => return refuse(incoming, reason, counters).await,
             }

@@ -27,13 +27,13 @@ pub const BACKEND_ATTEMPTS_SECONDS_MAX: u64 = 120;
 
 /// After a backend has refused a stream, other streams skip it for a time: its *back-off*. This is
 /// the first back-off. Each further refusal doubles the back-off.
-pub const BACKEND_ASIDE_MS_MIN: u64 = 1000;
+pub const BACKEND_BACK_OFF_MS_MIN: u64 = 1000;
 
 /// The longest back-off of a backend.
-pub const BACKEND_ASIDE_MS_MAX: u64 = 30_000;
+pub const BACKEND_BACK_OFF_MS_MAX: u64 = 30_000;
 
 /// The longest back-off while no backend of the port is up.
-pub const BACKEND_ALL_OUT_MS_MAX: u64 = 1000;
+pub const BACKEND_ALL_DOWN_MS_MAX: u64 = 1000;
 
 /// The default length of a port's queue, in which streams wait while all backends are at their
 /// connection limit.
@@ -51,8 +51,8 @@ pub const BACKEND_QUEUE_POLL_MS: u64 = 1000;
 /// connect(2) fails at once in that case.
 pub const BACKEND_QUEUE_FULL_WAIT_MS: u64 = 10;
 
-const _: () = assert!(BACKEND_ASIDE_MS_MIN <= BACKEND_ALL_OUT_MS_MAX);
-const _: () = assert!(BACKEND_ALL_OUT_MS_MAX <= BACKEND_ASIDE_MS_MAX);
+const _: () = assert!(BACKEND_BACK_OFF_MS_MIN <= BACKEND_ALL_DOWN_MS_MAX);
+const _: () = assert!(BACKEND_ALL_DOWN_MS_MAX <= BACKEND_BACK_OFF_MS_MAX);
 
 // Measuring backends.
 
@@ -135,7 +135,7 @@ pub(crate) const SPLICE_PIPE_RETRY_MS: u64 = 1000;
 
 /// The most splice pipes of the process; further streams copy their bytes. The kernel allows an
 /// unprivileged user 64 MiB of pipes (`fs.pipe-user-pages-soft`). This many pipes take only half of
-/// that, because two processes run during an upgrade.
+/// that, so that two processes can run side by side.
 pub const SPLICE_PIPES_MAX: usize = 128;
 
 /// The most empty pipes that the process keeps for reuse, besides one on each core.

@@ -24,8 +24,8 @@ mod place;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ use rustbalance_types::sync::Mutex;
 use socket2::Socket;
 use tokio::sync::{oneshot, watch};
 
-use self::client::{ListenerClient, ListenerStream, reset};
+use self::client::{Forwarded, ListenerClient, ListenerStream, reset};
 use self::handoff::{AcceptedConnection, Handoff, StreamGuard};
 pub use self::place::Occupied;
 use self::place::{bind_tcp, check_creatable, check_tcp_free, check_unix_path, listen_unix};
@@ -125,12 +125,13 @@ impl Prepared {
     /// The error of `rename(2)` on the socket's file.
     pub fn take_place(self) -> Result<Arc<ClientListener>, ListenerError> {
         let Prepared(listener) = self;
-        let temporary = listener.file().take();
+        let temporary = listener.file.lock().take();
         if let (Some(temporary), BackendAddress::Unix(path)) = (temporary, &listener.config.address)
         {
             let address = listener.config.address.to_string();
             let moved = temporary.move_to(path);
-            *listener.file() = Some(moved.map_err(|source| ListenerError { address, source })?);
+            *listener.file.lock() =
+                Some(moved.map_err(|source| ListenerError { address, source })?);
         }
         Ok(Arc::new(listener))
     }
@@ -220,7 +221,7 @@ impl ClientListener {
 
     /// Whether clients can reach the listener; `false` if the file of its unix socket is gone.
     pub fn is_in_place(&self) -> bool {
-        self.file().as_ref().is_none_or(SocketFile::is_there)
+        self.file.lock().as_ref().is_none_or(SocketFile::is_there)
     }
 
     /// Returns the listener's configuration.
@@ -231,15 +232,11 @@ impl ClientListener {
     /// Stop accepting. Connections that are already accepted or open are still served.
     pub fn end(&self) {
         self.ended.send_replace(true);
-        if let Some(file) = self.file().take() {
+        if let Some(file) = self.file.lock().take() {
             drop(file);
             // Refuse clients that still connect, instead of leaving them in the backlog.
             let _ = self.reservation.shutdown(std::net::Shutdown::Both);
         }
-    }
-
-    fn file(&self) -> MutexGuard<'_, Option<SocketFile>> {
-        self.file.lock()
     }
 
     /// Accept connections on the calling data core, until [`ClientListener::end`].
@@ -374,7 +371,7 @@ impl ClientListener {
             header.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
         let incoming = ListenerStream { client, circuit, party, virtual_port };
         // The counters record the outcome.
-        let _ = proxy.serve_socket(incoming, &self.counters, self.instance).await;
+        let _ = proxy.serve_with::<Forwarded, _>(incoming, &self.counters, self.instance).await;
     }
 
     /// Reads the connection's PROXY header, if the listener is configured to expect one.

@@ -8,7 +8,6 @@
 //! touches no state that cores share.
 
 use std::cell::Cell;
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -75,7 +74,7 @@ impl Drop for LentPipe {
         // thread that is ending, which closes the pipe.
         if let Ok(Some(previous)) = CACHED.try_with(|cached| cached.replace(Some(pipe))) {
             let budget = previous.budget;
-            let mut spare = budget.spare();
+            let mut spare = budget.spare.lock();
             if spare.pipes.len() < limits::SPLICE_PIPES_SPARE_MAX {
                 spare.pipes.push(previous);
             }
@@ -100,7 +99,7 @@ impl PipeBudget {
     fn take(&'static self, bytes: usize, now: Instant) -> Option<CountedPipe> {
         let pause = Duration::from_millis(limits::SPLICE_PIPE_RETRY_MS);
         {
-            let mut spare = self.spare();
+            let mut spare = self.spare.lock();
             if !spare.pipes.is_empty() || spare.failed_at.is_some_and(|at| now < at + pause) {
                 return spare.pipes.pop();
             }
@@ -113,14 +112,10 @@ impl PipeBudget {
             }
             _ => {
                 self.open.fetch_sub(1, Ordering::Relaxed);
-                self.spare().failed_at = Some(now);
+                self.spare.lock().failed_at = Some(now);
                 None
             }
         }
-    }
-
-    fn spare(&self) -> MutexGuard<'_, SparePipes> {
-        self.spare.lock()
     }
 }
 

@@ -123,6 +123,7 @@ impl Port {
                 && !backend.is_checked_down()
         });
         let untried = usable.without(tried);
+        // The four groups, in the order of the list at the top of this file.
         for (backup, last_resort) in [(false, false), (true, false), (false, true), (true, true)] {
             if last_resort && !backup {
                 self.shorten_back_offs(&usable);

@@ -24,8 +24,8 @@
 //! the waiting ones even if a slot is free.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering, fence};
-use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
@@ -105,13 +105,9 @@ struct QueueTicket {
 }
 
 impl QueueTicket {
-    fn state(&self) -> MutexGuard<'_, WaitState> {
-        self.state.lock()
-    }
-
     /// Sets the state, and notifies the stream.
     fn set_state(&self, state: WaitState) {
-        *self.state() = state;
+        *self.state.lock() = state;
         self.changed.notify_one();
     }
 }
@@ -121,7 +117,7 @@ impl LaneQueue {
     /// Otherwise a party that has a turn keeps it, and a new party goes to the back, but ahead of
     /// the party that was served last.
     fn put(&mut self, party: Party, ticket: Arc<QueueTicket>, to_front: bool) {
-        *ticket.state() = WaitState::InLine;
+        *ticket.state.lock() = WaitState::InLine;
         let first = self.turns.first_key_value().map_or(0, |(turn, _)| turn - 1);
         let last = self.turns.last_key_value().map_or(0, |(turn, _)| turn + 1);
         let line = self.lines.entry(party).or_default();
@@ -209,10 +205,6 @@ enum LinePosition {
 }
 
 impl Queue {
-    fn lanes(&self) -> MutexGuard<'_, [LaneQueue; LANES]> {
-        self.lanes.lock()
-    }
-
     /// Reports that a slot has become free: wakes the next stream of each lane.
     pub(crate) fn note_free(&self) {
         // Pairs with the fence in `enter`. If a new stream is not counted in `waiting` yet, it will
@@ -220,7 +212,7 @@ impl Queue {
         fence(Ordering::SeqCst);
         for (lane, waiting) in self.waiting.iter().enumerate() {
             if waiting.load(Ordering::Relaxed) > 0 {
-                self.lanes()[lane].wake_next();
+                self.lanes.lock()[lane].wake_next();
             }
         }
     }
@@ -249,9 +241,10 @@ impl Queue {
         length_max: u32,
         timeout: Duration,
     ) -> Option<QueueEntry> {
-        let mut lanes = self.lanes();
+        let mut lanes = self.lanes.lock();
         let own_lane = lane as usize;
         if self.waiting() >= length_max {
+            // The longest line of each lane, as `((length, party), lane)`.
             let longest = (0..LANES).filter_map(|lane| Some((*lanes[lane].lengths.last()?, lane)));
             let longest = longest.max().filter(|((length, _), _)| {
                 length_max > 0 && *length > lanes[own_lane].line_length(party) + 1
@@ -268,11 +261,12 @@ impl Queue {
         let ticket =
             QueueTicket { number, state: Mutex::new(WaitState::Woken), changed: Notify::new() };
         let ticket = Arc::new(ticket);
-        match is_alone {
+        if is_alone {
             // The lane's only stream starts as woken and tries once more. A slot may have become
             // free since its last attempt, when there was no stream to wake.
-            true => lanes[own_lane].woken += 1,
-            false => lanes[own_lane].put(party, Arc::clone(&ticket), false),
+            lanes[own_lane].woken += 1;
+        } else {
+            lanes[own_lane].put(party, Arc::clone(&ticket), false);
         }
         drop(lanes);
         fence(Ordering::SeqCst);
@@ -311,7 +305,7 @@ impl QueueEntry {
             self.requeue(has_tried_backends);
         }
         loop {
-            match *self.ticket.state() {
+            match *self.ticket.state.lock() {
                 WaitState::Woken => {
                     self.was_woken = true;
                     return true;
@@ -331,7 +325,7 @@ impl QueueEntry {
                 // Nothing wakes a stream when a backend recovers. So after each interval, wake the
                 // next stream if none is woken. Do so too if the last wake is an interval ago,
                 // because the woken stream's core may hang.
-                let lane = &mut self.queue.lanes()[self.lane];
+                let lane = &mut self.queue.lanes.lock()[self.lane];
                 if lane.woken == 0 || lane.woken_at.is_none_or(|at| clock::since(at) >= interval) {
                     lane.wake_next();
                 }
@@ -342,7 +336,7 @@ impl QueueEntry {
     /// Returns the woken stream to its line. If a slot may have become free meanwhile, the stream
     /// stays woken instead.
     fn requeue(&self, has_tried_backends: bool) {
-        let lane = &mut self.queue.lanes()[self.lane];
+        let lane = &mut self.queue.lanes.lock()[self.lane];
         if !std::mem::take(&mut lane.has_missed_wake) {
             lane.woken -= 1;
             lane.put(self.party, Arc::clone(&self.ticket), !has_tried_backends);
@@ -352,9 +346,9 @@ impl QueueEntry {
 
 impl Drop for QueueEntry {
     fn drop(&mut self) {
-        let mut lanes = self.queue.lanes();
+        let mut lanes = self.queue.lanes.lock();
         let lane = &mut lanes[self.lane];
-        let state = *self.ticket.state();
+        let state = *self.ticket.state.lock();
         match state {
             // `enter` has already removed the evicted stream, and adjusted the count.
             WaitState::Refused => return,

@@ -24,11 +24,11 @@ pub enum BackendState {
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 #[cfg_attr(feature = "admin", schema(as = BackendOrder))]
 pub enum BackendCommand {
-    /// Give it streams.
+    /// Give the backend streams.
     Ready,
-    /// Give it no new stream; open ones go on, and it is still checked.
+    /// Give the backend no new stream; open ones go on, and it is still checked.
     Drain,
-    /// Give it no new stream, and do not check it.
+    /// Give the backend no new stream, and do not check it.
     Maintenance,
 }
 
@@ -37,12 +37,12 @@ pub enum BackendCommand {
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 pub enum Verdict {
-    /// Nothing.
+    /// The circuit gets the ordinary backends.
     #[default]
     Normal,
-    /// It gets the backends for preferred circuits, where there are some.
+    /// The circuit gets the backends for preferred circuits, where there are some.
     Preferred,
-    /// It gets the backends for banned circuits, where there are some, or is refused.
+    /// The circuit gets the backends for banned circuits, where there are some, or is refused.
     Banned,
 }
 
@@ -114,7 +114,7 @@ pub struct BackendStatusExtension {
     pub silent_since: Option<String>,
     /// Why a connection or a health check last failed.
     pub last_error: Option<String>,
-    /// When that was.
+    /// When that failure happened.
     pub last_error_at: Option<String>,
     /// Payload from clients, in bytes.
     pub bytes_in_total: Option<u64>,
@@ -129,7 +129,7 @@ pub struct BackendStatusExtension {
     pub first_byte_times: Option<Durations>,
     /// The percentiles of `connect_times` in the last five minutes; `None` without a stream.
     pub recent_connect: Option<Percentiles>,
-    /// The same of `first_byte_times`.
+    /// The same percentiles of `first_byte_times`.
     pub recent_first_byte: Option<Percentiles>,
 }
 

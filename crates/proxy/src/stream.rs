@@ -224,9 +224,10 @@ where
             StreamOutcome::BackendDied
         }
         Err(FailedSide::Limit(GateRefusal { closes_circuit })) => {
-            match closes_circuit {
-                true => client.close_circuit(),
-                false => client.abort(EndReason::ResourceLimit),
+            if closes_circuit {
+                client.close_circuit();
+            } else {
+                client.abort(EndReason::ResourceLimit);
             }
             StreamOutcome::OverLimit
         }

@@ -1,4 +1,4 @@
-//! The connection of one health check, in plain or with TLS.
+//! The connection of one health check, with or without TLS.
 //!
 //! A check asks whether the backend answers, and sends no secret. So TLS accepts any certificate:
 //! a backend's certificate is usually self-signed, or made for the onion address. Clients' streams
@@ -68,7 +68,7 @@ impl CheckConnection {
         Ok(std::mem::take(&mut self.received))
     }
 
-    /// Sends the TLS records that wait.
+    /// Sends the pending TLS records.
     async fn send_records(&mut self) -> io::Result<()> {
         let mut records: Vec<u8> = Vec::new();
         if let Some(tls) = &mut self.tls {
@@ -112,7 +112,7 @@ fn tls_client(host: &str) -> Result<ClientConnection, rustls::Error> {
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     let name = host.split_once(':').map_or(host, |(name, _port)| name);
-    // With an address in its place, no name is sent.
+    // If the server name is an IP address, rustls sends no name (SNI).
     let no_name = ServerName::IpAddress(Ipv4Addr::LOCALHOST.into());
     let name = ServerName::try_from(name.to_owned()).unwrap_or(no_name);
     ClientConnection::new(Arc::new(config), name)

@@ -1,9 +1,8 @@
-//! Adapts a connection that a listener has accepted to the stream traits of the proxy ([`Plane`]),
-//! and joins the connection with its backend.
+//! Adapts a connection that a listener has accepted to the stream traits of the proxy, and joins
+//! the connection with its backend.
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,7 +11,6 @@ use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::kernel_socket::KernelSocket;
 use rustbalance_runtime::net;
-use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream, Party};
 use socket2::SockRef;
 
@@ -20,7 +18,7 @@ use super::handoff::StreamGuard;
 use crate::circuit::Circuit;
 use crate::reach::SocketKind;
 use crate::stream::StreamOutcome;
-use crate::{Join, Plane, StreamHold, StreamSetup, forward, stream};
+use crate::{Join, StreamHold, StreamSetup, forward, stream};
 
 /// Make the connection end with a reset when it is dropped.
 pub(super) fn reset(socket: &KernelSocket) {
@@ -76,13 +74,6 @@ pub(super) struct ListenerClient {
     pub(super) circuit: Circuit,
 }
 
-impl ListenerClient {
-    /// Returns the socket, the guard that counts the stream, and the circuit.
-    pub(super) fn into_parts(self) -> (KernelSocket, StreamGuard, Circuit) {
-        (self.socket, self.guard, self.circuit)
-    }
-}
-
 impl ClientStream for ListenerClient {
     fn abort(self, _: EndReason) {
         reset(&self.socket);
@@ -122,22 +113,10 @@ impl AsyncWrite for ListenerClient {
     }
 }
 
-impl Plane {
-    /// Like [`Plane::serve`], for a client at a listener of the calling data core.
-    pub(super) async fn serve_socket(
-        self: Arc<Plane>,
-        incoming: ListenerStream,
-        counters: &Arc<InstanceCounters>,
-        instance: u16,
-    ) -> StreamOutcome {
-        self.serve_with::<Forwarded, _>(incoming, counters, instance).await
-    }
-}
-
 /// Joins a client's kernel socket with its backend. If the backend is a kernel socket too, the
 /// stream continues in a new task. The calling task then ends, which frees the memory that was only
 /// needed to choose the backend.
-struct Forwarded;
+pub(super) struct Forwarded;
 
 impl Join<ListenerClient> for Forwarded {
     const SOCKET_KIND: SocketKind = SocketKind::Kernel;
@@ -155,11 +134,11 @@ impl Join<ListenerClient> for Forwarded {
                 return stream::relay(client, other, preface, meter, timeouts).await;
             }
         };
-        let (client, guard, circuit) = client.into_parts();
+        let ListenerClient { socket, guard, circuit } = client;
         runtime::spawn(async move {
             let _guards = (guards, guard);
             // The counters record the outcome.
-            let _ = forward::forward(client, &circuit, backend, preface, meter, timeouts).await;
+            let _ = forward::forward(socket, &circuit, backend, preface, meter, timeouts).await;
         });
         StreamOutcome::Forwarded
     }

@@ -69,8 +69,9 @@ async fn places_go_round_the_circuits() {
     let mut order = Vec::new();
     queue.note_free();
     while !lines.is_empty() {
-        let called =
-            lines.iter_mut().position(|(_, waiting)| *waiting.ticket.state() == WaitState::Woken);
+        let called = lines
+            .iter_mut()
+            .position(|(_, waiting)| *waiting.ticket.state.lock() == WaitState::Woken);
         let (serial, served) = lines.remove(called.expect("one of them is called"));
         order.push(serial);
         // This stream has its place; the next is called when it leaves the queue.
