@@ -66,27 +66,36 @@ impl<'line> AddOnion<'line> {
         words: &[&'line str],
         process: &impl Controlled,
     ) -> Result<Self, ControlReply> {
-        let is_single_onion = process.is_single_onion();
         let (key, others) = at_least_one(COMMAND, words)?;
         let arguments = others.iter().copied().map(parse_keyword).collect::<Result<Vec<_>, _>>()?;
         let mut command = AddOnion::default();
         for (name, keyword, value) in arguments {
             command.set_argument(name, keyword, value, process.host_names())?;
         }
-        let has_clients = !command.request.clients.is_empty();
-        let problem = match () {
-            () if command.request.ports.is_empty() => "Missing 'Port' argument",
-            () if has_clients && !command.has_v3auth_flag => "No auth type specified",
-            () if !has_clients && command.has_v3auth_flag => "No auth clients specified",
-            // The command is valid if its flag `NonAnonymous` matches the mode of the process.
-            () if command.is_non_anonymous == is_single_onion => {
-                command.request.key = parse_secret_key(key)?;
-                return Ok(command);
-            }
-            () if is_single_onion => "Tor is in non-anonymous hidden service mode",
-            () => "Tor is in anonymous hidden service mode",
-        };
-        Err(ControlReply::line(512, problem))
+        if let Some(problem) = command.problem(process.is_single_onion()) {
+            return Err(ControlReply::line(512, problem));
+        }
+        command.request.key = parse_secret_key(key)?;
+        Ok(command)
+    }
+
+    /// Returns tor's error text if an argument is missing, or if the flag `NonAnonymous` does not
+    /// match the mode of the process.
+    fn problem(&self, is_single_onion: bool) -> Option<&'static str> {
+        let has_clients = !self.request.clients.is_empty();
+        if self.request.ports.is_empty() {
+            Some("Missing 'Port' argument")
+        } else if has_clients && !self.has_v3auth_flag {
+            Some("No auth type specified")
+        } else if !has_clients && self.has_v3auth_flag {
+            Some("No auth clients specified")
+        } else if is_single_onion && !self.is_non_anonymous {
+            Some("Tor is in non-anonymous hidden service mode")
+        } else if !is_single_onion && self.is_non_anonymous {
+            Some("Tor is in anonymous hidden service mode")
+        } else {
+            None
+        }
     }
 
     fn set_argument(
@@ -241,7 +250,7 @@ fn parse_secret_key(word: &str) -> Result<Option<MasterKey>, ControlReply> {
     }
     const FAILED: &str = "Failed to decode ED25519-V3 key";
     control_port::parse(word.as_bytes()).map(Some).map_err(|error| match error {
-        // tor takes these keys, so the controller's author needs the reason.
+        // tor accepts these keys, so the reply explains why they are refused here.
         ControlKeyError::Key(KeyFormatError::Scalar) => ControlReply::line(
             512,
             format_args!("{FAILED}: with a scalar of zero, anyone can sign"),

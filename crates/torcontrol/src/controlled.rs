@@ -24,8 +24,9 @@ pub trait Controlled: Send + Sync {
     /// The host names that may be the target of a port, in lower case.
     fn host_names(&self) -> &[String];
 
-    /// Whether an upgrade is under way, during which the services cannot be changed.
-    fn is_upgrading(&self) -> bool;
+    /// Whether the services are *frozen*: they cannot be changed for now, because another process
+    /// is taking them over. Commands that would change them wait.
+    fn is_frozen(&self) -> bool;
 
     /// Add a service and start serving it.
     fn add(

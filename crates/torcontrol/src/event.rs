@@ -39,12 +39,12 @@ const SILENT_EVENTS: [&str; 17] = [
     "STREAM",
 ];
 
-/// Something that has happened in the process.
+/// An event of the process, to which controllers can subscribe.
 #[derive(Clone, Debug)]
 pub enum ControlEvent {
     /// The upload of a descriptor has reached a stage.
     Upload(UploadEvent),
-    /// The start has come so far, in percent.
+    /// The progress of the process's start, in percent.
     Bootstrap(u8),
     /// Whether circuits can be built from now on.
     Circuits(bool),

@@ -48,7 +48,7 @@ pub(crate) struct MockProcess {
 #[derive(Default)]
 pub(crate) struct MockProcessState {
     pub(crate) is_single_onion: bool,
-    pub(crate) is_upgrading: bool,
+    pub(crate) is_frozen: bool,
     pub(crate) network: NetworkState,
     /// How many further calls of `remove` fail.
     pub(crate) removals_to_refuse: usize,
@@ -78,8 +78,8 @@ impl Controlled for &MockProcess {
         self.state().is_single_onion
     }
 
-    fn is_upgrading(&self) -> bool {
-        self.state().is_upgrading
+    fn is_frozen(&self) -> bool {
+        self.state().is_frozen
     }
 
     fn host_names(&self) -> &[String] {
@@ -181,7 +181,7 @@ fn run_session(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
             lines.mark_filled(count);
             continue;
         };
-        let reply = expect_ready(session.answer(line)).expect("no upgrade is under way");
+        let reply = expect_ready(session.answer(line)).expect("the services are not frozen");
         lines.remove_first_line();
         assert_single_reply(&reply.text);
         assert!(

@@ -29,9 +29,9 @@ pub(crate) const CONTROL_FAILED_LOGIN_MS: u64 = 1_000;
 /// events are dropped, and a warning is logged.
 pub const CONTROL_EVENTS_MAX: usize = 1024;
 
-/// Pause between attempts to carry out a command that waits for an upgrade, or to remove a closed
-/// connection's services.
+/// Pause between attempts to carry out a command that waits while the services are frozen, or to
+/// remove a closed connection's services.
 pub(crate) const CONTROL_RETRY_MS: u64 = 250;
 
-/// A connection pauses for an upgrade only while at most this many bytes wait for its controller.
+/// A connection pauses only while at most this many bytes wait for its controller.
 pub(crate) const CONTROL_UNSENT_BYTES_MAX: usize = 256 * 1024;

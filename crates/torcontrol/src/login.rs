@@ -55,9 +55,9 @@ pub struct ControlSecrets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LoginMethod {
-    /// The cookie, of a controller that is known to have the rights of the process's user.
+    /// The cookie, which proves that the controller has the rights of the process's user.
     Cookie,
-    /// The cookie, of a controller that may be another user.
+    /// A cookie that other users may know, so the controller may be another user.
     SharedCookie,
     Password,
 }
@@ -73,8 +73,8 @@ pub(crate) struct LoginState {
 }
 
 impl ControlSecrets {
-    /// Returns these secrets for a connection whose peer is the process's own user, by the kernel's
-    /// word. Its login with a shared cookie counts as one with a private cookie.
+    /// Returns these secrets for a connection whose peer is the process's own user, as
+    /// `SO_PEERCRED` reports. For such a peer, the cookie does not count as shared.
     #[must_use]
     pub fn for_own_user(&self) -> ControlSecrets {
         let cookie = self.cookie.as_ref().map(|cookie| ControlCookie {
@@ -135,9 +135,9 @@ impl LoginState {
             return if self.method.is_some() { reply } else { reply.and_close() };
         }
         let cookie = secrets.cookie.as_ref();
-        let methods = cookie.map(|_| "COOKIE,SAFECOOKIE").into_iter();
-        let methods =
-            Vec::from_iter(methods.chain(secrets.password.as_ref().map(|_| "HASHEDPASSWORD")));
+        let mut methods = Vec::new();
+        methods.extend(cookie.map(|_| "COOKIE,SAFECOOKIE"));
+        methods.extend(secrets.password.as_ref().map(|_| "HASHEDPASSWORD"));
         let file = cookie.map(|cookie| format!(" COOKIEFILE=\"{}\"", cookie.escaped_path()));
         let mut reply = ControlReply::empty();
         reply.add("PROTOCOLINFO 1");
@@ -227,12 +227,12 @@ fn check_safe_cookie(
     expected: &SecretBytes<COOKIE_BYTES>,
     given: &[u8],
 ) -> Result<LoginMethod, ControlReply> {
-    match bool::from(given.ct_eq(expected.expose())) {
-        true => Ok(LoginMethod::Cookie),
-        false if given.len() != COOKIE_BYTES => {
-            Err(login_failure("Wrong length for safe cookie response."))
-        }
-        false => Err(login_failure("Safe cookie response did not match expected value.")),
+    if bool::from(given.ct_eq(expected.expose())) {
+        Ok(LoginMethod::Cookie)
+    } else if given.len() == COOKIE_BYTES {
+        Err(login_failure("Safe cookie response did not match expected value."))
+    } else {
+        Err(login_failure("Wrong length for safe cookie response."))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::event::ControlEvent;
 
-/// What the process knows of its connection to the Tor network.
+/// The state of the process's connection to the Tor network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetworkState {
     /// How far the start has come; 100 once services can be published.

@@ -1,6 +1,6 @@
 //! The state of a connection that one process has paused, and that another process continues. The
-//! crate `node` carries these bytes, with the connection's socket, to the new process of an
-//! upgrade.
+//! crate `node` carries these bytes, with the connection's socket, from the one process to the
+//! other.
 //!
 //! ```text
 //!   {"method":"cookie","events":["HS_DESC"],"services":["....onion"],"unread_bytes":4} LF

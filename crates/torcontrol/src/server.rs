@@ -2,8 +2,8 @@
 //! the time for a login, passes each line to the connection's [`ControlSession`], and writes
 //! replies and events. Runs on the control core, the thread that carries no client traffic.
 //!
-//! In an upgrade the old process *pauses* its connections, and the new process *adopts* and resumes
-//! them.
+//! A server can *pause* its connections and export their state. The server of another process then
+//! *adopts* and resumes them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,7 +29,8 @@ use crate::paused::PausedSession;
 use crate::reply::ControlReply;
 use crate::session::{ControlSession, OnionOwners, Subscription};
 
-/// The number of the owner of an inherited service, until the service's connection is adopted.
+/// Stands for the owner of a service from another process, until the connection that owns the
+/// service is adopted.
 const UNCLAIMED: u64 = u64::MAX;
 
 /// The state that the connections of a control port share.
@@ -86,8 +87,9 @@ impl ConnectionBuffers {
 }
 
 impl<P: Controlled> ControlServer<P> {
-    /// A server without a connection. A service of `process` that ends with a connection has come
-    /// from the old process of an upgrade, and waits for [`ControlServer::adopt`].
+    /// Creates a server without connections. If `process` already has services that end with a
+    /// connection, they come from another process. They wait for [`ControlServer::adopt`] to bring
+    /// that connection.
     pub fn new(process: P) -> ControlServer<P> {
         let owners = OnionOwners::default();
         let inherited = process.added().into_iter().filter(|service| !service.is_detached);
@@ -207,8 +209,9 @@ impl<P: Controlled> ControlServer<P> {
         None
     }
 
-    /// Remove the services that end with `session`. During an upgrade this waits for the outcome.
-    /// After a pause the new process removes them, since no connection claims them there.
+    /// Remove the services that end with `session`. This waits while the services are frozen. It
+    /// gives up once the server is paused: the other process then removes them, since no connection
+    /// claims them there.
     async fn remove_services(&self, session: &ControlSession<'_, P>) {
         while !*self.is_paused.borrow() && !session.remove_owned_services().await {
             sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
@@ -282,9 +285,12 @@ impl<P: Controlled> ControlServer<P> {
                 }
             };
             // 515 is the code of a failed login.
-            ending = reply.closes_connection.then(|| match reply.text.starts_with("515") {
-                true => ConnectionEnd::FailedLogin,
-                false => ConnectionEnd::Closed,
+            ending = reply.closes_connection.then(|| {
+                if reply.text.starts_with("515") {
+                    ConnectionEnd::FailedLogin
+                } else {
+                    ConnectionEnd::Closed
+                }
             });
             buffers.reply = Zeroizing::new(std::mem::take(&mut *reply.text).into_bytes());
         }

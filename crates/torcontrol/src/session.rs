@@ -2,7 +2,6 @@
 //! back the reply. A session reads no socket and no clock.
 
 use std::collections::HashMap;
-use std::sync::MutexGuard;
 
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::OnionAddress;
@@ -22,15 +21,14 @@ use crate::reply::ControlReply;
 /// name is shorter.
 const NAME_BYTES_MAX: usize = 32;
 
-/// The commands that wait while an upgrade is under way, since few controllers repeat a refused
+/// The commands that wait while the services are frozen, since few controllers repeat a refused
 /// command.
 const CHANGING_COMMANDS: [&str; 3] = ["ADD_ONION", "DEL_ONION", "SIGNAL"];
 
 /// Maps each service to the ID of the connection that owns it; the service ends with that
 /// connection. All sessions share one map, because an address can change owner: the operator may
 /// remove a service, and another connection add it again.
-#[derive(Default)]
-pub(crate) struct OnionOwners(Mutex<HashMap<OnionAddress, u64>>);
+pub(crate) type OnionOwners = Mutex<HashMap<OnionAddress, u64>>;
 
 /// The state of one connection.
 pub(crate) struct ControlSession<'a, P> {
@@ -52,12 +50,6 @@ pub(crate) struct Subscription {
     pub(crate) names: Vec<&'static str>,
     /// Gets all events of the process, also those with other names.
     pub(crate) receiver: broadcast::Receiver<ControlEvent>,
-}
-
-impl OnionOwners {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<OnionAddress, u64>> {
-        self.0.lock()
-    }
 }
 
 impl<'a, P: Controlled> ControlSession<'a, P> {
@@ -97,14 +89,13 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     }
 
     /// Carry out the command in `line`. A line of a multi-line command gets an empty reply, unless
-    /// it is the last. Returns `None` if the command has to wait for an upgrade. The caller then
-    /// repeats the line later, or leaves it to the new process.
+    /// it is the last. Returns `None` if the command has to wait because the services are frozen.
+    /// The caller then repeats the line later, or leaves it to another process.
     pub(crate) async fn answer(&mut self, line: &[u8]) -> Option<ControlReply> {
         if self.held_reply.is_some() {
-            return self
-                .held_reply
-                .take_if(|_| line == b".")
-                .or_else(|| Some(ControlReply::empty()));
+            // A line with only a dot ends the body of a multi-line command.
+            let refusal = self.held_reply.take_if(|_| line == b".");
+            return Some(refusal.unwrap_or_else(ControlReply::empty));
         }
         let (name, text) = first_word(line);
         let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
@@ -113,12 +104,12 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
             return Some(ControlReply::line(514, "Authentication required.").and_close());
         }
         let process = self.process;
-        let must_wait = || CHANGING_COMMANDS.contains(&&*command) && process.is_upgrading();
+        let must_wait = || CHANGING_COMMANDS.contains(&&*command) && process.is_frozen();
         if must_wait() {
             return None;
         }
         let reply = self.carry_out(&name, text).await.unwrap_or_else(|refusal| refusal);
-        // An upgrade may have begun just before the process came to the command, and refused it.
+        // The services may have been frozen after the check above, so that the command was refused.
         if reply.text.starts_with("551") && must_wait() {
             return None;
         }

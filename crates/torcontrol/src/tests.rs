@@ -172,7 +172,7 @@ async fn a_change_waits_for_an_upgrade_and_other_commands_do_not() {
     let process = &MockProcess::new();
     let (secrets, owners) = (secrets(), OnionOwners::default());
     let mut session = ControlSession::new(&process, &secrets, &owners, 0);
-    process.state().is_upgrading = true;
+    process.state().is_frozen = true;
     for line in [LOGIN, "GETINFO version"] {
         assert!(session.answer(line.as_bytes()).await.is_some(), "{line}");
     }

@@ -57,7 +57,7 @@ impl Controlled for ControlledProcess {
         self.components.registry.common().is_single_onion
     }
 
-    fn is_upgrading(&self) -> bool {
+    fn is_frozen(&self) -> bool {
         self.components.added.is_upgrading()
     }
 
