@@ -18,7 +18,7 @@ use super::{
 };
 
 /// The annotated example.
-const EXAMPLE: &str = include_str!("../../../docs/reference/rustbalance.example.toml");
+const EXAMPLE: &str = include_str!("../rustbalance.example.toml");
 
 /// A service in as few words as possible.
 const MINIMAL: &str =
