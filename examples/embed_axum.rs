@@ -1,17 +1,21 @@
-//! A tokio program that serves an onion address by an axum router of its own, without a socket, and
-//! steers the service: how to embed RustBalance. `embed_hello.rs` is the least that it takes.
+//! A tokio program that serves its own axum router at an onion address, and controls the running
+//! service. `embed_hello.rs` is a shorter program.
 //!
 //! ```text
 //! cargo run --features axum --example embed_axum -- STATE_DIR [ARTI.toml]
 //! ```
 //!
-//! Prints the onion address, `ready` once clients can come, and then takes a word a line on
-//! standard input: `status`, `maintenance` (the built-in page instead of the router), `open`,
-//! `stop`.
+//! The program prints the onion address, and `ready` once clients can connect. It then reads one
+//! command from each line of standard input:
+//!
+//! * `status` prints the status as JSON.
+//! * `maintenance` serves the built-in page instead of the router.
+//! * `open` serves the router again.
+//! * `stop` drains the service, and ends the program.
 //!
 //! The program has its own allocator, logger, runtime and rustls provider: the library sets none of
 //! them. It may be built with `panic = "abort"`; a data core that panics then ends the program
-//! instead of being started anew.
+//! instead of being restarted.
 
 use std::alloc::System;
 use std::io;
@@ -30,13 +34,13 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 #[global_allocator]
 static ALLOCATOR: System = System;
 
-/// The application.
+/// The application's only page.
 async fn page(ConnectInfo(OnionPeer(circuit)): ConnectInfo<OnionPeer>) -> String {
     // Requests with the same circuit come from the same client.
     format!("Hello, circuit {circuit}\n")
 }
 
-/// What is behind port 80.
+/// Returns a list of ports in which port 80 leads to `target`.
 fn port_80(target: PortTarget) -> Vec<PortConfig> {
     vec![PortConfig::new(80, target)]
 }
@@ -44,7 +48,7 @@ fn port_80(target: PortTarget) -> Vec<PortConfig> {
 #[tokio::main]
 async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
-    // Installed by the program, because there is one for a process.
+    // A process has one rustls provider, so the program installs it, and not the library.
     if !install_crypto() {
         bail!("another crate has installed a rustls provider already");
     }
@@ -60,22 +64,22 @@ async fn main() -> Result<()> {
 
     let mut handlers = Handlers::default();
     let listener = OnionListener::from(handlers.add("shop", 256));
-    let running =
-        Launch::new_full(config).handlers(handlers).start(|notice| tracing::info!("{notice:?}"))?;
+    let launch = Launch::new_full(config).handlers(handlers);
+    let running = launch.spawn(|notice| tracing::info!("{notice}"))?;
 
     let router = Router::new().route("/", get(page));
     let service = router.into_make_service_with_connect_info::<OnionPeer>();
     let serving = tokio::spawn(async move { axum::serve(listener, service).await });
-    follow(&running).await?;
-    steer(&running).await?;
+    wait_until_ready(&running).await?;
+    run_commands(&running).await?;
     running.drain();
     tokio::task::spawn_blocking(move || running.join()).await?;
     serving.abort();
     Ok(())
 }
 
-/// Tell the address, and wait until clients can come.
-async fn follow(running: &Running) -> Result<()> {
+/// Print the address, and wait until clients can connect.
+async fn wait_until_ready(running: &Running) -> Result<()> {
     running.onions().iter().for_each(|onion| println!("onion {onion}"));
     if !running.ready().await {
         bail!(
@@ -87,12 +91,12 @@ async fn follow(running: &Running) -> Result<()> {
     Ok(())
 }
 
-/// Do what is said on standard input, until it is `stop` or its end.
-async fn steer(running: &Running) -> Result<()> {
+/// Run the commands on standard input, until `stop` or the end of the input.
+async fn run_commands(running: &Running) -> Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         match line.trim() {
-            "status" => println!("{}", serde_json::to_string(&running.status())?),
+            "status" => println!("{}", serde_json::to_string(&running.full_status())?),
             "maintenance" => running.set_ports("main", port_80(PortTarget::Hello))?,
             "open" => {
                 let shop = BackendAddress::Handler("shop".to_owned());

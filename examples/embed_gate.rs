@@ -6,9 +6,9 @@
 //! cargo run --features axum --example embed_gate --config 'profile.dev.panic="abort"' -- gate.toml
 //! ```
 //!
-//! The gate answers every new circuit. A circuit that asks for `/pass`, where a real gate has its
-//! puzzle, is preferred, and its next streams reach the site. A circuit that keeps asking for
-//! anything else is banned. Each line on standard input replaces the mirror.
+//! The gate answers every new circuit. A circuit that asks for `/pass` becomes preferred, and its
+//! next streams reach the site; a real gate would first have the client solve a puzzle. A circuit
+//! that keeps asking for anything else is banned. Each line on standard input replaces the mirror.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -29,12 +29,14 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 /// Requests that a circuit may send to the gate before it is banned.
 const REQUESTS_MAX: u32 = 3;
-/// Circuits whose requests are counted; with one more, the counts begin anew.
+/// The most circuits whose requests are counted. At this number, all counts are cleared.
 const CIRCUITS_MAX: usize = 100_000;
 const VERDICT_LIFETIME: Duration = Duration::from_secs(3600);
 
+/// The state of the gate's router.
 struct Gate {
     running: Running,
+    /// The number of requests that each circuit has sent to the gate.
     requests: Mutex<HashMap<CircuitId, u32>>,
 }
 
@@ -46,7 +48,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let gate_inbox = handlers.add("gate", 256);
     let site_inbox = handlers.add("site", 256);
     let launch = Launch::new_full(FullConfig::load(file.as_ref())?).handlers(handlers);
-    let running = launch.start(|notice| eprintln!("{notice:?}"))?;
+    let running = launch.spawn(|notice| eprintln!("{notice}"))?;
     let gate = Arc::new(Gate { running, requests: Mutex::default() });
 
     let router = Router::new().route("/pass", get(pass)).fallback(challenge);
@@ -75,7 +77,7 @@ async fn rotate_mirrors(running: &Running) -> Result<(), Box<dyn Error>> {
             return Err("the process has ended".into());
         }
         let onion = mirror.onion().to_owned();
-        // Only now, so that one mirror is always reachable.
+        // Remove the previous mirror only now, so that one mirror is always reachable.
         if let Some(previous) = current.replace(mirror) {
             running.remove_service(previous.name())?;
         }
@@ -87,6 +89,7 @@ async fn rotate_mirrors(running: &Running) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+/// Returns a service that sends preferred circuits to the site, and all others to the gate.
 fn new_mirror(number: u64) -> NewService {
     let site = HashMap::from([("address", "handler:site"), ("lane", "preferred")]);
     let gate = HashMap::from([("address", "handler:gate")]);
@@ -94,6 +97,7 @@ fn new_mirror(number: u64) -> NewService {
     NewService::new(ServiceBuilder::new(&format!("mirror-{number}")).port(port))
 }
 
+/// Refuse a request, and ban its circuit after too many requests.
 async fn challenge(
     State(gate): State<Arc<Gate>>,
     ConnectInfo(origin): ConnectInfo<OnionOrigin>,

@@ -1,5 +1,5 @@
-//! An onion address served by an axum router, without a socket (see `docs/embedding.md`).
-//! `embed_axum.rs` shows how such a program is steered.
+//! Serves an axum router at an onion address, without a socket in between: the first program of
+//! `docs/embedding.md`. `embed_axum.rs` shows how a program controls the running service.
 //!
 //! ```text
 //! cargo run --features axum --example embed_hello -- STATE_DIR [ARTI.toml]
@@ -15,15 +15,18 @@ async fn main() -> anyhow::Result<()> {
     install_crypto();
     let mut arguments = std::env::args().skip(1);
     let state_dir = arguments.next().unwrap_or_else(|| "state".to_owned());
-    // Of a network for tests, say.
-    let arti = arguments.next().map(std::fs::read_to_string).transpose()?.unwrap_or_default();
+    // arti's settings, for example those of a private Tor network. The default is the public one.
+    let arti = match arguments.next() {
+        Some(file) => std::fs::read_to_string(file)?,
+        None => String::new(),
+    };
 
     let mut handlers = Handlers::default();
     let listener = OnionListener::from(handlers.add("app", 256));
     let service = ServiceBuilder::new("main").port(PortBuilder::new(80).handler("app"));
     let config = ConfigBuilder::new(state_dir).service(service).arti(arti.parse()?).build_full()?;
-    let running =
-        Launch::new_full(config).handlers(handlers).start(|notice| eprintln!("{notice:?}"))?;
+    let launch = Launch::new_full(config).handlers(handlers);
+    let running = launch.spawn(|notice| eprintln!("{notice}"))?;
     println!("http://{}/", running.onions()[0]);
 
     let router = Router::new().route("/", get(|| async { "Hello\n" }));

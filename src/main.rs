@@ -3,7 +3,7 @@
 
 #![expect(
     unsafe_code,
-    reason = "a function that runs before the allocator's; glibc's name service"
+    reason = "declares a constructor, and calls a function of glibc's name service"
 )]
 
 #[cfg(target_env = "gnu")]
@@ -20,9 +20,9 @@ static ALLOCATOR: rustbalance_cli::Allocator = rustbalance_cli::Allocator;
 /// huge page that it already has.
 #[used]
 // SAFETY: the C library calls each function of this section once, before `main` and in the order of
-// their numbers, with arguments that this one leaves alone (ELF gABI, "Initialization and
-// Termination Functions"). It makes system calls and writes an atomic, so it needs nothing that
-// another constructor sets up, and it does not unwind.
+// their numbers, with arguments that this one ignores (ELF gABI, "Initialization and
+// Termination Functions"). This one makes system calls and writes an atomic, so it needs nothing
+// that another constructor sets up, and it does not unwind.
 #[unsafe(link_section = ".init_array.00090")]
 static EARLY_CONSTRUCTOR: extern "C" fn() = refuse_huge_pages;
 

@@ -34,12 +34,16 @@ unsafe extern "C" {
 /// Have every look-up use built-in sources only. Called before there is a second thread.
 pub fn use_built_in_sources() {
     let file = std::fs::read("/etc/nsswitch.conf").unwrap_or_default();
-    let hosts = (c"hosts", sources_of_hosts(&String::from_utf8_lossy(&file)));
-    for (database, sources) in DATABASES.map(|name| (name, c"files")).into_iter().chain([hosts]) {
-        // SAFETY: both pointers are to static texts that end in NUL, and no other thread runs. The
-        // call fails only without memory, or for a database that this glibc does not have.
-        unsafe { __nss_configure_lookup(database.as_ptr(), sources.as_ptr()) };
+    for database in DATABASES {
+        set_sources(database, c"files");
     }
+    set_sources(c"hosts", sources_of_hosts(&String::from_utf8_lossy(&file)));
+}
+
+fn set_sources(database: &'static CStr, sources: &'static CStr) {
+    // SAFETY: both pointers are to static texts that end in NUL, and no other thread runs. The call
+    // fails only without memory, or for a database that this glibc does not have.
+    unsafe { __nss_configure_lookup(database.as_ptr(), sources.as_ptr()) };
 }
 
 /// Returns the built-in sources that best match the `hosts` line of `nsswitch`, the text of
@@ -59,9 +63,13 @@ fn sources_of_hosts(nsswitch: &str) -> &'static CStr {
     let Some(dns) = words.iter().position(|word| ["dns", "resolve"].contains(word)) else {
         return c"files";
     };
-    match &words[..dns] {
-        before if before.windows(2).any(|pair| pair == ["files", "notfound=return"]) => c"files",
-        before if before.contains(&"files") || words[dns] == "resolve" => c"files dns",
-        _ => c"dns files",
+    let before_dns = &words[..dns];
+    if before_dns.windows(2).any(|pair| pair == ["files", "notfound=return"]) {
+        // `files [NOTFOUND=return]` ends each look-up before it reaches DNS.
+        c"files"
+    } else if before_dns.contains(&"files") || words[dns] == "resolve" {
+        c"files dns"
+    } else {
+        c"dns files"
     }
 }
