@@ -1,6 +1,14 @@
 //! Runs Tor onion services inside your program. One onion address is served by every core of a
 //! machine, or by a cluster of machines.
 //!
+//! Put RustBalance's source tree beside your project, and depend on it:
+//!
+//! ```toml
+//! [dependencies]
+//! rustbalance = { path = "../rustbalance", default-features = false, features = ["axum"] }
+//! tokio = { version = "1", features = ["io-util", "rt"] } # for the example below
+//! ```
+//!
 //! Build a [`FullConfig`], give it to [`Launch`], and keep the [`Running`] that it returns. The
 //! service runs on threads of its own, so the program needs no particular async runtime.
 //!
@@ -20,7 +28,7 @@
 //! let mut inbox = handlers.add("app", 256);
 //!
 //! let launch = Launch::new_full(config).handlers(handlers);
-//! let running = launch.start(|notice| eprintln!("{notice:?}"))?;
+//! let running = launch.spawn(|notice| eprintln!("{notice}"))?;
 //! if running.ready().await {
 //!     println!("{}", running.onions()[0]);
 //! }
@@ -36,18 +44,15 @@
 //! | to | use |
 //! |---|---|
 //! | configure | [`ConfigBuilder`], or [`FullConfig::load`] for a configuration file |
-//! | start | [`Launch`]; it reports [`Notice`]s, or fails with a [`LaunchError`] |
+//! | start | [`Launch::new_full`], then [`Launch::spawn`]; it reports [`Notice`]s |
+//! | handle a failed start or reload | [`Error`], [`ErrorKind`] |
 //! | accept streams | [`Handlers`], [`Inbox`], [`HandlerStream`]; for axum, `OnionListener` |
-//! | change services and ports | [`Running::apply_full`], [`Running::set_ports`] |
+//! | change services and ports | [`Running::reconfigure`], [`Running::set_ports`] |
 //! | add and remove services at run time | [`Running::add_service`], [`NewService`] |
 //! | slow down or close a client | [`Running::set_verdict`], [`Running::close_circuit`] |
 //! | change the number of instances (one for each core in use) | [`Running::turbo`] |
 //! | read progress and status | [`Running::progress`], [`Running::full_status`] |
 //! | shut down | [`Running::drain`] or [`Running::stop`], then [`Running::join`] |
-//!
-//! [`Config`] and [`ProcessStatus`] never gain a field, so that a program that builds or matches
-//! them keeps compiling. [`FullConfig`] and [`FullStatus`] contain them, and get the fields that
-//! later releases add.
 //!
 //! # What the program has to do
 //!

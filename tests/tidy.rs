@@ -25,6 +25,8 @@ mod logs;
 mod mask;
 #[path = "tidy/names.rs"]
 mod names;
+#[path = "tidy/packages.rs"]
+mod packages;
 #[path = "tidy/paths.rs"]
 mod paths;
 #[path = "tidy/scripts.rs"]
@@ -94,6 +96,12 @@ fn a_change_touches_few_files_that_exist() {
 #[test]
 fn scripts_stop_at_the_first_error_and_can_be_run() {
     expect_none("scripts", scripts::check(&Tree::of_this_repository()));
+}
+
+#[test]
+fn each_crate_can_be_packaged_and_the_pages_show_one_dependency_line() {
+    let root = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
+    expect_none("packages", packages::check(&Tree::of_this_repository(), root.as_ref()));
 }
 
 /// A walk that finds nothing would let every rule pass.
