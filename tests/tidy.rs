@@ -15,6 +15,8 @@ mod circles;
 mod documents;
 #[path = "tidy/errors.rs"]
 mod errors;
+#[path = "tidy/extensions.rs"]
+mod extensions;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/locks.rs"]
@@ -61,6 +63,11 @@ fn a_name_of_a_type_has_one_meaning() {
 #[test]
 fn errors_below_components_are_types() {
     expect_none("errors", errors::check(&Tree::of_this_repository()));
+}
+
+#[test]
+fn no_crate_below_node_reads_an_extension_of_the_configuration() {
+    expect_none("extensions", extensions::check(&Tree::of_this_repository()));
 }
 
 #[test]

@@ -49,7 +49,7 @@ use self::offer::{offered_points, why_unable_to_publish};
 use self::peers::PeerNodes;
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
-use crate::keys::from_cluster::FromCluster;
+use crate::keys::receiving::ReceivingService;
 use crate::keys::transfer::Keys;
 use crate::keys::vault::Vault;
 use crate::limits;
@@ -100,13 +100,13 @@ pub fn problem(config: &Config) -> Option<String> {
 
 impl Cluster {
     /// Create the node, if `config` enables it. The node does nothing before [`Cluster::start`].
-    /// The services in `from_cluster` get their keys from another node.
+    /// The services in `receiving` get their keys from another node.
     ///
     /// # Errors
     /// A message that says why this machine cannot be a node.
     pub fn new(
         config: &Config,
-        from_cluster: &[FromCluster],
+        receiving: &[ReceivingService],
         state_dir: &Path,
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
@@ -135,8 +135,7 @@ impl Cluster {
             refound: config.refound_after,
             naming: selection::rules(config),
         };
-        let keys =
-            Arc::new(Keys::new(registry, change_lock, listeners, vault, from_cluster.to_vec()));
+        let keys = Arc::new(Keys::new(registry, change_lock, listeners, vault, receiving.to_vec()));
         // The crate `cluster` reads and stores this node's keys through `keeper`.
         let keeper = Arc::clone(&keys);
         let vault_host = VaultHost {
@@ -168,9 +167,9 @@ impl Cluster {
     }
 
     /// After a reload, replace the list of services whose keys come from another node.
-    pub fn reconfigure(&self, from_cluster: Vec<FromCluster>) {
+    pub fn reconfigure(&self, receiving: Vec<ReceivingService>) {
         if let Some(local_node) = &self.0 {
-            local_node.keys.set_receiving_services(from_cluster);
+            local_node.keys.set_receiving_services(receiving);
         }
     }
 

@@ -7,20 +7,21 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use rustbalance_config::full::ConfigExtension;
 use rustbalance_types::sync::Mutex;
 use rustbalance_types::{bounded_file, whole_file};
+use tokio::sync::Notify;
 
 use crate::command::RunCommand;
 use crate::limits::HOSTNAME_FILE_BYTES_MAX;
 use crate::registry::ServiceRegistry;
 
-/// The errors from the last attempt to write the files. The control core sets them, and the status
-/// reports them.
+/// Writes the files, and keeps the errors of the last attempt for the status.
 #[derive(Default)]
 pub struct HostnameFiles {
     /// The error message for each service whose file could not be written, by service name.
     errors: Mutex<BTreeMap<String, String>>,
+    /// Notified by [`Self::refresh`].
+    refresh_requested: Notify,
 }
 
 impl HostnameFiles {
@@ -29,15 +30,36 @@ impl HostnameFiles {
         self.errors.lock().get(service).cloned()
     }
 
+    /// Have [`Self::run`] write the files again, although the list of services may be unchanged.
+    pub fn refresh(&self) {
+        self.refresh_requested.notify_one();
+    }
+
+    /// Keep the files up to date, for as long as the future is polled.
+    pub async fn run(&self, registry: &ServiceRegistry) {
+        let mut services = registry.subscribe();
+        loop {
+            self.write_all(registry);
+            tokio::select! {
+                // Cannot fail: `registry` holds the sender.
+                _ = services.changed() => {}
+                () = self.refresh_requested.notified() => {}
+            }
+        }
+    }
+
     /// Write the file of every configured service, and record the errors.
-    pub fn write_all(&self, registry: &ServiceRegistry, extension: &ConfigExtension) {
-        let services = registry.all_configured();
-        let serving = services.iter().filter(|shared| shared.command() == RunCommand::Serve);
-        // During a reload two services may have the same name; the map keeps the newer service.
-        let onions: BTreeMap<_, _> = serving.map(|shared| (shared.name(), &shared.onion)).collect();
+    fn write_all(&self, registry: &ServiceRegistry) {
+        let generations = registry.all_configured();
+        let serving =
+            generations.iter().filter(|generation| generation.command() == RunCommand::Serve);
+        // During a reload an address may have two generations. The map keeps the newer one.
+        let newest: BTreeMap<_, _> =
+            serving.map(|generation| (&generation.onion, generation)).collect();
         let mut errors = BTreeMap::new();
-        for (service, onion) in onions {
-            let Some(path) = extension.service(service).hostname_file else { continue };
+        for (onion, generation) in newest {
+            let service = generation.name();
+            let Some(path) = generation.hostname_file() else { continue };
             let Err(error) = write(&path, onion) else { continue };
             let text = format!("cannot write the address to {}: {error}", path.display());
             if self.error(service).as_ref() != Some(&text) {

@@ -7,10 +7,10 @@
 //! |---|---|
 //! | [`vault`] | locks, opens and wipes sealed keys |
 //! | [`stored_credentials`] | stores credentials, so that a service with locked keys can publish |
-//! | [`from_cluster`] | describes a configured service that waits for keys from another node |
+//! | [`receiving`] | describes a configured service that waits for keys from another node |
 //! | `transfer` | gives keys to other nodes, and starts services whose keys arrive |
 
-pub mod from_cluster;
+pub mod receiving;
 pub mod stored_credentials;
 #[cfg(feature = "cluster")]
 pub(crate) mod transfer;

@@ -13,7 +13,7 @@ use rustbalance_onion::publish::fence::Fence;
 
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
-use crate::keys::from_cluster::FromCluster;
+use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::Vault;
 use crate::listeners::Listeners;
 use crate::registry::{ServiceRegistry, ServiceShared};
@@ -36,7 +36,7 @@ impl Cluster {
     /// Ignores its arguments, and always succeeds.
     pub fn new(
         _: &Config,
-        _: &[FromCluster],
+        _: &[ReceivingService],
         _: &Path,
         _: &Arc<ServiceRegistry>,
         _: &Arc<ChangeLock>,
@@ -47,7 +47,7 @@ impl Cluster {
     }
 
     /// Does nothing: no keys come from other nodes.
-    pub fn reconfigure(&self, _: Vec<FromCluster>) {}
+    pub fn reconfigure(&self, _: Vec<ReceivingService>) {}
 
     /// Does nothing: there is no cluster thread to start.
     pub fn start(&self) -> std::io::Result<()> {

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustbalance_config::full::{ConfigExtension, ServiceExtension};
+use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_onion::publish::permit::Reason;
 pub use rustbalance_onion::publish::revision::revisions_file;
@@ -28,7 +28,7 @@ use rustbalance_onion::{
 use rustbalance_policy::hydra::peers::PeerState;
 use rustbalance_policy::serving::ServingState;
 use rustbalance_proxy::Plane;
-use rustbalance_proxy::config::{CircuitLimits, PortConfig};
+use rustbalance_proxy::config::PortConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
 use rustbalance_types::overload::Overload;
@@ -40,18 +40,6 @@ use tokio::sync::watch;
 use crate::command::RunCommand;
 use crate::list_tasks::for_each;
 use crate::onion_clients::OnionClients;
-
-/// The options from which a start or a reload creates one service.
-pub struct ServiceOptions {
-    /// Introduction points and limits.
-    pub settings: ServiceSettings,
-    /// The virtual ports and their backends.
-    pub ports: Vec<PortConfig>,
-    /// The limits for a client's circuit.
-    pub circuit_limits: CircuitLimits,
-    /// The service's master key, or credentials with which it can publish for some time periods.
-    pub keys: Arc<ServiceKeys>,
-}
 
 /// The state that all services share.
 #[derive(Clone, Default)]
@@ -70,9 +58,6 @@ pub struct Common {
     pub handlers: Handlers,
     /// The Tor clients that connect to backends that are onion services.
     pub onion_clients: Arc<OnionClients>,
-    /// The configuration keys for which `ServiceOptions` has no field. They are set at the start
-    /// and by each reload, before any service is made or changed.
-    pub extension: watch::Sender<ConfigExtension>,
 }
 
 impl Common {
@@ -130,6 +115,8 @@ pub struct ServiceShared {
     pub(crate) peer_state: PeerState,
     /// Whether a new client gets through. Written by [`crate::serving::check`].
     pub(crate) serving: Mutex<ServingState>,
+    /// The service's configuration, as the start or the last reload has set it.
+    resolved: Mutex<ResolvedService>,
     command: watch::Sender<RunCommand>,
     /// The control core's part, until [`Self::take_control_part`] takes it.
     control_part: Mutex<Option<ControlPart>>,
@@ -137,12 +124,12 @@ pub struct ServiceShared {
 
 impl ServiceShared {
     fn new(
-        options: ServiceOptions,
-        extension: &ServiceExtension,
+        resolved: ResolvedService,
+        keys: Arc<ServiceKeys>,
         common: &Common,
         source: ServiceSource,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        let ServiceOptions { mut settings, ports, circuit_limits, keys } = options;
+        let mut settings = resolved.settings.clone();
         let (is_added, directory, mask, replaces) = match source {
             ServiceSource::Configured(replaces) => {
                 (false, common.state_dir.clone(), FileMask::default(), replaces)
@@ -167,23 +154,23 @@ impl ServiceShared {
         })?;
         let plane = match replaces.last() {
             // Reuse the older generation's proxy, with its state of backends and circuits. The
-            // caller sets this generation's ports once nothing can fail any more.
+            // caller calls `reconfigure` once nothing can fail any more.
             Some(older) => Arc::clone(&older.plane),
             None => {
                 let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
-                plane.set_check_extensions(extension.checks.clone());
-                plane.set_ports_and_tor_lines(ports, &extension.tor_line_ports);
-                plane.set_circuit_limits(circuit_limits);
+                configure_proxy(&plane, &resolved);
                 plane
             }
         };
         let externals =
             if is_added { Vec::new() } else { externals(&settings, &common.daemons.borrow()) };
         let overload = Arc::clone(&common.overload);
-        let intro_instances = extension.intro_instances;
+        let intro_instances = resolved.intro_instances;
         let service =
             common.instances.create_service(settings, externals, overload, intro_instances);
-        service.pow.iter().for_each(|pow| pow.set_rate_auto(extension.is_queue_rate_auto));
+        if let Some(pow) = &service.pow {
+            pow.set_rate_auto(resolved.is_queue_rate_auto);
+        }
         Ok(Arc::new(ServiceShared {
             service,
             plane,
@@ -198,6 +185,7 @@ impl ServiceShared {
             publisher: watch::channel(PublisherStatus::default()).0,
             peer_state: PeerState::default(),
             serving: Mutex::default(),
+            resolved: Mutex::new(resolved),
             command: watch::channel(RunCommand::Serve).0,
             control_part: Mutex::new(Some(ControlPart { revisions, replaces })),
         }))
@@ -212,6 +200,17 @@ impl ServiceShared {
             *current = keys;
             differs
         });
+    }
+
+    /// Replace the ports until the next reload.
+    pub fn set_ports(&self, ports: &[PortConfig]) {
+        let ports = self.resolved.lock().resolve_ports(ports);
+        self.plane.set_resolved_ports(ports);
+    }
+
+    /// The file to which the onion address is to be written.
+    pub(crate) fn hostname_file(&self) -> Option<PathBuf> {
+        self.resolved.lock().hostname_file.clone()
     }
 
     /// Take the control core's part of the service. Later calls return `None`.
@@ -274,6 +273,26 @@ impl ServiceShared {
     }
 }
 
+/// Apply the settings that take effect without a new generation to the running `generations` of one
+/// address. The generations share one proxy, so new streams on an older generation's circuits go to
+/// the new backends.
+pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedService) {
+    let Some(newest) = generations.last() else { return };
+    newest.plane.rename_service(&resolved.settings.name);
+    configure_proxy(&newest.plane, resolved);
+    for generation in generations {
+        if let Some(pow) = &generation.service.pow {
+            pow.set_rate_auto(resolved.is_queue_rate_auto);
+        }
+        *generation.resolved.lock() = resolved.clone();
+    }
+}
+
+fn configure_proxy(proxy: &Plane, resolved: &ResolvedService) {
+    proxy.set_resolved_ports(resolved.ports.clone());
+    proxy.set_circuit_limits(resolved.circuit_limits.clone());
+}
+
 /// The external instances of a service: managed daemons, then remote instances.
 fn externals(settings: &ServiceSettings, daemons: &BTreeSet<u16>) -> Vec<ExternalConfig> {
     let remote = |remote: &RemoteConfig| ExternalConfig {
@@ -322,11 +341,11 @@ impl ServiceRegistry {
     /// When its revision counters cannot be read.
     pub fn make(
         &self,
-        options: ServiceOptions,
+        resolved: ResolvedService,
+        keys: Arc<ServiceKeys>,
         replaces: Vec<Arc<ServiceShared>>,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        let extension = self.common.extension.borrow().service(&options.settings.name);
-        ServiceShared::new(options, &extension, &self.common, ServiceSource::Configured(replaces))
+        ServiceShared::new(resolved, keys, &self.common, ServiceSource::Configured(replaces))
     }
 
     /// As [`Self::make`], for a service that is added at run time and has its files in `directory`.
@@ -335,12 +354,12 @@ impl ServiceRegistry {
     /// When its revision counters cannot be read.
     pub fn make_added(
         &self,
-        options: ServiceOptions,
-        extension: &ServiceExtension,
+        resolved: ResolvedService,
+        keys: Arc<ServiceKeys>,
         directory: PathBuf,
         mask: FileMask,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        ServiceShared::new(options, extension, &self.common, ServiceSource::Added(directory, mask))
+        ServiceShared::new(resolved, keys, &self.common, ServiceSource::Added(directory, mask))
     }
 
     /// All services, including older generations and those that drain.

@@ -8,6 +8,9 @@
 //! The functions that return a plain `Config` refuse a file that sets an extension key. They detect
 //! such a key by comparing the `ConfigExtension` with its default, so no list of extension keys has
 //! to be maintained.
+//!
+//! Only this crate, `node` and `cli` know of extension keys. The crates below `node` get a
+//! [`ResolvedService`](crate::resolved::ResolvedService).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,9 +19,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
-use rustbalance_proxy::config::{
-    BackendAddress, CheckConfig, CheckExtension, OverLimit, PortConfig,
-};
+use rustbalance_proxy::config::{BackendAddress, CheckConfig, OverLimit, PortConfig};
 use rustbalance_torcontrol::HashedPassword;
 
 use crate::limits::ADDED_SERVICES_DEFAULT;
@@ -82,6 +83,15 @@ pub struct ServiceExtension {
     /// The keys `tls` and `status` of each health check that sets one, by the first virtual port of
     /// its range.
     pub checks: BTreeMap<u16, CheckExtension>,
+}
+
+/// The keys of a health check for which [`CheckConfig`] has no field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CheckExtension {
+    /// Whether the check speaks TLS.
+    pub tls: bool,
+    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
+    pub status: Option<u16>,
 }
 
 /// The keys of `[control]`.

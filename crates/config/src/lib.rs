@@ -38,6 +38,7 @@ pub mod memory;
 pub mod place;
 mod raw;
 mod reader;
+pub mod resolved;
 pub mod restart;
 mod schema;
 mod settings;

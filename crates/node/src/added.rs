@@ -21,10 +21,10 @@ use std::sync::{Arc, MutexGuard};
 
 use rustbalance_components::change_lock::ChangeLock;
 use rustbalance_components::command::RunCommand;
-use rustbalance_components::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::single_onion;
 use rustbalance_config::FullConfig;
-use rustbalance_config::full::ServiceExtension;
+use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::FileMask;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_types::sync::Mutex;
@@ -36,6 +36,7 @@ use tokio::sync::watch;
 pub use self::request::{AddedService, NewService, ServiceError};
 use self::request::{change_refused, invalid};
 use crate::handlers::missing_handlers;
+use crate::options::ServiceOptions;
 
 /// The added services of a process.
 pub(crate) struct AddedServices {
@@ -80,9 +81,8 @@ pub(crate) struct ServiceDefinition {
 /// A definition that was checked against this process's configuration, with its key.
 pub(crate) struct CheckedService {
     definition: ServiceDefinition,
-    options: ServiceOptions,
-    /// The settings for which `options` has no field.
-    extension: ServiceExtension,
+    resolved: ResolvedService,
+    keys: Arc<ServiceKeys>,
 }
 
 impl ServiceDefinition {
@@ -112,13 +112,8 @@ impl ServiceDefinition {
         if !problems.is_empty() {
             return Err(ServiceError::Invalid(problems));
         }
-        let options = ServiceOptions {
-            settings: service.settings,
-            ports: service.ports,
-            circuit_limits: service.circuit_limits,
-            keys: Arc::new(key.into()),
-        };
-        Ok(CheckedService { definition: self, options, extension })
+        let resolved = extension.resolve(service.settings, service.ports, service.circuit_limits);
+        Ok(CheckedService { definition: self, resolved, keys: Arc::new(key.into()) })
     }
 }
 
@@ -185,9 +180,9 @@ impl AddedServices {
         // An existing key may have been served anonymously. Single onion mode would then reveal the
         // location behind that address.
         if !is_new_key {
-            let onion = checked.options.keys.onion_address().to_string();
+            let onion = checked.keys.onion_address().to_string();
             let refusal =
-                single_onion::refusal(&common.state_dir, &checked.options.settings, &onion);
+                single_onion::refusal(&common.state_dir, &checked.resolved.settings, &onion);
             refusal.map_or(Ok(()), |text| Err(ServiceError::Invalid(vec![text])))?;
         }
         let created = files::create(&directory, &clients);
@@ -336,8 +331,8 @@ impl AddedServices {
         if self.registry.common().instances.all().is_empty() {
             return Err(ServiceError::NoInstance);
         }
-        let name = &service.options.settings.name;
-        let onion = service.options.keys.onion_address().to_string();
+        let name = &service.resolved.settings.name;
+        let onion = service.keys.onion_address().to_string();
         let mut services = self.registry.all();
         services.retain(|shared| shared.command() < RunCommand::Drain);
         if services.iter().any(|shared| shared.onion == onion) {
@@ -364,11 +359,10 @@ impl AddedServices {
     /// Start a checked service, by entering it into the registry and into `entries`.
     fn serve(
         &self,
-        CheckedService { definition, options, extension }: CheckedService,
+        CheckedService { definition, resolved, keys }: CheckedService,
     ) -> Result<AddedService, ServiceError> {
         let directory = files::directory(&self.registry.common().state_dir, definition.id);
-        let shared =
-            self.registry.make_added(options, &extension, directory.clone(), definition.mask);
+        let shared = self.registry.make_added(resolved, keys, directory.clone(), definition.mask);
         let shared = shared.map_err(|error| ServiceError::Io {
             path: directory,
             source: std::io::Error::other(error),

@@ -191,7 +191,8 @@ impl ControlCore {
     fn spawn_tasks_without_tor(&self) {
         self.watch_backends();
         self.watch_deadlines();
-        self.watch_config_extension();
+        let Components { hostname_files, registry, .. } = self.components.clone();
+        runtime::spawn(async move { hostname_files.run(&registry).await });
         let components = self.components.clone();
         let recent = Arc::clone(&components.recent);
         runtime::spawn(recent.watch(move || crate::status::full_status(&components)));
@@ -211,30 +212,6 @@ impl ControlCore {
         let is_upgrade = self.predecessor.is_some();
         let owns_state_dir = self.owns_state_dir.subscribe();
         runtime::spawn(control_port::serve(process, settings, owns_state_dir, is_upgrade));
-    }
-
-    /// Apply two settings of `ConfigExtension`: write each `hostname_file`, and turn the automatic
-    /// rate of each proof-of-work queue on or off. Repeats whenever services or settings change.
-    fn watch_config_extension(&self) {
-        let Components { hostname_files, registry, extension, .. } = self.components.clone();
-        runtime::spawn(async move {
-            let mut services = registry.subscribe();
-            let mut settings = extension.subscribe();
-            loop {
-                let current = settings.borrow_and_update().clone();
-                hostname_files.write_all(&registry, &current);
-                for service in registry.all_configured() {
-                    if let Some(pow) = &service.service.pow {
-                        pow.set_rate_auto(current.service(service.name()).is_queue_rate_auto);
-                    }
-                }
-                // Neither channel closes: this task holds the senders.
-                tokio::select! {
-                    _ = services.changed() => {}
-                    _ = settings.changed() => {}
-                }
-            }
-        });
     }
 
     /// Run health checks and name look-ups for each service's backends, from the moment when the

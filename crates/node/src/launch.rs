@@ -8,7 +8,6 @@
 use std::sync::Arc;
 
 use rustbalance_components::daemons::DaemonOptions;
-use rustbalance_components::keys::from_cluster::FromCluster;
 use rustbalance_components::keys::vault::{SealedKeysContext, sources};
 use rustbalance_components::memory::MemoryBudget;
 use rustbalance_components::single_onion;
@@ -33,7 +32,7 @@ use crate::control_port::{ReloadQueue, ReloadRequest};
 use crate::error::{Error, ErrorKind};
 use crate::limits;
 use crate::notice::Notice;
-use crate::options::{Options, ServiceOptions, TurboOptions};
+use crate::options::{FromCluster, Options, ServiceOptions, TurboOptions};
 pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::running::Running;

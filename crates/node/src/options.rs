@@ -10,18 +10,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_components::daemons::DaemonOptions;
-pub use rustbalance_components::keys::from_cluster::FromCluster;
+use rustbalance_components::keys::receiving::ReceivingService;
 use rustbalance_components::memory::MemoryBudget;
-pub use rustbalance_components::registry::ServiceOptions;
+use rustbalance_config::full::ConfigExtension;
+use rustbalance_config::resolved::ResolvedService;
 use rustbalance_config::{Cluster, Hydra};
 use rustbalance_host::cpus::Plan;
 pub use rustbalance_host::sizing::TurboOptions;
-use rustbalance_proxy::config::ListenConfig;
+use rustbalance_onion::ServiceSettings;
+use rustbalance_proxy::config::{CircuitLimits, ListenConfig, PortConfig};
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_runtime::Io;
 use rustbalance_tor::ArtiSettings;
 use rustbalance_types::log_book::LogBook;
+use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::{KeySource, Unlocker};
 
 /// Everything that [`crate::start`] needs.
@@ -88,4 +91,58 @@ pub struct Options {
     pub cluster: (Cluster, Vec<FromCluster>),
     /// How long open streams are served after [`crate::Running::drain`].
     pub drain: Duration,
+}
+
+/// The options from which a start or a reload creates one service.
+pub struct ServiceOptions {
+    /// Introduction points and limits.
+    pub settings: ServiceSettings,
+    /// The virtual ports and their backends.
+    pub ports: Vec<PortConfig>,
+    /// The limits for a client's circuit.
+    pub circuit_limits: CircuitLimits,
+    /// The service's master key, or credentials with which it can publish for some time periods.
+    pub keys: Arc<ServiceKeys>,
+}
+
+/// A service whose keys come from another node.
+#[derive(Clone, Debug)]
+pub struct FromCluster {
+    /// The service's settings.
+    pub settings: ServiceSettings,
+    /// The service's virtual ports.
+    pub ports: Vec<PortConfig>,
+    /// The limits for one client's circuit.
+    pub circuit_limits: CircuitLimits,
+    /// The file in which a received master key is stored.
+    pub key_file: PathBuf,
+    /// The file in which received credentials are stored. Credentials allow publishing for some
+    /// time periods without the master key.
+    pub credentials_file: PathBuf,
+    /// The operator is warned this long before the credentials expire.
+    pub warn_before: Duration,
+}
+
+impl ServiceOptions {
+    /// Returns the service's whole configuration, and its keys.
+    pub(crate) fn resolve(
+        self,
+        extension: &ConfigExtension,
+    ) -> (ResolvedService, Arc<ServiceKeys>) {
+        let extension = extension.service(&self.settings.name);
+        (extension.resolve(self.settings, self.ports, self.circuit_limits), self.keys)
+    }
+}
+
+impl FromCluster {
+    /// Returns the service with its whole configuration.
+    pub(crate) fn resolve(self, extension: &ConfigExtension) -> ReceivingService {
+        let extension = extension.service(&self.settings.name);
+        ReceivingService {
+            resolved: extension.resolve(self.settings, self.ports, self.circuit_limits),
+            key_file: self.key_file,
+            credentials_file: self.credentials_file,
+            warn_before: self.warn_before,
+        }
+    }
 }

@@ -7,26 +7,25 @@
 //! close its points. The old generation's open streams run to their end. The newest generation's
 //! list of authorized clients applies to all generations at once.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
 use rustbalance_components::command::RunCommand;
 use rustbalance_components::keys::vault::{SealedKeysContext, VaultError};
-use rustbalance_components::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
-use rustbalance_config::full::ServiceExtension;
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared, reconfigure};
+use rustbalance_config::full::ConfigExtension;
 use rustbalance_config::{Config, FullConfig, Service, restart};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
-use rustbalance_proxy::Plane;
-use rustbalance_proxy::config::{CheckExtension, CircuitLimits, PortConfig};
 use rustbalance_proxy::listener::Occupied;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
+use tokio::sync::watch;
 
 use crate::error::{Cause, Error, ErrorKind};
 use crate::launch::{cluster_keyed_services, service_options, unused_socket_warnings};
 use crate::notice::Notice;
+use crate::options::{FromCluster, ServiceOptions};
 use crate::preflight::{check_handlers, check_standby, existing_keys};
 use crate::running::Running;
 
@@ -53,7 +52,8 @@ impl Running {
     /// [`ChangeError`]; nothing has changed then.
     #[doc(hidden)]
     pub fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
-        set_services(&self.components.registry, &self.components.change_lock, wanted)
+        let components = &self.components;
+        set_services(&components.registry, &components.change_lock, wanted, &components.extension)
     }
 
     /// Change to another configuration without a restart, as SIGHUP does for the binary.
@@ -208,14 +208,12 @@ impl Running {
         if !conflicts.is_empty() {
             return Err(Error::config(conflicts));
         }
-        // The extension holds the settings that `Config` lacks. `change_services` reads them, so
-        // they are set first, and restored if it fails.
-        let old_extension = self.components.extension.send_replace(config.extension.clone());
-        let mut changes = change_services(registry, wanted).map_err(|error| {
-            self.components.extension.send_replace(old_extension);
-            change_error(error)
-        })?;
-        self.components.cluster.reconfigure(from_cluster);
+        let extension = &config.extension;
+        let mut changes = change_services(registry, wanted, extension).map_err(change_error)?;
+        self.components.extension.send_replace(extension.clone());
+        self.components.hostname_files.refresh();
+        let resolve = |service: FromCluster| service.resolve(extension);
+        self.components.cluster.reconfigure(from_cluster.into_iter().map(resolve).collect());
         self.components.vault.reconfigure(config);
         self.components.hydra.configure(config.hydra);
         added.set_config(config);
@@ -259,72 +257,51 @@ fn set_services(
     registry: &ServiceRegistry,
     change_lock: &ChangeLock,
     wanted: Vec<ServiceOptions>,
+    extension: &watch::Sender<ConfigExtension>,
 ) -> Result<Changes, ChangeError> {
     let _one_at_a_time = change_lock.begin()?;
     if wanted.is_empty() {
         return Err(ChangeError::NoService);
     }
-    change_services(registry, wanted)
-}
-
-/// New settings for a running service's proxy. They are collected first, and applied only when the
-/// reload can no longer fail.
-struct ProxyUpdate {
-    /// The proxy to update.
-    plane: Arc<Plane>,
-    name: String,
-    ports: Vec<PortConfig>,
-    /// The ports that send C tor's variant of the PROXY header to their backends.
-    tor_line_ports: BTreeSet<u16>,
-    checks: BTreeMap<u16, CheckExtension>,
-    circuit_limits: CircuitLimits,
+    change_services(registry, wanted, &extension.borrow())
 }
 
 /// Change the registry's services to `wanted`. The caller holds the lock of [`ChangeLock`].
 fn change_services(
     registry: &ServiceRegistry,
     wanted: Vec<ServiceOptions>,
+    extension: &ConfigExtension,
 ) -> Result<Changes, ChangeError> {
     let mut changes = Changes::default();
     let mut running = registry.all_configured();
     running.retain(|generation| generation.command() < RunCommand::Drain);
     let mut new_generations = Vec::new();
-    let mut proxy_updates = Vec::new();
+    let mut updates = Vec::new();
     let mut kept_onions = Vec::new();
     let mut key_updates = Vec::new();
     for options in wanted {
-        let name = options.settings.name.clone();
-        let onion = options.keys.onion_address().to_string();
+        let (resolved, keys) = options.resolve(extension);
+        let name = resolved.settings.name.clone();
+        let onion = keys.onion_address().to_string();
         let generations: Vec<Arc<ServiceShared>> =
             running.iter().filter(|generation| generation.onion == onion).cloned().collect();
         kept_onions.push(onion);
-        // All generations of an address share one proxy (`plane`), so new streams on an older
-        // generation's circuits go to the new backends.
-        let ServiceExtension { tor_line_ports, checks, intro_instances, .. } =
-            registry.common().extension.borrow().service(&name);
-        proxy_updates.extend(generations.last().map(|generation| ProxyUpdate {
-            plane: Arc::clone(&generation.plane),
-            name: name.clone(),
-            ports: options.ports.clone(),
-            tor_line_ports,
-            checks,
-            circuit_limits: options.circuit_limits.clone(),
-        }));
+        updates.push((generations.clone(), resolved.clone()));
         let is_unchanged = |generation: &&Arc<ServiceShared>| {
-            generation.service.settings == options.settings
-                && generation.intro_instances == intro_instances
+            generation.service.settings == resolved.settings
+                && generation.intro_instances == resolved.intro_instances
         };
         match generations.last() {
             Some(newest) if is_unchanged(&newest) => {
-                key_updates.push((Arc::clone(newest), options.keys));
+                key_updates.push((Arc::clone(newest), keys));
             }
             Some(_) => {
                 changes.changed.push(name);
-                new_generations.push(registry.make(options, generations)?);
+                new_generations.push(registry.make(resolved, keys, generations)?);
             }
             None => {
                 changes.added.push(name);
-                new_generations.push(registry.make(options, generations)?);
+                new_generations.push(registry.make(resolved, keys, generations)?);
             }
         }
     }
@@ -333,12 +310,8 @@ fn change_services(
         service.set_keys(keys);
         registry.configure_clients(&service);
     }
-    for ProxyUpdate { plane, name, ports, tor_line_ports, checks, circuit_limits } in proxy_updates
-    {
-        plane.rename_service(&name);
-        plane.set_check_extensions(checks);
-        plane.set_ports_and_tor_lines(ports, &tor_line_ports);
-        plane.set_circuit_limits(circuit_limits);
+    for (generations, resolved) in updates {
+        reconfigure(&generations, &resolved);
     }
     for removed in running.iter().filter(|generation| !kept_onions.contains(&generation.onion)) {
         if removed.command() == RunCommand::Serve {
@@ -361,8 +334,10 @@ mod tests {
 
     use rustbalance_components::daemons::{DaemonOptions, Daemons};
     use rustbalance_components::listeners::Listeners;
-    use rustbalance_components::registry::testing::{options, registry, service};
-    use rustbalance_proxy::config::{BackendAddress, ListenConfig, PortConfig, PortTarget};
+    use rustbalance_components::registry::testing::{keys, registry, service, settings};
+    use rustbalance_proxy::config::{
+        BackendAddress, CircuitLimits, ListenConfig, PortConfig, PortTarget,
+    };
     use rustbalance_proxy::listener::Occupied;
     use rustbalance_proxy::passed::PassedSockets;
     use rustbalance_proxy::status::{BackendCommand, BackendState};
@@ -389,7 +364,7 @@ mod tests {
     impl Process {
         /// Serve the `wanted` services from now on.
         fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
-            set_services(&self.registry, &self.change_lock, wanted)
+            set_services(&self.registry, &self.change_lock, wanted, &watch::Sender::default())
         }
 
         /// Returns an empty set of listeners.
@@ -403,6 +378,16 @@ mod tests {
                 &Arc::new(daemons),
                 overload,
             )
+        }
+    }
+
+    /// Returns a service with `points` introduction points, whose key is the file `key`.
+    fn options(directory: &Path, key: &str, name: &str, points: u8) -> ServiceOptions {
+        ServiceOptions {
+            settings: settings(name, points),
+            ports: Vec::new(),
+            circuit_limits: CircuitLimits::default(),
+            keys: keys(directory, key),
         }
     }
 

@@ -197,7 +197,7 @@ impl Running {
         if services.is_empty() {
             return Err(UnknownService(service.to_owned()));
         }
-        services.iter().for_each(|shared| shared.plane.set_ports(ports.clone()));
+        services.iter().for_each(|shared| shared.set_ports(&ports));
         Ok(())
     }
 

@@ -100,8 +100,8 @@ fn make_components(
     // `Hydra` (flood detection) keeps some instances unpublished, as replacements. It is created
     // before the services, so that they never publish those instances.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
-    let registry = make_registry(state_dir, options, extension, &instances)?;
-    let Common { overload, onion_clients, extension, .. } = registry.common().clone();
+    let registry = make_registry(state_dir, options, &extension, &instances)?;
+    let Common { overload, onion_clients, .. } = registry.common().clone();
     let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &registry));
     let listeners =
         Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons, &overload);
@@ -132,7 +132,9 @@ fn make_components(
     let vault = Arc::new(vault);
     // `waiting` lists the services that get their keys from another node.
     let (config, waiting) = &options.cluster;
-    let cluster = Cluster::new(config, waiting, path, &registry, &change_lock, &listeners, &vault);
+    let waiting: Vec<_> =
+        waiting.iter().map(|service| service.clone().resolve(&extension)).collect();
+    let cluster = Cluster::new(config, &waiting, path, &registry, &change_lock, &listeners, &vault);
     Ok(Components {
         vault,
         cluster: Arc::new(cluster.map_err(StartError::Cluster)?),
@@ -150,7 +152,7 @@ fn make_components(
         listeners,
         memory: Arc::new(Memory::new(options.memory, &overload)),
         onion_clients,
-        extension,
+        extension: watch::Sender::new(extension),
         config_file: Arc::default(),
         hostname_files: Arc::default(),
         recent: Arc::default(),
@@ -170,7 +172,7 @@ fn make_cores(options: &Options, core_count: usize, stack_count: u16) -> Cores {
 fn make_registry(
     state_dir: &StateDir,
     options: &mut Options,
-    extension: ConfigExtension,
+    extension: &ConfigExtension,
     instances: &Arc<Instances>,
 ) -> Result<Arc<ServiceRegistry>, StartError> {
     let common = Common {
@@ -180,7 +182,6 @@ fn make_registry(
         overload: Arc::default(),
         handlers: options.handlers.clone(),
         onion_clients: Arc::default(),
-        extension: watch::Sender::new(extension),
         is_single_onion: options.arti.is_single_onion(),
     };
     if common.is_single_onion {
@@ -188,7 +189,8 @@ fn make_registry(
     }
     let registry = Arc::new(ServiceRegistry::new(common));
     let services = std::mem::take(&mut options.services).into_iter();
-    let services = services.map(|service| registry.make(service, Vec::new()));
+    let services = services.map(|service| service.resolve(extension));
+    let services = services.map(|(resolved, keys)| registry.make(resolved, keys, Vec::new()));
     registry.add(services.collect::<Result<_, _>>()?);
     Ok(registry)
 }

@@ -171,15 +171,6 @@ pub struct CheckConfig {
     pub fall: u32,
 }
 
-/// The settings of a health check for which [`CheckConfig`] has no field.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CheckExtension {
-    /// Whether the check speaks TLS. The backend's certificate is not verified.
-    pub tls: bool,
-    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
-    pub status: Option<u16>,
-}
-
 /// The destination of the streams to a virtual port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PortTarget {
@@ -219,6 +210,25 @@ impl PortTarget {
         } else {
             limits::BACKEND_CONNECT_SECONDS_DEFAULT
         })
+    }
+}
+
+/// A port range with all its settings, as the proxy serves it.
+#[derive(Clone, Debug)]
+pub struct ResolvedPort {
+    /// The port numbers, backends, timeouts and health check.
+    pub config: PortConfig,
+    /// Whether a PROXY header of version 1 is written exactly as C tor writes it.
+    pub has_tor_line: bool,
+    /// Whether the health check speaks TLS. The backend's certificate is not verified.
+    pub check_tls: bool,
+    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
+    pub check_status: Option<u16>,
+}
+
+impl From<PortConfig> for ResolvedPort {
+    fn from(config: PortConfig) -> ResolvedPort {
+        ResolvedPort { config, has_tor_line: false, check_tls: false, check_status: None }
     }
 }
 

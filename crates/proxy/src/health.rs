@@ -19,7 +19,7 @@ use rustbalance_runtime::{self as runtime, net};
 use self::answer::{AnswerError, ResponseReader};
 use self::connection::CheckConnection;
 use crate::backend::{Backend, is_exhaustion};
-use crate::config::{BackendAddress, CheckConfig, CheckExtension, CheckRequest, ProxyProtocol};
+use crate::config::{BackendAddress, CheckConfig, CheckRequest, ProxyProtocol};
 use crate::limits::{BACKEND_RETRY_MS, ONION_CHECK_SECONDS_DEFAULT};
 use crate::status::BackendCommand;
 use crate::{Plane, proxy_protocol};
@@ -94,7 +94,10 @@ pub async fn watch(proxy: Weak<Plane>) {
 struct WatchedBackend {
     backend: Arc<Backend>,
     check: CheckConfig,
-    extension: CheckExtension,
+    /// Whether the check speaks TLS.
+    tls: bool,
+    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
+    status: Option<u16>,
     /// Whether checks are configured. If not, the backend is probed only after it refuses a stream.
     has_configured_check: bool,
     proxy_protocol: Option<ProxyProtocol>,
@@ -103,16 +106,16 @@ struct WatchedBackend {
 /// Returns every backend of the proxy, with its check.
 fn watched_backends(proxy: &Plane) -> Vec<WatchedBackend> {
     let mut all = Vec::new();
-    let extensions = proxy.check_extensions.read().clone();
     for port in proxy.ports().iter() {
         let timeout = port.config.connect_timeout;
-        let extension = port.config.check.as_ref().and(extensions.get(&port.config.virtual_first));
+        let has_configured_check = port.config.check.is_some();
         let backends = port.backends.iter().map(|entry| &entry.backend);
         all.extend(backends.map(|backend| WatchedBackend {
             backend: Arc::clone(backend),
             check: port.config.check.clone().unwrap_or_else(|| recovery_check(backend, timeout)),
-            extension: extension.copied().unwrap_or_default(),
-            has_configured_check: port.config.check.is_some(),
+            tls: has_configured_check && port.check_tls,
+            status: port.check_status.filter(|_| has_configured_check),
+            has_configured_check,
             proxy_protocol: port.config.proxy_protocol,
         }));
     }
@@ -211,7 +214,7 @@ impl WatchedBackend {
         let mut connection = CheckConnection::new(connection);
         let header = self.proxy_protocol.map(proxy_protocol::health_check_header);
         let mut request = header.unwrap_or_default();
-        if self.extension.tls {
+        if self.tls {
             // The PROXY header precedes the handshake.
             connection.send(&request).await.map_err(CheckError::BrokeOff)?;
             request.clear();
@@ -232,7 +235,7 @@ impl WatchedBackend {
         );
         request.extend_from_slice(text.as_bytes());
         connection.send(&request).await.map_err(CheckError::BrokeOff)?;
-        let expected = self.extension.status.map_or(200..=399, |status| status..=status);
+        let expected = self.status.map_or(200..=399, |status| status..=status);
         let mut response = ResponseReader::default();
         loop {
             let piece = connection.receive().await.map_err(CheckError::BrokeOff)?;

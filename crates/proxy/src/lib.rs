@@ -67,7 +67,6 @@ mod select;
 pub mod status;
 mod stream;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -81,9 +80,7 @@ use tokio::sync::watch;
 use self::activity::{ServiceAnswers, StreamWatch};
 pub use self::backend::BackendAvailability;
 use self::backend::{Backend, BackendSlot, ConnectError};
-use self::config::{
-    BackendAddress, CheckExtension, CircuitLimits, PortConfig, PortTarget, Verdict,
-};
+use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, ResolvedPort, Verdict};
 use self::gate::{GateRefusal, Gates, StreamPermit};
 use self::idle::IdleTimeouts;
 pub use self::listener::handoff;
@@ -112,8 +109,6 @@ pub struct Plane {
     gates: Arc<Gates>,
     /// Notifies the health-check task when the backends change or the proxy is dropped.
     backends_changed: watch::Sender<()>,
-    /// Further settings of health checks, by the first port of a range.
-    check_extensions: RwLock<BTreeMap<u16, CheckExtension>>,
     /// Whether a health-check task runs.
     has_health_task: AtomicBool,
     /// Counts the streams that got an answer, and those that got none.
@@ -134,7 +129,6 @@ impl Plane {
             isolation: Apart::from_all_others(),
             gates: Gates::new(CircuitLimits::default()),
             backends_changed: watch::Sender::default(),
-            check_extensions: RwLock::default(),
             has_health_task: AtomicBool::new(false),
             answers: Arc::default(),
         };
@@ -143,24 +137,18 @@ impl Plane {
     }
 
     /// Replace the served ports. Open streams keep their backends. A backend that is still
-    /// configured keeps its counters. A port that is still configured keeps its format of the
-    /// *PROXY line*, which is version 1 of the PROXY header. That format is either C tor's or ours.
+    /// configured keeps its counters.
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
-        let before = self.ports();
-        let with_tor_line = before.iter().filter(|port| port.has_tor_line);
-        let tor_line_ports: BTreeSet<u16> =
-            with_tor_line.map(|port| port.config.virtual_first).collect();
-        self.set_ports_and_tor_lines(ports, &tor_line_ports);
+        self.set_resolved_ports(ports.into_iter().map(ResolvedPort::from).collect());
     }
 
-    /// Like [`Plane::set_ports`], but also sets the format of the PROXY line. A port range gets C
-    /// tor's format if its first port is in `tor_line_ports`.
+    /// Like [`Plane::set_ports`], with every setting of each port.
     #[doc(hidden)]
-    pub fn set_ports_and_tor_lines(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
+    pub fn set_resolved_ports(&self, ports: Vec<ResolvedPort>) {
         let mut current = self.ports.write();
-        let port = |config: PortConfig| {
+        let port = |port: ResolvedPort| {
             let old_ports: Vec<&Port> =
-                current.iter().filter(|old| old.serves(config.virtual_first)).collect();
+                current.iter().filter(|old| old.serves(port.config.virtual_first)).collect();
             let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
             let backend = |address: &BackendAddress| {
                 let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
@@ -174,19 +162,11 @@ impl Plane {
                     )),
                 }
             };
-            let has_tor_line = tor_line_ports.contains(&config.virtual_first);
-            Port::new(config, has_tor_line, queue, backend)
+            Port::new(port, queue, backend)
         };
         let ports: Arc<[Port]> = ports.into_iter().map(port).collect();
         *current = ports;
         self.backends_changed.send_replace(());
-    }
-
-    /// Set the further settings of health checks, by the first port of a range. They take effect
-    /// with the next call that sets the ports, and outlast later ones.
-    #[doc(hidden)]
-    pub fn set_check_extensions(&self, checks: BTreeMap<u16, CheckExtension>) {
-        *self.check_extensions.write() = checks;
     }
 
     /// Set the service name that handlers see, from the next stream on.

@@ -26,7 +26,7 @@ use rustbalance_types::stream::CircuitId;
 use crate::backend::{Backend, BackendAvailability, BackendSlot};
 use crate::buffers::Buffer;
 use crate::config::{
-    BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol, Verdict,
+    BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol, ResolvedPort, Verdict,
 };
 use crate::idle::IdleTimeouts;
 use crate::proxy_protocol;
@@ -50,8 +50,12 @@ pub(crate) struct PortBackend {
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) config: PortConfig,
-    /// Whether a PROXY header of version 1 is written exactly as C tor writes it.
-    pub(crate) has_tor_line: bool,
+    /// See [`ResolvedPort::has_tor_line`].
+    has_tor_line: bool,
+    /// See [`ResolvedPort::check_tls`].
+    pub(crate) check_tls: bool,
+    /// See [`ResolvedPort::check_status`].
+    pub(crate) check_status: Option<u16>,
     /// The backends, in the order of the configuration; none if the port serves the built-in test
     /// page.
     pub(crate) backends: Vec<PortBackend>,
@@ -73,11 +77,11 @@ pub(crate) enum Choice {
 impl Port {
     /// Creates a port; `backend` returns the shared state of the backend at an address.
     pub(crate) fn new(
-        config: PortConfig,
-        has_tor_line: bool,
+        port: ResolvedPort,
         queue: Arc<Queue>,
         backend: impl Fn(&BackendAddress) -> Arc<Backend>,
     ) -> Port {
+        let ResolvedPort { config, has_tor_line, check_tls, check_status } = port;
         let configs: &[BackendConfig] = match &config.target {
             PortTarget::Backends(backends) => backends,
             PortTarget::Hello => &[],
@@ -93,7 +97,7 @@ impl Port {
             backends.iter().for_each(|entry| entry.backend.forget_checks());
         }
         let selector = Selector::new(config.balance, configs.iter().map(|entry| entry.weight));
-        Port { config, has_tor_line, backends, selector, queue }
+        Port { config, has_tor_line, check_tls, check_status, backends, selector, queue }
     }
 
     pub(crate) fn serves(&self, virtual_port: u16) -> bool {

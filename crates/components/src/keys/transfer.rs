@@ -41,11 +41,11 @@ use zeroize::Zeroizing;
 pub(crate) use self::error::NotTaken;
 use self::files::store;
 use crate::change_lock::ChangeLock;
-use crate::keys::from_cluster::FromCluster;
+use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::{Vault, VaultError, VaultObserver};
 use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
 use crate::listeners::Listeners;
-use crate::registry::{ServiceOptions, ServiceRegistry, ServiceShared, is_cluster_wide};
+use crate::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
 
 /// How long a request for keys waits for this node's first Tor directory.
 const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
@@ -57,7 +57,7 @@ pub(crate) struct Keys {
     /// Used to open the C tor daemons' listeners for a service whose keys have arrived.
     listeners: Arc<Listeners>,
     /// The services with `key = "cluster"`, including services whose keys have arrived.
-    receiving_services: Mutex<Vec<FromCluster>>,
+    receiving_services: Mutex<Vec<ReceivingService>>,
     pub(crate) vault: Arc<Vault>,
     /// Exchanges keys and lock commands with the other nodes' vaults.
     cluster_vault: OnceLock<Weak<ClusterVault>>,
@@ -245,12 +245,12 @@ impl Keeper for Keys {
             .map(|shared| common_settings(&shared.service.settings, Some(&shared.onion)))
             .collect();
         for receiver in self.receiving_services.lock().iter() {
-            match services.iter().position(|listed| listed.name == receiver.settings.name) {
+            match services.iter().position(|listed| listed.name == receiver.name()) {
                 // A member that finds another address here then knows which advice to give.
                 Some(at) => {
                     services[at].settings.insert("key".to_owned(), "cluster".to_owned());
                 }
-                None => services.push(common_settings(&receiver.settings, None)),
+                None => services.push(common_settings(&receiver.resolved.settings, None)),
             }
         }
         services
@@ -292,7 +292,7 @@ impl Keys {
         change_lock: &Arc<ChangeLock>,
         listeners: &Arc<Listeners>,
         vault: &Arc<Vault>,
-        receiving_services: Vec<FromCluster>,
+        receiving_services: Vec<ReceivingService>,
     ) -> Keys {
         Keys {
             registry: Arc::clone(registry),
@@ -311,8 +311,8 @@ impl Keys {
     }
 
     /// Returns the service with this name, if it has `key = "cluster"`.
-    fn receiving_service(&self, service: &str) -> Option<FromCluster> {
-        self.receiving_services.lock().iter().find(|entry| entry.settings.name == service).cloned()
+    fn receiving_service(&self, service: &str) -> Option<ReceivingService> {
+        self.receiving_services.lock().iter().find(|entry| entry.name() == service).cloned()
     }
 
     /// Returns the total bytes received from all clients, and the total bytes sent to them.
@@ -329,7 +329,7 @@ impl Keys {
     }
 
     /// Replace the list of services with `key = "cluster"`.
-    pub(crate) fn set_receiving_services(&self, services: Vec<FromCluster>) {
+    pub(crate) fn set_receiving_services(&self, services: Vec<ReceivingService>) {
         *self.receiving_services.lock() = services;
     }
 
@@ -370,8 +370,9 @@ impl Keys {
     pub(crate) fn services_without_keys(&self) -> Vec<String> {
         let served = self.registry.served();
         let receivers = self.receiving_services.lock();
-        let names = receivers.iter().map(|service| &service.settings.name);
-        names.filter(|name| served.iter().all(|shared| shared.name() != *name)).cloned().collect()
+        let names = receivers.iter().map(ReceivingService::name);
+        let is_waiting = |name: &&str| served.iter().all(|form| form.name() != *name);
+        names.filter(is_waiting).map(str::to_owned).collect()
     }
 
     /// The names of the services that can get keys through a ticket: services with
@@ -451,11 +452,10 @@ impl Keys {
         // While a service is reconfigured, the registry has its old and its new generation.
         let generations = self.registry.all().into_iter().filter(|shared| shared.onion == onion);
         generations.for_each(|shared| shared.set_keys(Arc::clone(&keys)));
-        if let (None, Some(FromCluster { settings, ports, circuit_limits, .. })) =
-            (existing, receiver)
+        if existing.is_none()
+            && let Some(receiver) = receiver
         {
-            let options = ServiceOptions { settings, ports, circuit_limits, keys };
-            self.registry.add(vec![self.registry.make(options, Vec::new())?]);
+            self.registry.add(vec![self.registry.make(receiver.resolved, keys, Vec::new())?]);
             self.listeners.update_daemon_listeners()?;
         }
         Ok(Some(format!("service {name:?}: {how}")))

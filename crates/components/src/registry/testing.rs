@@ -1,34 +1,45 @@
 //! Builds registries and services for the unit tests of this crate and of the crate `node`.
 
+use std::path::Path;
 use std::sync::Arc;
 
+use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::ServiceSettings;
-use rustbalance_vault::MasterKey;
+use rustbalance_vault::{MasterKey, ServiceKeys};
 
-use super::{CircuitLimits, Common, ServiceOptions, ServiceRegistry, ServiceShared};
+use super::{Common, ServiceRegistry, ServiceShared};
 
-/// Returns the options of a service with `points` introduction points for each instance. Its master
-/// key is the file `key` in `directory`, which is created if it is missing.
-pub fn options(directory: &std::path::Path, key: &str, name: &str, points: u8) -> ServiceOptions {
+/// Returns the master key in the file `key` of `directory`, which is created if it is missing.
+pub fn keys(directory: &Path, key: &str) -> Arc<ServiceKeys> {
     let (master, _) =
         MasterKey::load_or_create(&directory.join(key)).expect("the directory is private");
-    let keys = Arc::new(master.into());
-    let settings =
-        ServiceSettings { intro_points_per_instance: points, ..ServiceSettings::new(name) };
-    let circuit_limits = CircuitLimits::default();
-    ServiceOptions { settings, ports: Vec::new(), circuit_limits, keys }
+    Arc::new(master.into())
+}
+
+/// Returns the settings of a service with `points` introduction points for each instance.
+pub fn settings(name: &str, points: u8) -> ServiceSettings {
+    ServiceSettings { intro_points_per_instance: points, ..ServiceSettings::new(name) }
 }
 
 /// Returns an empty registry for a process with one core, whose state directory is `directory`.
-pub fn registry(directory: &std::path::Path) -> ServiceRegistry {
+pub fn registry(directory: &Path) -> ServiceRegistry {
     let state_dir = directory.to_owned();
-    let instances = std::sync::Arc::new(rustbalance_onion::Instances::new(1, 1));
+    let instances = Arc::new(rustbalance_onion::Instances::new(1, 1));
     ServiceRegistry::new(Common { state_dir, instances, ..Common::default() })
 }
 
 /// Makes a service, but does not add it to `registry`. Its master key is the file `key` in the
 /// state directory.
 pub fn service(registry: &ServiceRegistry, key: &str, name: &str) -> Arc<ServiceShared> {
-    let options = options(&registry.common.state_dir, key, name, 3);
-    registry.make(options, Vec::new()).expect("no counters yet")
+    service_with_keys(registry, keys(&registry.common.state_dir, key), name)
+}
+
+/// As [`service`], with these keys.
+pub fn service_with_keys(
+    registry: &ServiceRegistry,
+    keys: Arc<ServiceKeys>,
+    name: &str,
+) -> Arc<ServiceShared> {
+    let resolved = ResolvedService::new(settings(name, 3));
+    registry.make(resolved, keys, Vec::new()).expect("no counters yet")
 }

@@ -7,12 +7,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rustbalance_proxy::config::{
-    BackendAddress, BackendConfig, Balance, CheckConfig, CheckExtension, CheckRequest, PortConfig,
-    PortTarget, Verdict,
+    BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, PortConfig, PortTarget,
+    Verdict,
 };
 
 use super::address;
 use super::checker::Checker;
+use crate::full::CheckExtension;
 use crate::keys::{LANES, PROXY_PROTOCOLS, RawBackend, RawCheck, RawPort};
 use crate::kinds::Scalar;
 use crate::limits::{

@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rustbalance_onion::config::{IntroDos, ServiceSettings};
-use rustbalance_proxy::config::{CheckExtension, CircuitLimits, PortConfig, Rate};
+use rustbalance_proxy::config::{CircuitLimits, PortConfig, Rate};
 
 use super::checker::Checker;
 use super::port::{self, check_choice};
 use super::remote::{check_interval, check_remotes};
-use crate::full::ServiceExtension;
+use crate::full::{CheckExtension, ServiceExtension};
 use crate::keys::{KEY_FROM_CLUSTER, OVER_LIMIT, PROXY_PROTOCOL_TOR, RawService};
 use crate::limits::{
     CIRCUIT_RATE_MAX, INSTANCES_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,

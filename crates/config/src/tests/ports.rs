@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use rustbalance_proxy::config::{
-    BackendAddress, BackendConfig, Balance, CheckConfig, CheckExtension, CheckRequest,
-    ListenConfig, OverLimit, PortConfig, PortTarget, ProxyProtocol, Rate, Verdict,
+    BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, ListenConfig, OverLimit,
+    PortConfig, PortTarget, ProxyProtocol, Rate, Verdict,
 };
 
 use super::{MINIMAL, good, problem};
 use crate::explain::explain;
+use crate::full::CheckExtension;
 
 /// The one port of a minimal configuration with these lines below it.
 fn port(lines: &str) -> PortConfig {

@@ -32,8 +32,8 @@ fn an_added_service_of_a_release_is_inherited_with_its_directory() {
     whole_file::replace(&path, text).expect("there is room");
     let config = FullConfig::load(&path).expect("the file is right");
     let checked = definition.check(key, &config, &Handlers::default()).expect("it can be served");
-    let options = checked.options;
-    assert_eq!(options.keys.onion_address().to_string(), read("address").trim());
-    assert_eq!(options.settings.name, "mirror");
-    assert_eq!(options.settings.clients_directory, Some(files::clients_directory(&directory)));
+    let settings = checked.resolved.settings;
+    assert_eq!(checked.keys.onion_address().to_string(), read("address").trim());
+    assert_eq!(settings.name, "mirror");
+    assert_eq!(settings.clients_directory, Some(files::clients_directory(&directory)));
 }

@@ -11,7 +11,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::checks::{check, once};
 use super::support::port_80;
-use crate::config::{BackendAddress, CheckConfig, CheckExtension, CheckRequest, PortConfig};
+use crate::config::{BackendAddress, CheckConfig, CheckRequest, PortConfig, ResolvedPort};
 use crate::{Plane, health};
 
 /// The bytes before an Ed25519 seed in PKCS #8 (RFC 8410, section 7).
@@ -46,12 +46,12 @@ fn tls_server() -> BackendAddress {
 }
 
 /// Returns the result of the first check of a new TLS server.
-async fn first_result(request: CheckRequest, extension: CheckExtension) -> String {
+async fn first_result(request: CheckRequest, check_tls: bool, check_status: Option<u16>) -> String {
     let timeout = std::time::Duration::from_secs(30);
     let check = Some(CheckConfig { timeout, ..check(request) });
     let proxy = Plane::new(Vec::new());
-    proxy.set_check_extensions([(80, extension)].into());
-    proxy.set_ports(vec![PortConfig { check, ..port_80(vec![tls_server()]) }]);
+    let config = PortConfig { check, ..port_80(vec![tls_server()]) };
+    proxy.set_resolved_ports(vec![ResolvedPort { check_tls, check_status, ..config.into() }]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     once(&proxy, |status| status.check.is_some()).await.check.expect("it was checked")
 }
@@ -59,10 +59,9 @@ async fn first_result(request: CheckRequest, extension: CheckExtension) -> Strin
 #[tokio::test]
 async fn a_check_speaks_tls_and_passes_with_the_expected_status_only() {
     let get = || CheckRequest::Http { path: "/".to_owned(), host: "app:8443".to_owned() };
-    let tls = |status| CheckExtension { tls: true, status };
-    assert_eq!(first_result(get(), tls(Some(401))).await, "ok");
-    assert_eq!(first_result(get(), tls(Some(200))).await, "status 401");
-    assert_eq!(first_result(get(), tls(None)).await, "status 401");
-    assert_eq!(first_result(CheckRequest::Tcp, tls(None)).await, "ok");
-    assert_ne!(first_result(get(), CheckExtension { tls: false, status: Some(401) }).await, "ok");
+    assert_eq!(first_result(get(), true, Some(401)).await, "ok");
+    assert_eq!(first_result(get(), true, Some(200)).await, "status 401");
+    assert_eq!(first_result(get(), true, None).await, "status 401");
+    assert_eq!(first_result(CheckRequest::Tcp, true, None).await, "ok");
+    assert_ne!(first_result(get(), false, Some(401)).await, "ok");
 }

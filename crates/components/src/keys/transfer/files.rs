@@ -18,7 +18,7 @@ use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
 use rustbalance_vault::{KeyError, KeysKind, ServiceKeys, file};
 
 use super::error::NotTaken;
-use crate::keys::from_cluster::FromCluster;
+use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::Vault;
 
 /// Store received keys where the next start will find them. `handed` is the message with the keys,
@@ -29,7 +29,7 @@ use crate::keys::vault::Vault;
 /// Returns `None` if the service has no file for this kind of keys.
 pub(super) fn store(
     vault: &Vault,
-    receiver: Option<&FromCluster>,
+    receiver: Option<&ReceivingService>,
     handed: &Handed,
     terms: &GrantTerms,
     received: &ServiceKeys,
@@ -67,7 +67,7 @@ pub(super) fn store(
 
 /// Write the file of a master key, unless the file exists.
 fn store_master(
-    receiver: &FromCluster,
+    receiver: &ReceivingService,
     handed: &Handed,
     terms: &GrantTerms,
 ) -> Result<KeySource, KeyError> {
@@ -92,7 +92,7 @@ fn store_master(
 /// Write the credentials file. If the file already holds the marker "in memory only", the marker
 /// stays, even if the new credentials come from an unsealed key.
 fn store_credentials(
-    receiver: &FromCluster,
+    receiver: &ReceivingService,
     handed: &Handed,
     terms: &GrantTerms,
 ) -> Result<KeySource, NotTaken> {

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustbalance_cluster::keys::Handed;
+use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::ServiceSettings;
-use rustbalance_proxy::config::CircuitLimits;
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_types::clock;
 use rustbalance_vault::unlock::Unlocker;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use super::error::NotTaken;
-use super::{FromCluster, GrantTerms, Keys, Vault};
+use super::{GrantTerms, Keys, ReceivingService, Vault};
 use crate::change_lock::ChangeLock;
 use crate::command::RunCommand;
 use crate::daemons::{DaemonOptions, Daemons};
@@ -32,10 +32,8 @@ fn keys(directory: &Path) -> (Keys, watch::Sender<RunCommand>) {
     let daemons = Arc::new(Daemons::new(DaemonOptions::default(), directory, &registry));
     let overload = &registry.common().overload;
     let listeners = Listeners::new(1, PassedSockets::default(), &registry, &daemons, overload);
-    let shop = FromCluster {
-        settings: ServiceSettings::new("shop"),
-        ports: Vec::new(),
-        circuit_limits: CircuitLimits::default(),
+    let shop = ReceivingService {
+        resolved: ResolvedService::new(ServiceSettings::new("shop")),
         key_file: directory.join("shop.key"),
         credentials_file: directory.join("shop.periods"),
         warn_before: Duration::ZERO,

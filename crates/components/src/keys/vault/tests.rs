@@ -18,8 +18,7 @@ use super::{
 };
 use crate::change_lock::ChangeLock;
 use crate::command::RunCommand;
-use crate::registry::ServiceOptions;
-use crate::registry::testing::{options, registry};
+use crate::registry::testing::{registry, service, service_with_keys};
 
 fn passphrase() -> Passphrase {
     Passphrase::from_bytes(b"right").expect("it is a passphrase")
@@ -36,10 +35,8 @@ fn process(directory: &Path) -> (Arc<ServiceRegistry>, Vault) {
     let unlocker = Unlocker::new(Unlock::Wait).with_passphrase(passphrase());
     let source = KeySource::Master(path);
     let Found::Keys(keys) = unlocker.load(&source).expect("it opens") else { panic!("sealed") };
-    let open = options(directory, "open", "open", 3);
-    let shut = ServiceOptions { keys, ..options(directory, "unused", "shut", 3) };
-    let services = [open, shut].map(|one| registry.make(one, Vec::new()).expect("no counters yet"));
-    registry.add(services.to_vec());
+    registry
+        .add(vec![service(&registry, "open", "open"), service_with_keys(&registry, keys, "shut")]);
     let sources = vec![
         ("open".to_owned(), KeySource::Master(directory.join("open"))),
         ("shut".to_owned(), source),

@@ -4,18 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rustbalance_onion::ServiceSettings;
-use rustbalance_proxy::config::{CircuitLimits, PortConfig};
+use rustbalance_config::resolved::ResolvedService;
 
 /// A service whose keys come from another node.
 #[derive(Clone, Debug)]
-pub struct FromCluster {
-    /// The service's settings.
-    pub settings: ServiceSettings,
-    /// The service's virtual ports.
-    pub ports: Vec<PortConfig>,
-    /// The limits for one client's circuit.
-    pub circuit_limits: CircuitLimits,
+pub struct ReceivingService {
+    /// The configuration with which the service starts once its keys have arrived.
+    pub resolved: ResolvedService,
     /// The file in which a received master key is stored.
     pub key_file: PathBuf,
     /// The file in which received credentials are stored. Credentials allow publishing for some
@@ -23,4 +18,11 @@ pub struct FromCluster {
     pub credentials_file: PathBuf,
     /// The operator is warned this long before the credentials expire.
     pub warn_before: Duration,
+}
+
+impl ReceivingService {
+    /// The service's name.
+    pub fn name(&self) -> &str {
+        &self.resolved.settings.name
+    }
 }

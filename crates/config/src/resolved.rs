@@ -1,0 +1,130 @@
+//! Defines [`ResolvedService`], the one value in which the running code gets a service's
+//! configuration.
+//!
+//! The released types cannot grow, so the checked configuration has a service's keys in two places:
+//! see [`crate::full`]. The crate `node` joins the two with [`ServiceExtension::resolve`], and no
+//! crate below `node` knows from which of them a key has come.
+
+use std::path::PathBuf;
+
+use rustbalance_onion::config::ServiceSettings;
+use rustbalance_proxy::config::{CircuitLimits, PortConfig, ResolvedPort};
+
+use crate::full::ServiceExtension;
+
+/// Every setting with which a service runs. The type is not released, so it may get new fields.
+#[derive(Clone, Debug)]
+pub struct ResolvedService {
+    /// The name, and the settings of introduction points and descriptors.
+    pub settings: ServiceSettings,
+    /// The virtual ports and their backends.
+    pub ports: Vec<ResolvedPort>,
+    /// The limits for a client's circuit.
+    pub circuit_limits: CircuitLimits,
+    /// The file to which the onion address is written.
+    pub hostname_file: Option<PathBuf>,
+    /// Whether the rate of the proof-of-work queue adapts to the load.
+    pub is_queue_rate_auto: bool,
+    /// The maximum number of instances that keep introduction points; `None` for all.
+    pub intro_instances: Option<u16>,
+}
+
+impl ServiceExtension {
+    /// Joins these keys with the other keys of the same service.
+    pub fn resolve(
+        self,
+        settings: ServiceSettings,
+        ports: Vec<PortConfig>,
+        circuit_limits: CircuitLimits,
+    ) -> ResolvedService {
+        // Every field is named, so a new key does not compile until it is passed on.
+        let ServiceExtension {
+            hostname_file,
+            is_queue_rate_auto,
+            intro_instances,
+            tor_line_ports,
+            checks,
+        } = self;
+        let resolve_port = |config: PortConfig| {
+            let check = checks.get(&config.virtual_first).copied().unwrap_or_default();
+            let has_tor_line = tor_line_ports.contains(&config.virtual_first);
+            ResolvedPort { config, has_tor_line, check_tls: check.tls, check_status: check.status }
+        };
+        ResolvedService {
+            settings,
+            ports: ports.into_iter().map(resolve_port).collect(),
+            circuit_limits,
+            hostname_file,
+            is_queue_rate_auto,
+            intro_instances,
+        }
+    }
+}
+
+impl ResolvedService {
+    /// Returns a service without ports, whose other keys have their defaults.
+    pub fn new(settings: ServiceSettings) -> ResolvedService {
+        ServiceExtension::default().resolve(settings, Vec::new(), CircuitLimits::default())
+    }
+
+    /// Resolves ports that a program sets at run time. A range that begins at the same port as a
+    /// configured range gets those settings of that range which a [`PortConfig`] cannot express.
+    pub fn resolve_ports(&self, ports: &[PortConfig]) -> Vec<ResolvedPort> {
+        let resolve = |config: PortConfig| {
+            let first = config.virtual_first;
+            match self.ports.iter().find(|port| port.config.virtual_first == first) {
+                Some(configured) => ResolvedPort { config, ..*configured },
+                None => config.into(),
+            }
+        };
+        ports.iter().cloned().map(resolve).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use rustbalance_proxy::config::{PortConfig, PortTarget, ResolvedPort};
+
+    use super::ResolvedService;
+    use crate::FullConfig;
+
+    const TEXT: &str = "state_dir = '/srv/state'\n\
+        [[service]]\nname = 'shop'\nhostname_file = '/srv/hostname'\nintro_instances = 2\n\
+        [[service.port]]\nvirtual = 80\nbackends = ['127.0.0.1:80']\nproxy_protocol = 'v1'\n\
+        [[service.port]]\nvirtual = 443\nbackends = ['127.0.0.1:443']\nproxy_protocol = 'tor'\n\
+        [service.port.check]\ntls = true\nstatus = 401\n";
+
+    fn shop() -> ResolvedService {
+        let config = FullConfig::from_text(TEXT, Path::new("/etc/rustbalance.toml"));
+        let config = config.expect("the keys are right");
+        let service = config.services[0].clone();
+        let extension = config.extension.service("shop");
+        extension.resolve(service.settings, service.ports, service.circuit_limits)
+    }
+
+    /// Returns each range's first port, with the settings that a `PortConfig` cannot express.
+    fn summary(ports: &[ResolvedPort]) -> Vec<(u16, bool, bool, Option<u16>)> {
+        let summarize = |port: &ResolvedPort| {
+            (port.config.virtual_first, port.has_tor_line, port.check_tls, port.check_status)
+        };
+        ports.iter().map(summarize).collect()
+    }
+
+    #[test]
+    fn each_key_reaches_its_service_or_its_port() {
+        let shop = shop();
+        assert_eq!(shop.hostname_file, Some("/srv/hostname".into()));
+        assert_eq!(shop.intro_instances, Some(2));
+        assert_eq!(summary(&shop.ports), [(80, false, false, None), (443, true, true, Some(401))]);
+    }
+
+    #[test]
+    fn a_port_that_a_program_sets_keeps_the_keys_that_the_program_cannot_set() {
+        let ports = [443, 22].map(|port| PortConfig::new(port, PortTarget::Hello));
+        let resolved = shop().resolve_ports(&ports);
+        assert_eq!(summary(&resolved), [(443, true, true, Some(401)), (22, false, false, None)]);
+        assert_eq!(resolved[0].config, ports[0]);
+    }
+}
