@@ -143,6 +143,17 @@ fn ci_fails_if_it_cannot_check_licences() {
     assert_eq!(run_ci("cp bin/cargo bin/cargo-deny"), (true, "tested\n".to_owned()));
 }
 
+/// The stand-in for cargo-deny fails, so the script must not have reached it.
+#[test]
+fn a_check_of_advisories_without_their_database_says_that_it_has_skipped() {
+    let directory = Directory::new("advisories");
+    let commands = r#"ln -s "$(type -P false)" cargo-deny
+        PATH=$PWD:$PATH "$REPO/scripts/check-advisories" "$PWD/nothing" >log 2>errors
+        reasons_of SKIPPED log"#;
+    let (passes, output) = bash(directory.path(), commands);
+    assert!(passes && output.starts_with("no advisory was checked, because "), "{output}");
+}
+
 /// Files below `directory` that a shell runs, by their first line, and what they read in.
 fn shell_scripts(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory).expect("it is readable").flatten() {
