@@ -19,7 +19,8 @@ table! {
     /// The part of tor's control protocol that adds services and closes circuits.
     RawControl "[control]", Uncommented, of FullConfig {
         /// A loopback address, as in `"127.0.0.1:9051"`, or `unix:/path`, a file that is made with
-        /// mode 0600. Empty: off. Needs `cookie_file`, `hashed_password`, or both.
+        /// mode 0600, or 0660 if `group` is set. Empty: off. Needs `cookie_file`,
+        /// `hashed_password`, or both.
         ///
         /// A file with a control port needs no `[[service]]`. See
         /// [Control port](docs/reference/control-port.md).
@@ -32,7 +33,8 @@ table! {
         listen_beyond_loopback: Switch = switch(false), Restart,
             |config| config.extension.control.may_listen_beyond_loopback;
 
-        /// Gets a new cookie at each start, with mode 0600. An upgrade keeps the cookie.
+        /// Gets a new cookie at each start, with mode 0600, or 0640 if `group` is set. An upgrade
+        /// keeps the cookie.
         cookie_file: Text = unset("none", "\"/run/rustbalance/control.authcookie\""), Restart,
             |config| config.extension.control.cookie_file.as_deref();
 
