@@ -20,6 +20,7 @@
 use std::alloc::System;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use axum::Router;
@@ -59,7 +60,8 @@ async fn main() -> Result<()> {
         None => toml::Table::new(),
     };
     let service = ServiceBuilder::new("main").port(PortBuilder::new(80).handler("shop"));
-    let config = ConfigBuilder::new(state_dir).set("drain_s", 5).arti(arti).service(service);
+    let config =
+        ConfigBuilder::new(state_dir).drain(Duration::from_secs(5)).arti(arti).service(service);
     let config = config.build_full()?;
 
     let mut handlers = Handlers::default();

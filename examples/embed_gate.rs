@@ -91,9 +91,7 @@ async fn rotate_mirrors(running: &Running) -> Result<(), Box<dyn Error>> {
 
 /// Returns a service that sends preferred circuits to the site, and all others to the gate.
 fn new_mirror(number: u64) -> NewService {
-    let site = HashMap::from([("address", "handler:site"), ("lane", "preferred")]);
-    let gate = HashMap::from([("address", "handler:gate")]);
-    let port = PortBuilder::new(80).set("backends", vec![gate, site]);
+    let port = PortBuilder::new(80).handler("gate").handler_for(Verdict::Preferred, "site");
     NewService::new(ServiceBuilder::new(&format!("mirror-{number}")).port(port))
 }
 

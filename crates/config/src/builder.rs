@@ -2,11 +2,17 @@
 //! a configuration file has.
 
 use std::fmt::Display;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use rustbalance_proxy::config::Verdict;
 use toml::{Table, Value};
 
+use crate::keys::LANES;
 use crate::limits::ADDED_SERVICES_DEFAULT;
+use crate::memory::MemoryMax;
+use crate::shown::word;
 use crate::{Config, ConfigError, FullConfig};
 
 /// Builds a [`FullConfig`] or a [`Config`] in code.
@@ -16,7 +22,7 @@ use crate::{Config, ConfigError, FullConfig};
 ///
 /// ```
 /// # use rustbalance_config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
-/// let port = PortBuilder::new(80).backend("127.0.0.1:8080").set("connect_timeout_s", 10);
+/// let port = PortBuilder::new(80).backend("127.0.0.1:8080").set("queue_max", 100);
 /// let shop = ServiceBuilder::new("shop").key("/etc/shop/onion.key").port(port);
 /// let config = ConfigBuilder::new("/var/lib/shop").instances(4).service(shop).build()?;
 /// assert_eq!(config.services.len(), 1);
@@ -62,10 +68,29 @@ impl ConfigBuilder {
     /// thread that carries clients).
     #[must_use]
     pub fn instances(mut self, instances: u16) -> ConfigBuilder {
-        let turbo = self.tables.entry("turbo").or_insert_with(|| Table::new().into());
-        if let Value::Table(turbo) = turbo {
-            turbo.insert("instances".to_owned(), i64::from(instances).into());
-        }
+        set_nested(&mut self.tables, "turbo", "instances", i64::from(instances));
+        self
+    }
+
+    /// Set how long open streams are still served once a drain has begun (`drain_s`). The time is
+    /// rounded up to whole seconds. The default is 30 s.
+    #[must_use]
+    pub fn drain(self, time: Duration) -> ConfigBuilder {
+        self.set("drain_s", whole_seconds(time))
+    }
+
+    /// Set how many bytes of memory the process may use, your program's included (`memory_max`).
+    /// Near this limit, new clients are refused. The default is 75 % of the machine's memory.
+    #[must_use]
+    pub fn memory_max(self, bytes: u64) -> ConfigBuilder {
+        self.set("memory_max", MemoryMax::Bytes(bytes).to_string())
+    }
+
+    /// Serve the dashboard, the HTTP API and the metrics at `address` (`listen` of `[admin]`). This
+    /// needs the feature `admin`.
+    #[must_use]
+    pub fn dashboard(mut self, address: SocketAddr) -> ConfigBuilder {
+        set_nested(&mut self.tables, "admin", "listen", address.to_string());
         self
     }
 
@@ -129,6 +154,35 @@ impl ServiceBuilder {
         self
     }
 
+    /// Make the service private: only the clients that have a file `NAME.auth` in `directory` can
+    /// reach it (`directory` of `[service.clients]`).
+    #[must_use]
+    pub fn authorized_clients(mut self, directory: impl AsRef<Path>) -> ServiceBuilder {
+        set_nested(&mut self.table, "clients", "directory", path_text(directory.as_ref()));
+        self
+    }
+
+    /// Switch proof of work on or off (`enabled` of `[service.pow]`). In a flood, the service then
+    /// serves first the clients that have solved a puzzle. This needs the feature `pow`.
+    #[must_use]
+    pub fn proof_of_work(mut self, enabled: bool) -> ServiceBuilder {
+        set_nested(&mut self.table, "pow", "enabled", enabled);
+        self
+    }
+
+    /// Limit the number of streams that one client's circuit may have open.
+    #[must_use]
+    pub fn streams_per_circuit_max(self, streams: u16) -> ServiceBuilder {
+        self.set("streams_per_circuit_max", i64::from(streams))
+    }
+
+    /// Limit the number of streams that one client's circuit may open in a second. A burst of ten
+    /// seconds' worth is allowed. By default there is no limit.
+    #[must_use]
+    pub fn streams_per_circuit_per_second(self, streams: u32) -> ServiceBuilder {
+        self.set("streams_per_circuit_per_second", i64::from(streams))
+    }
+
     /// Set any key of `[[service]]`.
     #[must_use]
     pub fn set(mut self, key: &str, value: impl Into<Value>) -> ServiceBuilder {
@@ -166,6 +220,31 @@ impl PortBuilder {
         self.backend(format_args!("handler:{name}"))
     }
 
+    /// Like [`backend`](Self::backend), but the backend gets only the streams of circuits that have
+    /// this `verdict` (its `lane`). The port also needs a backend for [`Verdict::Normal`].
+    #[must_use]
+    pub fn backend_for(mut self, verdict: Verdict, address: impl Display) -> PortBuilder {
+        let mut backend = Table::new();
+        backend.insert("address".to_owned(), address.to_string().into());
+        backend.insert("lane".to_owned(), word(&LANES, &verdict).into());
+        push(&mut self.table, "backends", backend);
+        self
+    }
+
+    /// Like [`handler`](Self::handler), but only for the circuits that have this `verdict`; see
+    /// [`backend_for`](Self::backend_for).
+    #[must_use]
+    pub fn handler_for(self, verdict: Verdict, name: &str) -> PortBuilder {
+        self.backend_for(verdict, format_args!("handler:{name}"))
+    }
+
+    /// End a stream that has been idle in both directions for this long (`idle_timeout_s`). The
+    /// time is rounded up to whole seconds. With zero, which is the default, there is no limit.
+    #[must_use]
+    pub fn idle_timeout(self, time: Duration) -> PortBuilder {
+        self.set("idle_timeout_s", whole_seconds(time))
+    }
+
     /// Set any key of `[[service.port]]`.
     #[must_use]
     pub fn set(mut self, key: &str, value: impl Into<Value>) -> PortBuilder {
@@ -180,6 +259,19 @@ fn path_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
+/// Round a time up to whole seconds, so that a short time limit does not become 0.
+fn whole_seconds(time: Duration) -> i64 {
+    i64::try_from(time.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)
+}
+
+/// Set `key` in the table `name` of `parent`, and keep that table's other keys. If `name` has a
+/// value that is no table, the value stays, and the check reports it.
+fn set_nested(parent: &mut Table, name: &str, key: &str, value: impl Into<Value>) {
+    if let Value::Table(table) = parent.entry(name).or_insert_with(|| Table::new().into()) {
+        table.insert(key.to_owned(), value.into());
+    }
+}
+
 /// Append a value to the list `key`. An existing value that is not a list is replaced.
 fn push(table: &mut Table, key: &str, value: impl Into<Value>) {
     let entry = table.entry(key.to_owned()).or_insert_with(|| Value::Array(Vec::new()));
@@ -191,10 +283,14 @@ fn push(table: &mut Table, key: &str, value: impl Into<Value>) {
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_proxy::config::{BackendAddress, PortTarget};
+    use std::net::SocketAddr;
+    use std::time::Duration;
+
+    use rustbalance_proxy::config::{BackendAddress, PortTarget, Verdict};
 
     use super::{ConfigBuilder, PortBuilder, ServiceBuilder};
     use crate::InstanceCount;
+    use crate::memory::MemoryMax;
 
     #[test]
     fn a_program_says_in_types_what_a_file_says_in_tables() {
@@ -220,6 +316,52 @@ mod tests {
         assert!(shop.ports[1].target.any(|address| *address == handler));
         assert_eq!((shop.ports[1].virtual_first, shop.ports[1].queue_max), (81, 7));
         assert_eq!(other.ports[0].target, PortTarget::Hello);
+    }
+
+    #[test]
+    fn each_typed_method_reaches_its_setting() {
+        let port = PortBuilder::new(80)
+            .handler("gate")
+            .handler_for(Verdict::Preferred, "site")
+            .backend_for(Verdict::Banned, "127.0.0.1:8080")
+            .idle_timeout(Duration::from_millis(500));
+        let service = ServiceBuilder::new("shop")
+            .authorized_clients("/srv/clients")
+            .proof_of_work(cfg!(feature = "pow"))
+            .streams_per_circuit_max(9)
+            .streams_per_circuit_per_second(4)
+            .port(port);
+        let dashboard = SocketAddr::from(([127, 0, 0, 1], 9180));
+        let builder = ConfigBuilder::new("/srv/state")
+            .drain(Duration::from_secs(5))
+            .memory_max(1 << 30)
+            .dashboard(dashboard)
+            .service(service);
+        let config = builder.build_full().expect("the configuration is valid");
+        assert_eq!(config.drain, Duration::from_secs(5));
+        assert_eq!(config.memory_max, MemoryMax::Bytes(1 << 30));
+        assert_eq!(config.admin.listen, Some(dashboard));
+        let shop = &config.services[0];
+        assert_eq!(shop.settings.clients_directory, Some("/srv/clients".into()));
+        assert_eq!(shop.settings.pow.enabled, cfg!(feature = "pow"));
+        assert_eq!(shop.settings.streams_per_circuit_max, 9);
+        assert_eq!(shop.circuit_limits.streams.map(|rate| rate.per_second), Some(4));
+        assert_eq!(shop.ports[0].idle_timeout, Some(Duration::from_secs(1)), "rounded up");
+        let PortTarget::Backends(found) = &shop.ports[0].target else { panic!("backends") };
+        let lanes: Vec<Verdict> = found.iter().map(|backend| backend.lane).collect();
+        assert_eq!(lanes, [Verdict::Normal, Verdict::Preferred, Verdict::Banned]);
+        assert_eq!(found[1].address, BackendAddress::Handler("site".to_owned()));
+    }
+
+    #[test]
+    fn a_typed_method_keeps_the_other_keys_of_its_table_and_its_value_is_checked() {
+        let hello = ServiceBuilder::new("main").port(PortBuilder::new(80).set("hello", true));
+        let turbo = toml::Table::from_iter([("pin".to_owned(), toml::Value::Boolean(false))]);
+        let builder = ConfigBuilder::new("/srv").service(hello).set("turbo", turbo).instances(2);
+        let turbo = builder.build().expect("the configuration is valid").turbo;
+        assert_eq!((turbo.pin, turbo.instances), (false, InstanceCount::Fixed(2)));
+        let error = builder.drain(Duration::MAX).build().expect_err("the time is too long");
+        assert_eq!(error.problems()[0].key, "drain_s");
     }
 
     #[test]
