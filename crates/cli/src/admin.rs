@@ -1,7 +1,6 @@
 //! `rustbalance admin`: prints the dashboard's access tokens. It reads them from their files, so
 //! the service need not be running.
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use rustbalance_admin::http::token::{
@@ -10,8 +9,9 @@ use rustbalance_admin::http::token::{
 use rustbalance_config::{Config, DASHBOARD_SERVICE, Overrides};
 use rustbalance_vault::MasterKey;
 
-use crate::args::{AdminArgs, AdminSubcommand, EXIT_FAILED, TokenArgs};
+use crate::args::{AdminArgs, AdminSubcommand, TokenArgs};
 use crate::configuration;
+use crate::output::{finish, print_stdout};
 use crate::target::{TargetError, locate};
 
 /// Runs `rustbalance admin`.
@@ -21,17 +21,7 @@ pub fn run(args: &AdminArgs) -> ExitCode {
         Ok(config) => config,
         Err(error) => return error.report(),
     };
-    match token_or_url(args, &config) {
-        Ok(text) => {
-            // A closed standard output is not an error.
-            let _ = writeln!(std::io::stdout(), "{text}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("rustbalance: {error}");
-            ExitCode::from(EXIT_FAILED)
-        }
-    }
+    finish(token_or_url(args, &config).map(|text| print_stdout(&format!("{text}\n"))))
 }
 
 /// Loads the configuration, or the default one if no file is given. `--state-dir` overrides the

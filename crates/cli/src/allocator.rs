@@ -54,9 +54,10 @@ unsafe impl GlobalAlloc for Allocator {
         let (size, alignment) = (layout.size(), layout.align());
         // SAFETY: both functions accept any size, and a layout's alignment is a power of two.
         let block = unsafe {
-            match is_aligned_by_default(size, alignment) {
-                true => mi_malloc(size),
-                false => mi_malloc_aligned(size, alignment),
+            if is_aligned_by_default(size, alignment) {
+                mi_malloc(size)
+            } else {
+                mi_malloc_aligned(size, alignment)
             }
         };
         block.cast()
@@ -68,9 +69,10 @@ unsafe impl GlobalAlloc for Allocator {
         let (size, alignment) = (layout.size(), layout.align());
         // SAFETY: both functions accept any size, and a layout's alignment is a power of two.
         let block = unsafe {
-            match is_aligned_by_default(size, alignment) {
-                true => mi_zalloc(size),
-                false => mi_zalloc_aligned(size, alignment),
+            if is_aligned_by_default(size, alignment) {
+                mi_zalloc(size)
+            } else {
+                mi_zalloc_aligned(size, alignment)
             }
         };
         block.cast()
@@ -91,9 +93,10 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: the caller guarantees the conditions above. The new block is aligned as `alloc`
         // would align it.
         let block = unsafe {
-            match is_aligned_by_default(size, alignment) {
-                true => mi_realloc(block.cast(), size),
-                false => mi_realloc_aligned(block.cast(), size, alignment),
+            if is_aligned_by_default(size, alignment) {
+                mi_realloc(block.cast(), size)
+            } else {
+                mi_realloc_aligned(block.cast(), size, alignment)
             }
         };
         block.cast()

@@ -9,15 +9,15 @@ use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use serde_json::Value;
 
 use crate::args::{BackendArgs, BackendCommandArgs, BackendSubcommand};
-use crate::status::{backends, json, show, table};
+use crate::output::{json, show, table};
+use crate::status::backends;
 
 /// Runs `rustbalance backend`.
 pub fn run(args: &BackendArgs) -> ExitCode {
     match &args.command {
         BackendSubcommand::List { json: as_json, target } => {
-            show(target, client::status, |status| match as_json {
-                true => json(&backends_json(status)?),
-                false => Ok(format_backends(status)),
+            show(target, client::status, |status| {
+                if *as_json { json(&backends_json(status)?) } else { Ok(format_backends(status)) }
             })
         }
         BackendSubcommand::Drain(args) => send_command(args, BackendCommand::Drain),
@@ -44,6 +44,15 @@ fn format_backends(status: &FullStatus) -> String {
     tables.collect::<Vec<_>>().join("\n")
 }
 
+/// Describes a backend's state after `command`, as the rest of a sentence about the backend.
+pub(crate) fn effect_text(command: BackendCommand) -> &'static str {
+    match command {
+        BackendCommand::Ready => "gets streams",
+        BackendCommand::Drain => "gets no new stream",
+        BackendCommand::Maintenance => "gets no new stream and is not checked",
+    }
+}
+
 /// Sends `command` to the running process, and prints the backend's new state.
 fn send_command(args: &BackendCommandArgs, command: BackendCommand) -> ExitCode {
     let request = BackendRequest {
@@ -52,11 +61,7 @@ fn send_command(args: &BackendCommandArgs, command: BackendCommand) -> ExitCode 
         port: args.port,
         order: command,
     };
-    let state = match command {
-        BackendCommand::Ready => "gets streams",
-        BackendCommand::Drain => "gets no new stream",
-        BackendCommand::Maintenance => "gets no new stream and is not checked",
-    };
+    let state = effect_text(command);
     show(
         &args.target,
         |socket| client::order_backend(socket, &request),

@@ -65,10 +65,10 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     }
     for problem in &problems {
         // The text of a problem in arti's settings already starts with the file's name.
-        match problem.starts_with(&format!("{file}: ")) {
-            true => writeln!(err, "{problem}")?,
-            false => writeln!(err, "{file}: {problem}")?,
+        if !problem.starts_with(&format!("{file}: ")) {
+            write!(err, "{file}: ")?;
         }
+        writeln!(err, "{problem}")?;
     }
     if !problems.is_empty() {
         return Ok(EXIT_CONFIG);
@@ -118,9 +118,10 @@ fn print_error(
 /// Returns warnings about problems with files that do not keep `rustbalance run` from starting.
 /// Returns no warnings if the state directory itself has a problem.
 fn file_warnings(config: &Config, start_problems: &[StartProblem]) -> Vec<String> {
-    match start_problems.iter().any(|problem| problem.what == "state_dir") {
-        true => Vec::new(),
-        false => FileProblems::find(config).warnings,
+    if start_problems.iter().any(|problem| problem.what == "state_dir") {
+        Vec::new()
+    } else {
+        FileProblems::find(config).warnings
     }
 }
 

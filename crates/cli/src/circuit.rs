@@ -9,7 +9,7 @@ use rustbalance_admin::{Verdict, VerdictRequest, client};
 use rustbalance_types::stream::CircuitId;
 
 use crate::args::{CircuitArgs, CircuitSubcommand, Target, VerdictArgs};
-use crate::status::show;
+use crate::output::show;
 
 /// Runs `rustbalance circuit`.
 pub fn run(args: &CircuitArgs) -> ExitCode {

@@ -7,8 +7,8 @@ use rustbalance_admin::{ClientsAnswer, ClientsCommand, client};
 use rustbalance_vault::client_keys::generate;
 
 use crate::args::{ClientArgs, ClientSubcommand, ClientTarget};
+use crate::output::{json, row, show, table};
 use crate::secret_output;
-use crate::status::{json, row, show, table};
 
 pub(crate) fn run(args: ClientArgs) -> ExitCode {
     match args.command {

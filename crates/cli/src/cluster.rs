@@ -23,7 +23,7 @@ use crate::args::{
 };
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
-use crate::status::{json, show, show_and_judge, table};
+use crate::output::{fail, json, row, show, show_and_judge, table};
 use crate::target::socket;
 use crate::vault;
 
@@ -54,10 +54,7 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
         ClusterSubcommand::Join { ticket, ticket_fd, target } => {
             let ticket = match ticket_fd.map(read_ticket).transpose() {
                 Ok(read) => read.or_else(|| ticket.clone()).unwrap_or_default(),
-                Err(error) => {
-                    eprintln!("rustbalance: --ticket-fd: {error}");
-                    return ExitCode::from(EXIT_FAILED);
-                }
+                Err(error) => return fail(EXIT_FAILED, format!("--ticket-fd: {error}")),
             };
             let join = ClusterCommand::Join { ticket: SecretText::new(ticket.trim().to_owned()) };
             send(target, &join, "this node is in the cluster\n")
@@ -70,14 +67,11 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
             send(target, &ClusterCommand::Evict { node: node.clone() }, &confirmation)
         }
         ClusterSubcommand::Swap { node, target } => {
-            let confirmation = format!("a standby replaces {node} in new descriptors\n");
-            match is_unknown_node(target, node) {
-                true => {
-                    eprintln!("rustbalance: there is no node {node:?} in the cluster");
-                    ExitCode::from(EXIT_USAGE)
-                }
-                false => send(target, &ClusterCommand::Swap { node: node.clone() }, &confirmation),
+            if is_unknown_node(target, node) {
+                return fail(EXIT_USAGE, format!("there is no node {node:?} in the cluster"));
             }
+            let confirmation = format!("a standby replaces {node} in new descriptors\n");
+            send(target, &ClusterCommand::Swap { node: node.clone() }, &confirmation)
         }
         ClusterSubcommand::Roulette { command, target } => run_roulette(*command, target),
         ClusterSubcommand::Status { json: as_json, target } => show_status(target, *as_json),
@@ -227,14 +221,13 @@ fn format_status(status: &ClusterStatus) -> String {
             away.join(", ")
         ),
     };
-    let heading = ["NODE", "MEMBER", "STATE", "POINTS", "HEARD", "CLOCK"];
-    let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    let mut rows = vec![row(["NODE", "MEMBER", "STATE", "POINTS", "HEARD", "CLOCK"])];
     for peer in members {
         let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = peer;
-        let is_this_node = Some(*member) == status.member;
-        let unless_this_node = |value: Option<String>| match is_this_node {
-            true => "this node".to_owned(),
-            false => value.unwrap_or_else(|| "not yet".to_owned()),
+        let heard = if Some(*member) == status.member {
+            "this node".to_owned()
+        } else {
+            heard_ms.map_or_else(|| "not yet".to_owned(), format_ago)
         };
         rows.push(vec![
             name.clone(),
@@ -243,7 +236,7 @@ fn format_status(status: &ClusterStatus) -> String {
                 + if peer.named { "" } else { ", stands by" }
                 + if peer.flooded { ", flooded" } else { "" },
             points.to_string(),
-            unless_this_node(heard_ms.map(format_ago)),
+            heard,
             skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")),
         ]);
     }

@@ -6,18 +6,13 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 
-use crate::args::{Cli, CompletionsArgs, EXIT_FAILED};
+use crate::args::{Cli, CompletionsArgs};
+use crate::output::finish;
 
 /// Runs `rustbalance completions`.
 pub fn run(args: &CompletionsArgs) -> ExitCode {
     let written = std::io::stdout().write_all(&script(args.shell));
-    match written {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("rustbalance: cannot write to standard output: {error}");
-            ExitCode::from(EXIT_FAILED)
-        }
-    }
+    finish(written.map_err(|error| format!("cannot write to standard output: {error}")))
 }
 
 fn script(shell: Shell) -> Vec<u8> {

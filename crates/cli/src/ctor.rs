@@ -13,6 +13,7 @@ use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{MasterKey, ServiceKeys};
 
 use crate::args::{CtorArgs, CtorSubcommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs};
+use crate::configuration::error_lines;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{print_stderr, warn};
 use crate::passphrase;
@@ -47,7 +48,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     let failed = |error: String| (EXIT_FAILED, vec![error]);
     let config = match &args.config {
         Some(file) => {
-            let full = FullConfig::load(file).map_err(|error| config_error(error_lines(&error)))?;
+            let full = FullConfig::load(file).map_err(|error| config_error(error_lines(error)))?;
             full.trust_group();
             supported_config(full)
         }
@@ -143,9 +144,4 @@ fn master_keys(
         }
     };
     config.services.iter().zip(keys).map(master_key).collect()
-}
-
-/// Splits a configuration error into one sentence for each problem.
-fn error_lines(error: &ConfigError) -> Vec<String> {
-    error.to_string().lines().map(str::to_owned).collect()
 }

@@ -15,7 +15,7 @@ use rustbalance_admin::status::{
 };
 
 use crate::args::{DescriptorArgs, DescriptorSubcommand, EXIT_FAILED, Target, VerifyArgs};
-use crate::status::{Rows, bytes, json, number, row, show_and_judge, table};
+use crate::output::{Rows, bytes, json, number, row, show_and_judge, table, variant_name};
 
 /// Runs `rustbalance descriptor`.
 pub fn run(args: &DescriptorArgs) -> ExitCode {
@@ -23,10 +23,8 @@ pub fn run(args: &DescriptorArgs) -> ExitCode {
         DescriptorSubcommand::Show { service, json, target } => {
             show(service.as_deref(), *json, target)
         }
-        DescriptorSubcommand::Verify(args) => match args.watch {
-            true => watch(args),
-            false => verify(args),
-        },
+        DescriptorSubcommand::Verify(args) if args.watch => watch(args),
+        DescriptorSubcommand::Verify(args) => verify(args),
     }
 }
 
@@ -60,9 +58,12 @@ fn show(service: Option<&str>, as_json: bool, target: &Target) -> ExitCode {
 
 /// Runs `descriptor verify` once. Exits with 1 unless every HSDir holds the newest descriptor.
 fn verify(args: &VerifyArgs) -> ExitCode {
-    let render = |services: &Vec<VerifiedStatus>| match args.json {
-        true => json(services),
-        false => Ok(services.iter().map(format_verified).collect::<Vec<_>>().join("\n")),
+    let render = |services: &Vec<VerifiedStatus>| {
+        if args.json {
+            json(services)
+        } else {
+            Ok(services.iter().map(format_verified).collect::<Vec<_>>().join("\n"))
+        }
     };
     let ask = |socket: &std::path::Path| client::verify(socket, args.service.as_deref());
     show_and_judge(&args.target, ask, render, |services| is_good(services))
@@ -78,9 +79,10 @@ fn watch(args: &VerifyArgs) -> ExitCode {
             has_answered = true;
             let alarmed = services.iter().filter(|service| service.alarm);
             alarms.extend(alarmed.filter_map(|service| service.reason.clone()));
-            match args.json {
-                true => serde_json::to_string(services).map(|text| text + "\n"),
-                false => Ok(services.iter().map(format_summary).collect()),
+            if args.json {
+                serde_json::to_string(services).map(|text| text + "\n")
+            } else {
+                Ok(services.iter().map(format_summary).collect())
             }
         };
         let ask = |socket: &std::path::Path| client::verify(socket, args.service.as_deref());
@@ -113,15 +115,11 @@ fn format_position(hsdir: &Position) -> String {
 /// Formats how many introduction points each instance has, as `instance:points`: `0:3 1:3`.
 fn format_shares(shares: &[Share]) -> String {
     let format_share = |share: &Share| format!("{}:{}", share.instance, share.points);
-    match shares.is_empty() {
-        true => "-".to_owned(),
-        false => shares.iter().map(format_share).collect::<Vec<_>>().join(" "),
+    if shares.is_empty() {
+        "-".to_owned()
+    } else {
+        shares.iter().map(format_share).collect::<Vec<_>>().join(" ")
     }
-}
-
-/// Returns the name of an enum variant in lower case, as the JSON output has it.
-fn state_name(state: impl std::fmt::Debug) -> String {
-    format!("{state:?}").to_lowercase()
 }
 
 /// Formats the descriptors that a service has published. `published_by` is the other node of the
@@ -168,7 +166,7 @@ fn format_descriptor(published: &PublishedDescriptor) -> String {
         vec![
             format_position(&upload.hsdir),
             upload.variant.to_string(),
-            state_name(upload.state),
+            variant_name(upload.state),
             upload.attempts.to_string(),
             upload.uploaded_at.clone().unwrap_or_else(|| "-".to_owned()),
             upload.error.clone().unwrap_or_else(|| "-".to_owned()),
@@ -188,7 +186,7 @@ fn format_verified(service: &VerifiedStatus) -> String {
         let mut cells = vec![
             check.period.to_string(),
             format_position(&check.hsdir),
-            state_name(check.state),
+            variant_name(check.state),
             number(check.revision),
             check.expected_revision.to_string(),
             check.intro_points.to_string(),
@@ -210,7 +208,7 @@ fn format_summary(service: &VerifiedStatus) -> String {
     };
     let counts = Verification::states().into_iter().filter_map(|state| {
         let count = verification.count(state);
-        (count > 0).then(|| format!("{count} {}", state_name(state)))
+        (count > 0).then(|| format!("{count} {}", variant_name(state)))
     });
     let counts: Vec<String> = counts.collect();
     let alarm = if service.alarm { ", ALARM" } else { "" };

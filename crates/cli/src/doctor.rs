@@ -4,7 +4,6 @@
 //! do. The last line reports what `rustbalance tune apply` would change. The command starts and
 //! writes nothing, and exits with 1 if any check fails.
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use rustbalance_config::{Config, ConfigError, Service};
@@ -18,6 +17,7 @@ use rustbalance_vault::Ending;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
 use crate::args::{DoctorArgs, EXIT_FAILED};
+use crate::output::{print_stdout, variant_name};
 use crate::{configuration, local_backends};
 
 /// Runs `rustbalance doctor`.
@@ -40,9 +40,7 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     findings.extend(configuration_findings(loaded));
     findings.extend(capacity);
     findings.push(tuning);
-    let text = render(&findings, args.json);
-    // A closed output does not change the exit code.
-    let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    print_stdout(&render(&findings, args.json));
     exit_code(&findings)
 }
 
@@ -152,7 +150,7 @@ fn render(findings: &[Finding], json: bool) -> String {
         return format!("{}\n", serde_json::json!(findings));
     }
     let line = |finding: &Finding| {
-        let grade = format!("{:?}", finding.grade).to_lowercase();
+        let grade = variant_name(finding.grade);
         format!("{grade:<5} {:<14} {}\n", finding.what, finding.text)
     };
     findings.iter().map(line).collect()

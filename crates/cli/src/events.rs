@@ -9,24 +9,20 @@ use std::time::Duration;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::EventStatus;
 
-use crate::args::{EXIT_FAILED, EventsArgs};
+use crate::args::EventsArgs;
 use crate::limits;
-use crate::target::socket;
+use crate::output::{finish, with_socket};
 
 /// Runs `rustbalance events`.
 pub fn run(args: &EventsArgs) -> ExitCode {
-    let socket = match socket(&args.target) {
-        Ok(socket) => socket,
-        Err(error) => return error.report(),
-    };
+    with_socket(&args.target, |socket| finish(print_events(socket, args)))
+}
+
+/// Prints the past events and, with `--follow`, all later ones. Only the first request may fail the
+/// command: afterwards it waits for a service that does not answer.
+fn print_events(socket: &Path, args: &EventsArgs) -> Result<(), AskError> {
     let mut cursor = EventCursor::default();
-    let mut events = match fetch_new(&socket, &mut cursor) {
-        Ok(events) => events,
-        Err(error) => {
-            eprintln!("rustbalance: {error}");
-            return ExitCode::from(EXIT_FAILED);
-        }
-    };
+    let mut events = fetch_new(socket, &mut cursor)?;
     if let Some(last) = args.last {
         let last = usize::try_from(last).unwrap_or(usize::MAX);
         events.drain(..events.len().saturating_sub(last));
@@ -35,10 +31,10 @@ pub fn run(args: &EventsArgs) -> ExitCode {
     loop {
         // Stop when standard output is closed, as by `| head`.
         if print(&events, args.json).is_err() || !args.follow {
-            return ExitCode::SUCCESS;
+            return Ok(());
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
-        events = match fetch_new(&socket, &mut cursor) {
+        events = match fetch_new(socket, &mut cursor) {
             Ok(events) => {
                 is_unreachable = false;
                 events
@@ -110,10 +106,8 @@ impl EventCursor {
 fn print(events: &[EventStatus], as_json: bool) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     for event in events {
-        match as_json {
-            true => writeln!(out, "{}", serde_json::to_string(event)?)?,
-            false => writeln!(out, "{}", format_event(event))?,
-        }
+        let line = if as_json { serde_json::to_string(event)? } else { format_event(event) };
+        writeln!(out, "{line}")?;
     }
     out.flush()
 }
@@ -125,9 +119,10 @@ fn format_event(event: &EventStatus) -> String {
     let service = service.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
     let mut line = format!("{at}  {level:<5}  ");
     for character in service.chars().chain(text.chars()) {
-        match character.is_control() {
-            true => line.extend(character.escape_default()),
-            false => line.push(character),
+        if character.is_control() {
+            line.extend(character.escape_default());
+        } else {
+            line.push(character);
         }
     }
     line

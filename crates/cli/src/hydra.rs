@@ -19,8 +19,7 @@ use rustbalance_types::clock;
 
 use crate::args::{EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target};
 use crate::limits;
-use crate::status::{json, row, show, table};
-use crate::target::socket;
+use crate::output::{fail, json, row, show, table, with_socket};
 
 /// Runs `rustbalance hydra`.
 pub(crate) fn run(args: &HydraArgs) -> ExitCode {
@@ -31,9 +30,12 @@ pub(crate) fn run(args: &HydraArgs) -> ExitCode {
 }
 
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
-    show(target, client::status, |status| match as_json {
-        true => json(&hydra_by_service(status)),
-        false => Ok(status.services.iter().map(format_service).collect::<Vec<_>>().join("\n")),
+    show(target, client::status, |status| {
+        if as_json {
+            json(&hydra_by_service(status))
+        } else {
+            Ok(status.services.iter().map(format_service).collect::<Vec<_>>().join("\n"))
+        }
     })
 }
 
@@ -91,21 +93,15 @@ fn role_name(role: InstanceRole) -> &'static str {
 
 /// Replaces an instance, and waits until clients get descriptors without its introduction points.
 fn swap(args: &SwapArgs) -> ExitCode {
-    let socket = match socket(&args.target) {
-        Ok(socket) => socket,
-        Err(error) => return error.report(),
-    };
-    let (code, text) = match swap_and_wait(&socket, args) {
+    with_socket(&args.target, |socket| match swap_and_wait(socket, args) {
         Ok(text) => {
             println!("{text}");
-            return ExitCode::SUCCESS;
+            ExitCode::SUCCESS
         }
-        Err(SwapError::Unknown(text)) => (EXIT_USAGE, text),
-        Err(SwapError::Request(error)) => (EXIT_FAILED, error.to_string()),
-        Err(SwapError::Incomplete(text)) => (EXIT_FAILED, text),
-    };
-    eprintln!("rustbalance: {text}");
-    ExitCode::from(code)
+        Err(SwapError::Unknown(text)) => fail(EXIT_USAGE, text),
+        Err(SwapError::Request(error)) => fail(EXIT_FAILED, error),
+        Err(SwapError::Incomplete(text)) => fail(EXIT_FAILED, text),
+    })
 }
 
 /// Why an instance was not replaced.
@@ -134,7 +130,9 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
         status.services.iter().filter(is_selected).cloned().collect::<Vec<_>>()
     };
     let services_before = selected_services(&client::status(socket)?.process);
-    if let (Some(name), true) = (&args.service, services_before.is_empty()) {
+    if let Some(name) = &args.service
+        && services_before.is_empty()
+    {
         return Err(SwapError::Unknown(format!("there is no service {name}")));
     }
     if !services_before.iter().any(|service| local_instance(service, args.instance).is_some()) {
@@ -149,20 +147,20 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
         let seconds = clock::since(started_at).as_secs_f64();
         let mut services = client::status(socket)?.process.services;
         services.retain(|service| swapped_services.contains(&service.name));
-        match (progress(&services, args.instance), clock::since(started_at) < timeout) {
-            (SwapProgress::Done, _) => {
+        match progress(&services, args.instance) {
+            SwapProgress::Done => {
                 return Ok(format!(
                     "instance {} has left the descriptors after {seconds:.1} s",
                     args.instance
                 ));
             }
-            (SwapProgress::Undone, _) => {
+            SwapProgress::Undone => {
                 let text =
                     "the standby has lost its introduction points, so the instance stays published";
                 return Err(SwapError::Incomplete(text.to_owned()));
             }
-            (SwapProgress::Running, true) => {}
-            (SwapProgress::Running, false) => {
+            SwapProgress::Running if clock::since(started_at) < timeout => {}
+            SwapProgress::Running => {
                 let text = format!("the swap is still running after {seconds:.0} s; see the log");
                 return Err(SwapError::Incomplete(text));
             }
@@ -175,15 +173,16 @@ fn local_instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatu
     service.instances.iter().find(|instance| instance.id == number && instance.role.is_some())
 }
 
-/// How far the replacement of an instance has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How far the replacement of an instance has come. Over several services, the earliest variant
+/// counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SwapProgress {
     /// Clients may still get descriptors with the instance's introduction points.
     Running,
-    /// No descriptor has the instance's introduction points.
-    Done,
     /// The instance is published again, because its replacement has lost its introduction points.
     Undone,
+    /// No descriptor has the instance's introduction points.
+    Done,
 }
 
 /// Returns the progress of the swap of instance `number`. The swap is only done when it is done
@@ -199,7 +198,5 @@ fn progress(services: &[ServiceStatus], number: u16) -> SwapProgress {
             _ => SwapProgress::Done,
         }
     };
-    let states: Vec<SwapProgress> = services.iter().map(progress_of_service).collect();
-    let worst_first = [SwapProgress::Running, SwapProgress::Undone];
-    worst_first.into_iter().find(|state| states.contains(state)).unwrap_or(SwapProgress::Done)
+    services.iter().map(progress_of_service).min().unwrap_or(SwapProgress::Done)
 }

@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_config::ConfigError;
@@ -116,22 +116,18 @@ fn convert_first_rustbalance(path: &Path) -> Imported {
     let mut warnings: Vec<String> =
         old_config.warnings.iter().map(|warning| format!("{file}: {warning}")).collect();
     warnings.extend(private_service_warning(&old_config.file, &old_config.key));
-    let (address, converted_key) = match MasterKey::load(&old_config.key) {
-        Ok(key) => (Some(key.onion_address()), None),
-        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
-            match MasterKey::load_seed(&old_config.key) {
-                Ok(key) => (Some(key.onion_address()), Some(converted_seed_path(&old_config.key))),
-                Err(error) => {
-                    warnings.push(format!("{file}: master.identity_key_path: {error}"));
-                    (None, None)
-                }
-            }
-        }
-        Err(error) => {
-            warnings.push(format!("{file}: master.identity_key_path: {error}"));
-            (None, None)
-        }
-    };
+    let mut loaded = MasterKey::load(&old_config.key);
+    let mut converted_key = None;
+    if matches!(loaded, Err(KeyError::Format { source: KeyFormatError::BareSeed, .. })) {
+        loaded = MasterKey::load_seed(&old_config.key);
+        // The new configuration names a copy of the seed in tor's format, in the same directory.
+        converted_key =
+            loaded.is_ok().then(|| old_config.key.with_file_name("hs_ed25519_secret_key"));
+    }
+    if let Err(error) = &loaded {
+        warnings.push(format!("{file}: master.identity_key_path: {error}"));
+    }
+    let address = loaded.ok().map(|key| key.onion_address());
     if let (Some(address), Some(configured)) = (address, &old_config.onion)
         && configured.parse::<OnionAddress>().ok() != Some(address)
     {
@@ -152,12 +148,6 @@ fn convert_first_rustbalance(path: &Path) -> Imported {
 fn private_service_warning(file: &Path, key: &Path) -> Option<String> {
     AuthorizedClients::find_next_to(key)
         .map(|clients| format!("{}: {}", file.display(), clients.warning()))
-}
-
-/// Returns the key path for the new configuration if the old key file, `seed`, is a bare Ed25519
-/// seed. The path is in the same directory. A copy of the key in tor's format has to be put there.
-fn converted_seed_path(seed: &Path) -> PathBuf {
-    seed.with_file_name("hs_ed25519_secret_key")
 }
 
 #[cfg(test)]

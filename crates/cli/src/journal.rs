@@ -68,14 +68,8 @@ pub(crate) fn lost_lines_datagram(text: &str) -> Vec<u8> {
 }
 
 /// A `tracing` layer that encodes each event as a datagram, and queues it for the log's thread.
-pub(crate) struct JournalLayer(&'static LogWriter);
-
-impl JournalLayer {
-    /// Creates the layer. `writer` has to write to a [`Journal`].
-    pub(crate) fn new(writer: &'static LogWriter) -> JournalLayer {
-        JournalLayer(writer)
-    }
-}
+/// The writer has to write to a [`Journal`].
+pub(crate) struct JournalLayer(pub(crate) &'static LogWriter);
 
 impl<S: Subscriber> Layer<S> for JournalLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
@@ -133,10 +127,7 @@ impl Fields {
     /// Appends a field of the `tracing` event, redacted unless `is_debug` is set. `message` becomes
     /// `MESSAGE`. Any other name gets the prefix `F_`, so it cannot collide with journald's fields.
     fn put_event_field(&mut self, name: &str, value: &str) {
-        let value = match self.is_debug {
-            true => value.into(),
-            false => scrub(value),
-        };
+        let value = if self.is_debug { value.into() } else { scrub(value) };
         if name == "message" {
             return self.put("MESSAGE", &value);
         }
@@ -201,7 +192,7 @@ mod tests {
         let path = directory.path().join("socket");
         let journald = UnixDatagram::bind(&path).expect("the path is free");
         let log = writer(&path);
-        let subscriber = tracing_subscriber::registry().with(JournalLayer::new(log));
+        let subscriber = tracing_subscriber::registry().with(JournalLayer(log));
         // More than a socket and the queue have room for.
         let count = limits::LOG_LINES_WAITING_MAX + 2_000;
         let begun = clock::now();
@@ -233,7 +224,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("socket");
         let journald = UnixDatagram::bind(&path).expect("the path is free");
-        let subscriber = tracing_subscriber::registry().with(JournalLayer::new(writer(&path)));
+        let subscriber = tracing_subscriber::registry().with(JournalLayer(writer(&path)));
         let address = format!("{}.onion", "a".repeat(56));
         tracing::subscriber::with_default(subscriber, || {
             tracing::warn!(core = 3, at = %address, "two\nlines of {address}");

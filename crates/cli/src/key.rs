@@ -5,7 +5,6 @@
 //! without the master key, but only for a range of time periods, their *window*.
 
 mod csr;
-mod error;
 mod service_directory;
 
 use std::io::Write;
@@ -29,7 +28,6 @@ use rustbalance_vault::{
 };
 use zeroize::Zeroizing;
 
-use self::error::one_line;
 use self::service_directory::{KEY_FILE, ServiceDirectory};
 use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
@@ -116,6 +114,12 @@ fn execute(
         },
         KeySubcommand::Csr { key, nonce } => csr::print_request(key, nonce, &unlocker()?, out),
     }
+}
+
+/// Returns an error with the same message but without a source. The message already contains the
+/// source's text, which would otherwise be printed twice.
+fn one_line(error: KeyError) -> anyhow::Error {
+    anyhow::Error::msg(error.to_string())
 }
 
 /// Returns an [`Unlocker`] that decrypts sealed files with the age identity or the passphrase from
@@ -205,19 +209,18 @@ fn import(
 pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
     // If a file with the name `-` exists, that file is read.
     let is_stdin = source == Path::new("-") && source.symlink_metadata().is_err();
-    let (bytes, protection) = match is_stdin {
-        true => {
-            // Bypass the buffer of `Stdin`, which would keep a copy of the key.
-            let input = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
-            let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));
-            (bytes.context("cannot read standard input")?, FileProtection::Permissions)
-        }
-        false => file::read(source, KEY_FILE_BYTES_MAX).map_err(|error| match error {
+    let (bytes, protection) = if is_stdin {
+        // Bypass the buffer of `Stdin`, which would keep a copy of the key.
+        let input = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
+        let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));
+        (bytes.context("cannot read standard input")?, FileProtection::Permissions)
+    } else {
+        file::read(source, KEY_FILE_BYTES_MAX).map_err(|error| match error {
             KeyError::Exposed { .. } if source.ends_with(KEY_FILE) => {
                 anyhow::anyhow!("{error}; for a key of tor's user, give its directory as root")
             }
             error => one_line(error),
-        })?,
+        })?
     };
     anyhow::ensure!(
         bytes.len() <= KEY_FILE_BYTES_MAX,
@@ -249,12 +252,11 @@ fn derive(
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
     let credentials = Credentials::derive(key, window)?;
-    match recipients.is_empty() {
-        true => credentials.create_new(file).map_err(one_line)?,
-        false => {
-            let to = SealTo::recipients(recipients)?;
-            create_sealed(file, credentials.as_bytes(), &to, credentials.onion_address())?;
-        }
+    if recipients.is_empty() {
+        credentials.create_new(file).map_err(one_line)?;
+    } else {
+        let to = SealTo::recipients(recipients)?;
+        create_sealed(file, credentials.as_bytes(), &to, credentials.onion_address())?;
     }
     print_credentials(out, &credentials)
 }
@@ -275,10 +277,11 @@ fn new_passphrase(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<Op
 fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let (bytes, protection) = file::read(source, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
     // Parse the contents first, so that an unusable file is refused before it is sealed.
-    let address = match Credentials::is_one(&bytes) {
-        true => Credentials::parse(source, bytes.clone(), protection)
-            .map(|credentials| credentials.onion_address()),
-        false => MasterKey::parse(source, &bytes, protection).map(|(key, _)| key.onion_address()),
+    let address = if Credentials::is_one(&bytes) {
+        Credentials::parse(source, bytes.clone(), protection)
+            .map(|credentials| credentials.onion_address())
+    } else {
+        MasterKey::parse(source, &bytes, protection).map(|(key, _)| key.onion_address())
     };
     create_sealed(file, &bytes, to, address.map_err(one_line)?)?;
     Ok(bytes)
@@ -343,9 +346,10 @@ fn create_sealed(
         );
     }
     file::create_new(file, &sealed::seal(contents, to)?).map_err(one_line)?;
-    match address_file.exists() {
-        true => Ok(()),
-        false => file::create_new(&address_file, text.as_bytes()).map_err(one_line),
+    if address_file.exists() {
+        Ok(())
+    } else {
+        file::create_new(&address_file, text.as_bytes()).map_err(one_line)
     }
 }
 

@@ -4,10 +4,11 @@
 //! |---|---|
 //! | [`args`] | arguments and help texts |
 //! | [`run`], `process`, `signals`, `systemd` | run `rustbalance_node` as a daemon |
-//! | `passed` | file descriptors inherited from systemd, or from the old process of an upgrade |
+//! | `passed` | file descriptors inherited from systemd, or from another RustBalance process |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `configuration`, `onionbalance` | load the configuration that the arguments name |
 //! | `local_backends` | try the backends on this machine, for `check` and `doctor` |
+//! | `output` | error messages, tables and other output that subcommands share |
 //! | `target`, `procfs` | find the running process that a command addresses |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
 //! | [`compat`] | argument types of earlier releases, for the library's public API only |
@@ -38,13 +39,13 @@ mod key;
 pub mod limits;
 mod local_backends;
 pub mod log;
-mod log_book;
 mod log_repeats;
 mod log_targets;
 mod log_writer;
 mod logging;
 pub mod man;
 mod onionbalance;
+mod output;
 mod passed;
 mod passphrase;
 mod probe;

@@ -1,6 +1,6 @@
 //! Connects once to each backend on loopback or on a unix socket, for `check` and `doctor`. The
-//! connection has the rights of this process, and is closed without a byte. No name is resolved,
-//! and no other machine is contacted.
+//! connection has the rights of this process, and is closed without sending anything. No name is
+//! resolved, and no other machine is contacted.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -13,7 +13,8 @@ use rustbalance_types::socket_file;
 
 use crate::limits;
 
-/// Tries each local backend. Returns a sentence for each; an error if it did not accept.
+/// Tries each local backend. Returns a sentence for each: `Ok` if the backend has accepted the
+/// connection, and `Err` if not.
 pub(crate) fn try_each(config: &Config) -> Vec<Result<String, String>> {
     let uid = nix::unistd::geteuid();
     let result = |address: &BackendAddress| {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use rustbalance_admin::client;
 
 use crate::args::LogArgs;
-use crate::status::show;
+use crate::output::show;
 
 /// Run the command.
 pub fn run(args: &LogArgs) -> ExitCode {

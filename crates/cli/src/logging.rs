@@ -15,9 +15,10 @@
 
 use std::io::{IsTerminal as _, Write};
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use rustbalance_config::{Log, LogFormat};
+use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
 use rustbalance_types::redact::scrub;
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing_subscriber::fmt::{self, MakeWriter};
@@ -36,6 +37,27 @@ use crate::log_writer::{self, LogWriter};
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 /// Whether the log's format is plain text; unset until the log has started.
 static IS_PLAIN_TEXT: OnceLock<bool> = OnceLock::new();
+
+/// Gives the admin socket and the dashboard access to the newest log events and the log level of
+/// this process.
+#[derive(Debug)]
+pub(crate) struct ProcessLogBook;
+
+impl LogBook for ProcessLogBook {
+    fn entries(&self, after: u64) -> Vec<Arc<Entry>> {
+        ENTRIES.after(after)
+    }
+
+    fn level(&self) -> String {
+        let directives =
+            FILTER.get().and_then(|handle| handle.with_current(ToString::to_string).ok());
+        directives.unwrap_or_default()
+    }
+
+    fn set_level(&self, directives: &str) -> Result<(), LevelRefused> {
+        override_level(directives).map_err(|reason| LevelRefused::Directives { reason })
+    }
+}
 
 /// Checks the directives in `[log] level`.
 ///
@@ -101,9 +123,10 @@ impl<'a> MakeWriter<'a> for RedactingWriter {
 impl Write for LogLine {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         let mut writer = self.writer;
-        match self.scrubbed {
-            true => writer.write_all(scrub(&String::from_utf8_lossy(line)).as_bytes())?,
-            false => writer.write_all(line)?,
+        if self.scrubbed {
+            writer.write_all(scrub(&String::from_utf8_lossy(line)).as_bytes())?;
+        } else {
+            writer.write_all(line)?;
         }
         Ok(line.len())
     }
@@ -139,10 +162,12 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
     // closed.
     let line_layer =
         || fmt::layer().with_writer(RedactingWriter(writer)).log_internal_errors(false);
-    let layer = match (for_journal, is_plain_text) {
-        (true, _) => JournalLayer::new(writer).boxed(),
-        (false, true) => line_layer().boxed(),
-        (false, false) => line_layer().json().boxed(),
+    let layer = if for_journal {
+        JournalLayer(writer).boxed()
+    } else if is_plain_text {
+        line_layer().boxed()
+    } else {
+        line_layer().json().boxed()
     };
     let (filter, handle) = reload::Layer::new(filter(log));
     let registry = tracing_subscriber::registry().with(filter).with(RepeatLimiter::new());
@@ -160,17 +185,11 @@ pub(crate) fn set_level(log: &Log) {
     }
 }
 
-/// Returns the directives in force.
-pub(crate) fn level() -> String {
-    let directives = FILTER.get().and_then(|handle| handle.with_current(ToString::to_string).ok());
-    directives.unwrap_or_default()
-}
-
 /// Applies the directives given to `rustbalance log`. They hold until the next [`set_level`].
 ///
 /// # Errors
 /// A message if the directives are invalid; the filter is then unchanged.
-pub(crate) fn override_level(directives: &str) -> Result<(), String> {
+fn override_level(directives: &str) -> Result<(), String> {
     let filter = parse_directives(directives)?;
     let Some(handle) = FILTER.get() else { return Err("the log has not begun".to_owned()) };
     let text = format!("the operator sets the log's level: {filter}");

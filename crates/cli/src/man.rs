@@ -15,6 +15,7 @@ use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::no_follow;
 
 use crate::args::{Cli, EXIT_FAILED, ManArgs};
+use crate::output::fail;
 
 /// A term and its description.
 type Definition = (&'static str, &'static str);
@@ -71,8 +72,7 @@ pub fn run(args: &ManArgs) -> ExitCode {
     match write(&args.directory) {
         Ok(_) => ExitCode::SUCCESS,
         Err((path, error)) => {
-            eprintln!("rustbalance: cannot write {}: {error}", path.display());
-            ExitCode::from(EXIT_FAILED)
+            fail(EXIT_FAILED, format!("cannot write {}: {error}", path.display()))
         }
     }
 }
@@ -177,11 +177,10 @@ fn add_examples_and_notes(page: &mut Roff, command: &Command) {
             _ => page.control("PP", []),
         };
         // A run of spaces marks a table, whose lines must not be reflowed.
-        match note.contains("   ") {
-            true => add_preformatted(page, note.lines()),
-            false => {
-                page.text([roman(note)]);
-            }
+        if note.contains("   ") {
+            add_preformatted(page, note.lines());
+        } else {
+            page.text([roman(note)]);
         }
     }
 }

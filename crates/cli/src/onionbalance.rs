@@ -11,9 +11,10 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::import::onionbalance::{InProcess, LocalPorts, OnionBalance};
-use rustbalance_config::{Config, ConfigError, FullConfig, Log};
+use rustbalance_config::{Config, FullConfig, Log};
 
 use crate::args::RunArgs;
+use crate::configuration::error_lines;
 
 /// The prefix of OnionBalance's environment variables.
 const PREFIX: &str = "ONIONBALANCE_";
@@ -44,9 +45,6 @@ pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, 
     };
     let environment = Environment(std::env::vars_os().filter_map(with_prefix).collect());
     let in_process = in_process_instances(args)?;
-    let error_lines = |error: ConfigError| -> Vec<String> {
-        error.to_string().lines().map(str::to_owned).collect()
-    };
     let mut full = OnionBalance::load(&environment.config_file(file))
         .and_then(|loaded| loaded.into_full_config(args.config.as_deref(), in_process.as_ref()))
         .map_err(error_lines)?;
@@ -57,17 +55,18 @@ pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, 
 /// Returns the instances that this process runs itself, in addition to those that OnionBalance's
 /// file lists. Returns `None` if the command line asks for none.
 fn in_process_instances(args: &RunArgs) -> Result<Option<InProcess>, Vec<String>> {
-    let target = match (args.hello, args.backend.is_empty()) {
-        // With `--hello`, the instances serve the built-in test page.
-        (true, _) => LocalPorts::Hello,
-        (false, false) => LocalPorts::Backends(args.backend.clone()),
-        (false, true) if args.instances.is_none() => return Ok(None),
-        (false, true) => {
-            let error = "--instances: OnionBalance's configuration does not say what instances in \
-                         this process shall serve; give a --backend, or convert it with \
-                         `rustbalance import onionbalance` and add [[service.port]]";
-            return Err(vec![error.to_owned()]);
-        }
+    let target = if args.hello {
+        // The instances serve the built-in test page.
+        LocalPorts::Hello
+    } else if !args.backend.is_empty() {
+        LocalPorts::Backends(args.backend.clone())
+    } else if args.instances.is_none() {
+        return Ok(None);
+    } else {
+        let error = "--instances: OnionBalance's configuration does not say what instances in \
+                     this process shall serve; give a --backend, or convert it with \
+                     `rustbalance import onionbalance` and add [[service.port]]";
+        return Err(vec![error.to_owned()]);
     };
     Ok(Some(InProcess { instances: args.instances, target }))
 }

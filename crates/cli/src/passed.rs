@@ -59,7 +59,9 @@ pub(crate) fn take(takes_over: bool) -> Result<PassedDescriptors, String> {
     // The call is only made to remove the variables. Its result is ignored, because it fails if the
     // variables were meant for another process.
     drop(unset);
-    let (mut sockets, mut keys, mut warnings) = (Vec::new(), None, Vec::new());
+    let mut sockets = Vec::new();
+    let mut keys = None;
+    let mut warnings = Vec::new();
     for (number, name) in descriptors {
         // SAFETY: it is open: its flags were just set, or the same program has put it there just
         // before this one began (`pass_to_successor`).

@@ -1,9 +1,9 @@
-//! `rustbalance probe`: has an onion service visited, and prints the steps. The module `route`
-//! decides whether a running process makes the visit, or this command with its own Tor stack.
+//! `rustbalance probe`: visits an onion service as a client, and prints the steps. The module
+//! `route` decides whether a running process makes the visit, or this command with its own Tor
+//! stack.
 
 mod route;
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -15,8 +15,8 @@ use rustbalance_vault::client_keys::read_private;
 
 use self::route::ProbeRoute;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, ProbeArgs};
+use crate::output::{Rows, fail, json, print_stdout, row, table};
 use crate::process;
-use crate::status::{Rows, json, row, table};
 
 /// The advice for a probe that has no process to ask, on a machine that has a service.
 const STANDALONE_ADVICE: &str =
@@ -33,8 +33,7 @@ pub(crate) fn run(args: &ProbeArgs) -> ExitCode {
     } else {
         format_report(&report)
     };
-    // A closed standard output, as with `| head`, is not an error.
-    let _ = write!(std::io::stdout(), "{text}");
+    print_stdout(&text);
     if report.served { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) }
 }
 
@@ -50,9 +49,9 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
                 rustbalance_admin::probe::ask(&socket, &target, time_limit, client_key.as_ref());
             asked.map_err(|error| match &error {
                 AskError::NotListening { .. } => {
-                    fail(EXIT_FAILED, &format!("{error}; {STANDALONE_ADVICE}"))
+                    fail(EXIT_FAILED, format!("{error}; {STANDALONE_ADVICE}"))
                 }
-                _ => fail(EXIT_FAILED, &error.to_string()),
+                _ => fail(EXIT_FAILED, &error),
             })
         }
         ProbeRoute::Standalone { arti, state_dir } => {
@@ -60,13 +59,13 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
             let made = standalone_probe::run(&arti, &state_dir, &target, client_key);
             made.map_err(|error| {
                 let status = if error.is_transient() { EXIT_FAILED } else { EXIT_CONFIG };
-                fail(status, &error.to_string())
+                fail(status, &error)
             })
         }
         ProbeRoute::Undecided => {
             let text = "a service runs on this machine, or has run here: give the --config or \
                         --socket of its process";
-            Err(fail(EXIT_USAGE, &format!("{text}; {STANDALONE_ADVICE}")))
+            Err(fail(EXIT_USAGE, format!("{text}; {STANDALONE_ADVICE}")))
         }
     }
 }
@@ -74,14 +73,8 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
 fn read_client_key(file: &Path) -> Result<SecretBytes<32>, ExitCode> {
     match read_private(file) {
         Ok(key) => Ok(SecretBytes::<32>::copied_from(&key)),
-        Err(error) => Err(fail(EXIT_CONFIG, &format!("--client-key: {error}"))),
+        Err(error) => Err(fail(EXIT_CONFIG, format!("--client-key: {error}"))),
     }
-}
-
-/// Prints why no probe was made, and returns `code`.
-fn fail(code: u8, text: &str) -> ExitCode {
-    eprintln!("rustbalance: {text}");
-    ExitCode::from(code)
 }
 
 /// Formats a table of the steps, and a last line with the result.

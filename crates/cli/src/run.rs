@@ -24,7 +24,7 @@ use crate::procfs::ProcessId;
 use crate::signals::{BlockedSignals, SignalCommand, Signals};
 use crate::systemd::{Notifier, feed_watchdog, hang_timeout, is_supervised};
 use crate::upgrade::ReportSender;
-use crate::{allocator, configuration, log_book, log_writer, passed, passphrase, target};
+use crate::{allocator, configuration, log_writer, passed, passphrase, target};
 
 enum Failure {
     /// The configuration is wrong: one sentence for each mistake.
@@ -92,7 +92,7 @@ fn serve(
         .io(args.io)
         .sockets(sockets.clone())
         .trim(allocator::trim)
-        .log_book(Arc::new(log_book::ProcessLogBook))
+        .log_book(Arc::new(logging::ProcessLogBook))
         .unlocker(unlocker)
         .take_over(args.take_over);
     let running = launch.spawn(|notice| log_notice("", notice)).map_err(|error| {
@@ -292,10 +292,8 @@ impl ProgressPrinter {
         let mut stdout = std::io::stdout().lock();
         for onion in &progress.onions {
             if !self.printed_onions.contains(onion) {
-                match self.in_journal {
-                    true => drop(writeln!(stdout, "onion {REDACTED}")),
-                    false => drop(writeln!(stdout, "onion {onion}")),
-                }
+                let shown = if self.in_journal { REDACTED } else { onion.as_str() };
+                let _ = writeln!(stdout, "onion {shown}");
             }
         }
         self.printed_onions.clone_from(&progress.onions);

@@ -10,10 +10,10 @@ use std::os::unix::fs::PermissionsExt as _;
 pub(crate) fn make_private() {
     let restrict = || {
         let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        match output.metadata()?.is_file() {
-            true => output.set_permissions(Permissions::from_mode(0o600)),
-            false => io::Result::Ok(()),
+        if output.metadata()?.is_file() {
+            output.set_permissions(Permissions::from_mode(0o600))?;
         }
+        io::Result::Ok(())
     };
     if let Err(error) = restrict() {
         eprintln!("rustbalance: warning: others may read the file that gets the key: {error}");

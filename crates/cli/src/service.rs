@@ -11,21 +11,15 @@ use rustbalance_admin::services::{self, AddRequest, ListedService};
 use rustbalance_vault::control_port;
 use serde_json::{Value, json};
 
-use crate::args::{AddServiceArgs, EXIT_FAILED, ServiceArgs, ServiceSubcommand};
-use crate::status::{json, row, show, table};
-use crate::target::socket;
+use crate::args::{AddServiceArgs, ServiceArgs, ServiceSubcommand};
+use crate::output::{finish, json, row, show, table, with_socket};
 use crate::{key, limits, secret_output};
 
 pub(crate) fn run(args: ServiceArgs) -> ExitCode {
     match args.command {
-        ServiceSubcommand::Add(args) => match socket(&args.target).map(|path| add(&path, &args)) {
-            Ok(Ok(())) => ExitCode::SUCCESS,
-            Ok(Err(error)) => {
-                eprintln!("rustbalance: {error}");
-                ExitCode::from(EXIT_FAILED)
-            }
-            Err(error) => error.report(),
-        },
+        ServiceSubcommand::Add(args) => {
+            with_socket(&args.target, |socket| finish(add(socket, &args)))
+        }
         ServiceSubcommand::Remove { service, target } => {
             let remove = |socket: &Path| services::remove(socket, &service);
             show(&target, remove, |()| Ok(format!("{service:?} is removed\n")))

@@ -16,7 +16,8 @@ use rustbalance_runtime::pinning;
 use rustbalance_types::clock;
 use serde::Serialize;
 
-use crate::args::{EXIT_FAILED, SpeedArgs};
+use crate::args::SpeedArgs;
+use crate::output::finish;
 
 /// The total duration of the throughput measurements. The introduction measurements then take the
 /// same time again.
@@ -76,13 +77,7 @@ pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
             if args.json { format!("{}\n", serde_json::json!(report)) } else { table(&report) };
         std::io::stdout().write_all(text.as_bytes()).context("cannot write to standard output")
     });
-    match printed {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("rustbalance: {error:#}");
-            ExitCode::from(EXIT_FAILED)
-        }
-    }
+    finish(printed.map_err(|error| format!("{error:#}")))
 }
 
 fn measure_all() -> anyhow::Result<SpeedReport> {

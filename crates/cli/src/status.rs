@@ -1,33 +1,31 @@
-//! `rustbalance status`: prints the status of the running service. Also has the output helpers of
-//! the other commands that use the admin socket.
+//! `rustbalance status`: prints the status of the running service. `backend list` and `top` use the
+//! same rows for backends.
 
-use std::io::Write as _;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::client;
 use rustbalance_admin::status::questions::{self, ShownBackendState, backends_of, engine_word};
 use rustbalance_admin::status::{
     BackendStatusExtension, ClusterStatus, FullStatus, ProcessStatus, ServiceStatus,
     ServiceStatusExtension,
 };
 use rustbalance_types::clock;
-use rustbalance_types::histogram::Percentiles;
 
-use crate::args::{EXIT_FAILED, StatusArgs, Target};
+use crate::args::StatusArgs;
 use crate::limits;
-use crate::target::socket;
+use crate::output::{
+    Rows, bytes, json, number, row, show, show_and_judge, table, text_or_dash, times, variant_name,
+};
 
-/// Run `status`.
+/// Runs `rustbalance status`.
 pub fn run(args: &StatusArgs) -> ExitCode {
     if args.ready {
         let render = |status: &FullStatus| Ok(format_readiness(status));
         return show_and_judge(&args.target, client::status, render, FullStatus::is_ready);
     }
-    show(&args.target, client::status, |status| match args.json {
-        true => json(status),
-        false => Ok(format_status(status)),
+    show(&args.target, client::status, |status| {
+        if args.json { json(status) } else { Ok(format_status(status)) }
     })
 }
 
@@ -37,70 +35,29 @@ fn format_readiness(status: &FullStatus) -> String {
     if status.is_ready() {
         return "ready\n".to_owned();
     }
-    // `extension` has further fields of each service. `added` marks a service that was added at run
-    // time, and so is not in the configuration.
+    let mut text = cluster_problems(status);
+    // `added` marks a service that was added at run time, and so is not in the configuration.
     let services = status.services.iter().zip(&status.extension.services);
-    let lines =
-        services.filter(|(_, extension)| !extension.added).filter_map(|(service, extension)| {
-            // A process of an earlier release has no `serving`.
-            let (serves, cause) = match &extension.serving {
-                Some(serving) => {
-                    let failure = serving.step.zip(serving.cause.as_ref());
-                    (serving.serves(), failure.map(|(step, cause)| format!("{step}: {cause}")))
-                }
-                None => (service.is_ready(), service.reason.clone()),
-            };
+    for (service, extension) in services.filter(|(_, extension)| !extension.added) {
+        // A process of an earlier release has no `serving`.
+        let (serves, cause) = match &extension.serving {
+            Some(serving) => {
+                let failure = serving.step.zip(serving.cause.as_ref());
+                (serving.serves(), failure.map(|(step, cause)| format!("{step}: {cause}")))
+            }
+            None => (service.is_ready(), service.reason.clone()),
+        };
+        if !serves {
             let cause = cause.as_deref().unwrap_or("its descriptor is not on the HSDirs");
-            (!serves).then(|| format!("{}: not ready ({cause})\n", service.name))
-        });
-    cluster_problems(status) + &lines.collect::<String>()
+            text.push_str(&format!("{}: not ready ({cause})\n", service.name));
+        }
+    }
+    text
 }
 
 /// Formats a line for each cluster problem that keeps this node from serving.
 fn cluster_problems(status: &ProcessStatus) -> String {
     status.cluster.iter().flat_map(ClusterStatus::problems).map(|text| text + "\n").collect()
-}
-
-/// Calls `request` with the admin socket of the process that `target` names. Prints the answer as
-/// `render` formats it, and returns the command's exit code.
-pub(crate) fn show<T>(
-    target: &Target,
-    request: impl FnOnce(&Path) -> Result<T, AskError>,
-    render: impl FnOnce(&T) -> serde_json::Result<String>,
-) -> ExitCode {
-    show_and_judge(target, request, render, |_| true)
-}
-
-/// Like [`show`], but the exit code is 1 if `is_success` returns false for the answer.
-pub(crate) fn show_and_judge<T>(
-    target: &Target,
-    request: impl FnOnce(&Path) -> Result<T, AskError>,
-    render: impl FnOnce(&T) -> serde_json::Result<String>,
-    is_success: impl FnOnce(&T) -> bool,
-) -> ExitCode {
-    let socket = match socket(target) {
-        Ok(socket) => socket,
-        Err(error) => return error.report(),
-    };
-    let answer = match request(&socket) {
-        Ok(answer) => answer,
-        Err(error) => {
-            eprintln!("rustbalance: {error}");
-            return ExitCode::from(EXIT_FAILED);
-        }
-    };
-    let text = render(&answer).unwrap_or_else(|error| error.to_string());
-    // A closed standard output, as with `| head`, is not an error.
-    let _ = write!(std::io::stdout(), "{text}");
-    match is_success(&answer) {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::from(EXIT_FAILED),
-    }
-}
-
-/// Pretty JSON with a final newline.
-pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> {
-    serde_json::to_string_pretty(value).map(|text| text + "\n")
 }
 
 /// Formats the whole status as text.
@@ -109,13 +66,13 @@ fn format_status(status: &FullStatus) -> String {
     if status.services.is_empty() && text.is_empty() {
         text.push_str("no service; `rustbalance service add` adds one\n");
     }
-    // The replies are those of the whole process. They follow the first service's state, because
-    // scripts read the summary from the first line.
+    // The lines on reachability, speed and limits concern the whole process. They follow the first
+    // service's state, because scripts read the summary from the first line.
     let mut replies = format_replies(status);
     for (service, extension) in status.services.iter().zip(&status.extension.services) {
         text.push_str(&service.summary);
         text.push('\n');
-        let state = format!("{:?}", service.state).to_lowercase();
+        let state = variant_name(service.state);
         match &service.reason {
             Some(reason) => text.push_str(&format!("{}: {state} ({reason})\n\n", service.name)),
             None => text.push_str(&format!("{}: {state}\n\n", service.name)),
@@ -159,8 +116,8 @@ fn format_status(status: &FullStatus) -> String {
     text
 }
 
-/// Formats a line for each of the three questions, and an empty line; nothing for a process of an
-/// earlier release.
+/// Formats the replies to three questions: is the service reachable, how fast is it, and what
+/// limits it? Returns nothing for a process of an earlier release.
 fn format_replies(status: &FullStatus) -> String {
     let replies = questions::replies(&status.process, &status.extension, clock::wall());
     if replies.is_empty() {
@@ -185,44 +142,6 @@ fn clock_skew(skew_ms: Option<i64>) -> String {
     }
 }
 
-/// Rows of a table; the first is the header.
-pub(crate) type Rows = Vec<Vec<String>>;
-
-/// Formats a number, or `-` if it is unknown.
-pub(crate) fn number(value: Option<u64>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-/// Formats a median and a 99th percentile, or `-` if they are unknown.
-pub(crate) fn times(value: Option<Percentiles>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-/// Returns a text without control characters, or `-` if it is unknown.
-pub(crate) fn text_or_dash(text: Option<&str>) -> String {
-    text.unwrap_or("-").replace(char::is_control, "?")
-}
-
-/// Formats a byte count with a decimal unit, or `-` if it is unknown.
-pub(crate) fn bytes(value: Option<u64>) -> String {
-    let Some(value) = value else { return "-".to_owned() };
-    let units = ["B", "kB", "MB", "GB", "TB", "PB"];
-    let mut amount = value as f64;
-    let mut unit = 0;
-    while amount >= 1000.0 && unit + 1 < units.len() {
-        amount /= 1000.0;
-        unit += 1;
-    }
-    match unit {
-        0 => format!("{value} B"),
-        _ => format!("{amount:.1} {}", units[unit]),
-    }
-}
-
-pub(crate) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
-    cells.into_iter().map(str::to_owned).collect()
-}
-
 fn instance_rows(status: &ProcessStatus, service: &ServiceStatus) -> Rows {
     let header = [
         "instance",
@@ -244,7 +163,7 @@ fn instance_rows(status: &ProcessStatus, service: &ServiceStatus) -> Rows {
             instance.id.to_string(),
             engine_word(status, instance.engine).to_owned(),
             number(instance.core.map(u64::from)),
-            format!("{:?}", instance.state).to_lowercase(),
+            variant_name(instance.state),
             instance.intro_points.to_string(),
             number(instance.introductions_total),
             number(instance.rendezvous_total),
@@ -359,29 +278,12 @@ fn daemon_rows(status: &ProcessStatus) -> Rows {
     rows
 }
 
-/// Formats rows as a table, each column as wide as its widest cell.
-pub(crate) fn table(rows: &Rows) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
-    };
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    let mut text = String::new();
-    for row in rows {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        let line = cells.collect::<Vec<_>>().join("  ");
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use rustbalance_admin::status::{FullStatus, ProcessStatus};
     use serde_json::json;
 
-    use super::{bytes, format_readiness, format_status, table};
+    use super::{format_readiness, format_status};
 
     /// The document as `docs/reference/status.md` shows it; one instance is a remote one.
     const DOCUMENT: &str = r#"{ "version": "0.1.0", "turbo": true, "io": "epoll",
@@ -469,15 +371,5 @@ mod tests {
             "not known",
         ];
         assert_eq!(texts, expected);
-    }
-
-    #[test]
-    fn amounts_are_short_and_tables_are_aligned() {
-        assert_eq!(bytes(Some(999)), "999 B");
-        assert_eq!(bytes(Some(14_433)), "14.4 kB");
-        assert_eq!(bytes(None), "-");
-        let rows =
-            vec![vec!["a".to_owned(), "bb".to_owned()], vec!["ccc".to_owned(), String::new()]];
-        assert_eq!(table(&rows), "a    bb\nccc\n");
     }
 }

@@ -56,14 +56,18 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
     if let Some(socket) = &target.socket {
         return Ok(socket.clone());
     }
-    let config =
-        match configuration::from_files(target.config.as_deref(), target.onionbalance.as_deref()) {
-            Some(loaded) => loaded.map_err(TargetError::of_configuration)?.config,
-            None => Config::from_backends(&[], true),
-        };
+    let config = load_config(target)?.unwrap_or_else(|| Config::from_backends(&[], true));
     let located =
         locate(config).map_err(|error| error.with_advice("name the process with --socket"));
     Ok(located?.admin_socket())
+}
+
+/// Loads `--config` and `--onionbalance` as `run` does; `None` if neither is given.
+pub(crate) fn load_config(target: &Target) -> Result<Option<Config>, TargetError> {
+    let loaded =
+        configuration::from_files(target.config.as_deref(), target.onionbalance.as_deref());
+    let loaded = loaded.transpose().map_err(TargetError::of_configuration)?;
+    Ok(loaded.map(|full| full.config))
 }
 
 /// Returns `config` with the state directory that its running process really uses. Returns `config`
@@ -96,7 +100,8 @@ pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
         file_with_default_socket(config).filter(|file| !sets_socket_explicitly(config, file));
     let Some(file) = file else { return Ok(()) };
     let socket = config.admin_socket();
-    let (path, file_name) = (socket.display(), file.display());
+    let path = socket.display();
+    let file_name = file.display();
     match runs_file(&socket, file) {
         // Ignore a failure to connect: the command's own request will fail too, and report that.
         Ok(Some(true) | None)
@@ -126,16 +131,21 @@ fn sets_socket_explicitly(config: &Config, file: &Path) -> bool {
 /// Whether the process on `socket` has loaded the configuration `file`. Returns `None` for a
 /// program that embeds the library and reports no configuration file.
 fn runs_file(socket: &Path, file: &Path) -> Result<Option<bool>, AskError> {
-    let is_same = |running_file: &Path| match running_file.is_absolute() {
-        true => running_file
-            .canonicalize()
-            .is_ok_and(|canonical| file.canonicalize().ok() == Some(canonical)),
-        false => running_file.file_name() == file.file_name(),
-    };
     if let Some(running_file) = client::status_of_any_version(socket)?["config_file"].as_str() {
-        return Ok(Some(is_same(Path::new(running_file))));
+        return Ok(Some(is_same_file(Path::new(running_file), file)));
     }
     // Up to release 9a7d4dd the status does not name the file, so read the process's command line.
     let args = ProcessId::listening_on(socket).ok().and_then(ProcessId::run_args);
-    Ok(args.map(|args| args.config.or(args.onionbalance.flatten()).as_deref().is_some_and(is_same)))
+    let running_file = args.map(|args| args.config.or(args.onionbalance.flatten()));
+    Ok(running_file.map(|running| running.is_some_and(|running| is_same_file(&running, file))))
+}
+
+/// Whether `running_file`, the path that another process was given, names `file`. A relative path
+/// is compared by its file name only, because that process's working directory is unknown.
+pub(crate) fn is_same_file(running_file: &Path, file: &Path) -> bool {
+    if running_file.is_absolute() {
+        running_file.canonicalize().is_ok_and(|path| file.canonicalize().ok() == Some(path))
+    } else {
+        running_file.file_name() == file.file_name()
+    }
 }

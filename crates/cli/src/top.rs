@@ -16,7 +16,7 @@ mod tests;
 mod text;
 mod view;
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -34,9 +34,9 @@ use self::palette::Palette;
 use self::poller::StatusPoller;
 use self::screen::Screen;
 use self::view::{LoopAction, TopEvent, View};
-use crate::args::{EXIT_FAILED, TopArgs};
+use crate::args::TopArgs;
 use crate::limits;
-use crate::target::socket;
+use crate::output::{finish, print_stdout, with_socket};
 
 /// How long the event loop waits for a key press before it checks for a new status sample.
 const KEY_TIMEOUT: Duration = Duration::from_millis(200);
@@ -50,23 +50,15 @@ const DEFAULT_WIDTH: u16 = 120;
 
 /// Run the command.
 pub fn run(args: &TopArgs) -> ExitCode {
-    let socket = match socket(&args.target) {
-        Ok(socket) => socket,
-        Err(error) => return error.report(),
-    };
     let interval = Duration::from_secs(args.every);
     let palette = Palette::from_environment(|name| std::env::var(name).ok());
-    let result = match args.once {
-        true => print_once(&socket, interval, palette).map_err(|error| error.to_string()),
-        false => run_interactive(&socket, interval, palette),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("rustbalance: {error}");
-            ExitCode::from(EXIT_FAILED)
+    with_socket(&args.target, |socket| {
+        if args.once {
+            finish(print_once(socket, interval, palette))
+        } else {
+            finish(run_interactive(socket, interval, palette))
         }
-    }
+    })
 }
 
 /// Prints the screen once, with every row.
@@ -77,12 +69,12 @@ fn print_once(socket: &Path, interval: Duration, palette: Palette) -> Result<(),
     // Rates need two samples.
     std::thread::sleep(interval);
     view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
-    let columns = match io::stdout().is_terminal() {
-        true => terminal::size().map_or(DEFAULT_WIDTH, |(columns, _)| columns),
-        false => DEFAULT_WIDTH,
+    let columns = if io::stdout().is_terminal() {
+        terminal::size().map_or(DEFAULT_WIDTH, |(columns, _)| columns)
+    } else {
+        DEFAULT_WIDTH
     };
-    // A closed standard output is not an error.
-    let _ = io::stdout().write_all(render_as_text(&mut view, palette, columns).as_bytes());
+    print_stdout(&render_as_text(&mut view, palette, columns));
     Ok(())
 }
 

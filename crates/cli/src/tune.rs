@@ -4,7 +4,6 @@
 
 mod show;
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use rustbalance_config::{ConfigError, FullConfig};
@@ -18,6 +17,7 @@ use rustbalance_host::tune::profile::Profile;
 use rustbalance_vault::file::is_protected;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, TuneArgs, TuneSubcommand};
+use crate::output::{fail, print_stdout};
 
 /// The configuration file that the systemd unit uses, relative to `--root`.
 const INSTALLED_CONFIG: &str = "etc/rustbalance/rustbalance.toml";
@@ -39,14 +39,10 @@ pub fn run(args: &TuneArgs) -> ExitCode {
     }
     let lines = match run_subcommand(args, command, &profile, &machine) {
         Ok(lines) => lines,
-        Err(error) => {
-            eprintln!("rustbalance: {error}");
-            return ExitCode::from(EXIT_FAILED);
-        }
+        Err(error) => return fail(EXIT_FAILED, error),
     };
     let text = if args.json { show::json(&lines) } else { show::human(command, &lines) };
-    // A closed standard output is not an error.
-    let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    print_stdout(&text);
     let is_failure = |line: &PlanLine| match command {
         TuneSubcommand::Plan | TuneSubcommand::Apply => false,
         TuneSubcommand::Verify => line.step == TuneStep::Change,

@@ -2,7 +2,6 @@
 //! instances, and waits until the change has taken effect. With Turbo, a service runs as several
 //! instances in one process, so that it can use several CPU cores.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -12,10 +11,9 @@ use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{ChosenBy, TurboStatus};
 use rustbalance_types::clock;
 
-use crate::args::{EXIT_FAILED, Target, TurboArgs, TurboChange, TurboSubcommand};
+use crate::args::{Target, TurboArgs, TurboChange, TurboSubcommand};
 use crate::limits;
-use crate::status::{json, show};
-use crate::target::socket;
+use crate::output::{finish, json, print_stdout, show, with_socket};
 
 /// Run the command.
 pub fn run(args: &TurboArgs) -> ExitCode {
@@ -32,14 +30,11 @@ pub fn run(args: &TurboArgs) -> ExitCode {
 
 fn status(target: &Target, as_json: bool) -> ExitCode {
     let ask = |socket: &Path| client::status(socket).map(|status| status.process.turbo_status);
-    show(target, ask, |turbo| match as_json {
-        true => json(turbo),
-        false => Ok(format_status(turbo)),
-    })
+    show(target, ask, |turbo| if as_json { json(turbo) } else { Ok(format_status(turbo)) })
 }
 
 /// Returns the number of instances that should serve.
-fn wanted_instances(turbo: &TurboStatus) -> u16 {
+pub(crate) fn wanted_instances(turbo: &TurboStatus) -> u16 {
     if turbo.enabled { turbo.instances } else { 1 }
 }
 
@@ -90,37 +85,30 @@ fn progress_text(turbo: &TurboStatus) -> String {
 
 /// Send a command, and wait until it has taken effect.
 fn send_and_wait(command: TurboCommand, change: &TurboChange) -> ExitCode {
-    let socket = match socket(&change.target) {
-        Ok(socket) => socket,
-        Err(error) => return error.report(),
-    };
-    let initial_status = match client::order_turbo(&socket, command) {
-        Ok(initial_status) => initial_status,
-        Err(error) => {
-            eprintln!("rustbalance: {error}");
-            return ExitCode::from(EXIT_FAILED);
-        }
-    };
-    let timeout = match change.no_wait {
-        true => Duration::ZERO,
-        false => Duration::from_secs(limits::TURBO_SECONDS_WAIT_MAX),
+    with_socket(&change.target, |socket| finish(send_and_print(socket, command, change)))
+}
+
+/// Sends the command, waits unless `--no-wait` is given, and prints the last status.
+fn send_and_print(
+    socket: &Path,
+    command: TurboCommand,
+    change: &TurboChange,
+) -> Result<(), String> {
+    let initial_status = client::order_turbo(socket, command).map_err(|error| error.to_string())?;
+    let timeout = if change.no_wait {
+        Duration::ZERO
+    } else {
+        Duration::from_secs(limits::TURBO_SECONDS_WAIT_MAX)
     };
     let mut wait = TurboWait::new(&initial_status, clock::now() + timeout);
-    let outcome = poll_until_done(&socket, &mut wait);
-    let text = match change.json {
-        true => json(&wait.last_status).unwrap_or_else(|error| error.to_string()),
-        false => format_status(&wait.last_status),
+    let outcome = poll_until_done(socket, &mut wait);
+    let text = if change.json {
+        json(&wait.last_status).unwrap_or_else(|error| error.to_string())
+    } else {
+        format_status(&wait.last_status)
     };
-    // A closed standard output is not an error.
-    let _ = write!(std::io::stdout(), "{text}");
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) if change.no_wait => ExitCode::SUCCESS,
-        Err(reason) => {
-            eprintln!("rustbalance: {reason}");
-            ExitCode::from(EXIT_FAILED)
-        }
-    }
+    print_stdout(&text);
+    if change.no_wait { Ok(()) } else { outcome }
 }
 
 /// Polls the service until `wait` has an outcome. Prints the progress whenever it changes.

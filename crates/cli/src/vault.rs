@@ -12,8 +12,8 @@ use rustbalance_admin::{
 };
 
 use crate::args::{EXIT_FAILED, Target, VaultArgs, VaultSubcommand};
+use crate::output::{fail, json, row, show, show_and_judge, table, variant_name};
 use crate::passphrase;
-use crate::status::{json, show, show_and_judge, table};
 
 /// Runs a subcommand of `rustbalance vault`.
 pub(crate) fn run(args: &VaultArgs) -> ExitCode {
@@ -77,10 +77,7 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
 fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
     let passphrase = match fd.map(passphrase::text_from_fd).transpose() {
         Ok(passphrase) => passphrase,
-        Err(error) => {
-            eprintln!("rustbalance: {error:#}");
-            return ExitCode::from(EXIT_FAILED);
-        }
+        Err(error) => return fail(EXIT_FAILED, format!("{error:#}")),
     };
     let ask = |socket: &Path| -> Result<VaultAnswer, AskError> {
         let answer = client::order_vault(socket, &VaultCommand::Unlock { passphrase })?;
@@ -95,9 +92,12 @@ fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
             Err(_) => Ok(answer),
         }
     };
-    let render = |answer: &VaultAnswer| match answer.wants_passphrase {
-        true => Ok("a passphrase is needed: give it with --passphrase-fd\n".to_owned()),
-        false => Ok(format_new_state("open", answer)),
+    let render = |answer: &VaultAnswer| {
+        if answer.wants_passphrase {
+            Ok("a passphrase is needed: give it with --passphrase-fd\n".to_owned())
+        } else {
+            Ok(format_new_state("open", answer))
+        }
     };
     show_and_judge(target, ask, render, |answer| !answer.wants_passphrase)
 }
@@ -120,15 +120,16 @@ fn format_removed_files(answer: &VaultAnswer) -> String {
 
 /// Prints the state of each service's keys, as a table or as JSON.
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
-    show(target, client::status, |status| match as_json {
-        true => {
+    show(target, client::status, |status| {
+        if as_json {
             let services = status.services.iter();
             let by_name: serde_json::Map<_, _> = services
                 .map(|service| Ok((service.name.clone(), serde_json::to_value(&service.vault)?)))
                 .collect::<serde_json::Result<_>>()?;
             json(&by_name)
+        } else {
+            Ok(format_table(&vault_statuses(status)))
         }
-        false => Ok(format_table(&vault_statuses(status))),
     })
 }
 
@@ -139,14 +140,19 @@ fn vault_statuses(status: &ProcessStatus) -> Vec<(&str, &VaultStatus)> {
 
 /// Formats a row for each service. The column END says when the service's keys expire.
 fn format_table(services: &[(&str, &VaultStatus)]) -> String {
-    let lower = |value: &dyn std::fmt::Debug| format!("{value:?}").to_lowercase();
-    let mut rows = vec![["SERVICE", "KEYS", "STATE", "MEMORY", "END"].map(str::to_owned).to_vec()];
+    let mut rows = vec![row(["SERVICE", "KEYS", "STATE", "MEMORY", "END"])];
     for (name, VaultStatus { kind, state, memory, until, days_left, .. }) in services {
         let end = match (until, days_left) {
             (Some(until), Some(days)) => format!("{until}, {days} days left"),
             _ => "none".to_owned(),
         };
-        rows.push(vec![(*name).to_owned(), lower(kind), lower(state), lower(memory), end]);
+        rows.push(vec![
+            (*name).to_owned(),
+            variant_name(kind),
+            variant_name(state),
+            variant_name(memory),
+            end,
+        ]);
     }
     let mut text = table(&rows);
     for (name, vault) in services {

@@ -56,12 +56,11 @@ fn parse_ttl(text: &str) -> Result<Duration, String> {
 
 /// Parses a node's public identity key, in the form that `cluster identity` prints.
 fn parse_identity(text: &str) -> Result<String, &'static str> {
-    match text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        true => Ok(text.to_lowercase()),
-        false => Err(
-            "an identity has 64 hexadecimal digits; run `rustbalance cluster identity` on that \
-             node",
-        ),
+    if text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        Ok(text.to_lowercase())
+    } else {
+        Err("an identity has 64 hexadecimal digits; run `rustbalance cluster identity` on that \
+             node")
     }
 }
 

@@ -9,7 +9,7 @@ use rustbalance_vault::certificate_request::{self, CaNonce};
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{Credentials, MasterKey};
 
-use super::error::one_line;
+use super::one_line;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
 /// Prints a request with the certificate authority's `nonce`, signed by the master key in

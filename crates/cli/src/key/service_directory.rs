@@ -17,7 +17,7 @@ use rustbalance_vault::client_keys::ClientFile;
 use rustbalance_vault::{KeyError, MasterKey, file};
 use zeroize::Zeroizing;
 
-use super::error::one_line;
+use super::one_line;
 use crate::limits::KEY_FILE_BYTES_MAX;
 
 pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";
@@ -86,12 +86,14 @@ impl ServiceDirectory {
 /// Also fails if there is a `hostname` file with an address that is not the key's.
 fn read_master_key(directory: &Path) -> anyhow::Result<MasterKey> {
     let path = directory.join(KEY_FILE);
-    let (shown_directory, shown_key) = (printable_path(directory), printable_path(&path));
+    let shown_directory = printable_path(directory);
+    let shown_key = printable_path(&path);
     if !path.try_exists().unwrap_or(true) {
-        match directory.join("private_key").exists() {
-            true => bail!("{shown_directory} has a version 2 key, which Tor serves no more"),
-            false => bail!("{shown_directory} has no {KEY_FILE}; give a HiddenServiceDir of tor"),
-        }
+        ensure!(
+            !directory.join("private_key").exists(),
+            "{shown_directory} has a version 2 key, which Tor serves no more"
+        );
+        bail!("{shown_directory} has no {KEY_FILE}; give a HiddenServiceDir of tor");
     }
     let directory_metadata = directory.metadata().with_context(|| shown_directory.clone())?;
     let (bytes, key_metadata) = read_small_file(&path)?;

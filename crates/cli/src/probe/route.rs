@@ -1,5 +1,6 @@
-//! Decides whose links a probe uses. Links of the probe's own would show a service's machine to
-//! further guards, so a process that does not answer is never replaced by them.
+//! Decides whether a probe uses the links of a running process, or opens its own links to Tor. Own
+//! links on a service's machine would expose that machine to further guards. So a probe never falls
+//! back on them when the process does not answer.
 //!
 //! | the command line names | the probe uses |
 //! |---|---|
@@ -15,18 +16,19 @@ use rustbalance_config::{Config, FullConfig};
 use rustbalance_types::{bounded_file, socket_file};
 
 use crate::args::{ProbeArgs, Target};
+use crate::limits;
 use crate::procfs::ProcessId;
-use crate::target::{TargetError, locate};
-use crate::{configuration, limits};
+use crate::target::{TargetError, is_same_file, load_config, locate};
 
-/// Makes a valid configuration of a file that has only the probe's settings. It is never started.
+/// Appended to a file that has only the probe's settings, to make it a valid configuration. This
+/// service is never started.
 const PLACEHOLDER_SERVICE: &str = "\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";
 
-/// Whose links a probe uses.
+/// The links that a probe uses.
 pub(super) enum ProbeRoute {
-    /// Those of the process with this admin socket.
+    /// The links of the process with this admin socket.
     Process(PathBuf),
-    /// Its own, with these `[arti]` tables, and with its guards below `state_dir`.
+    /// The probe's own links, with these `[arti]` tables, and with its guards below `state_dir`.
     Standalone { arti: toml::Table, state_dir: PathBuf },
     /// The machine has a service, and the command line does not say what to use.
     Undecided,
@@ -45,7 +47,7 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
     let has_no_service = probe_file.is_some();
     let named = match probe_file {
         Some(config) => Some(config),
-        None => load_service_files(&args.process)?,
+        None => load_config(&args.process)?,
     };
     let Some(config) = named else {
         if !args.standalone && machine_has_service() {
@@ -82,29 +84,16 @@ fn load_probe_file(target: &Target) -> Result<Option<Config>, TargetError> {
     Ok(Some(loaded.inspect(FullConfig::trust_group).map_err(TargetError::of_configuration)?.config))
 }
 
-/// Loads `--config` and `--onionbalance` as `run` does; `None` if neither is given.
-fn load_service_files(target: &Target) -> Result<Option<Config>, TargetError> {
-    let loaded =
-        configuration::from_files(target.config.as_deref(), target.onionbalance.as_deref());
-    let loaded = loaded.transpose().map_err(TargetError::of_configuration)?;
-    Ok(loaded.map(|full| full.config))
-}
-
-/// Whether a service runs with `config`, or has run with it. The list of processes only ever keeps
-/// a probe from opening links, so it does not matter that any user can add to it.
+/// Whether a service runs with `config`, or has run with it. Any user can start a process that
+/// looks like the service. That does no harm here: it can only keep the probe from opening its own
+/// links.
 fn belongs_to_service(config: &Config) -> bool {
-    let is_same_file = |running: &Path| {
-        let Some(file) = &config.file else { return false };
-        if running.is_absolute() {
-            running.canonicalize().is_ok_and(|path| file.canonicalize().ok() == Some(path))
-        } else {
-            running.file_name() == file.file_name()
-        }
-    };
+    let is_our_file =
+        |running: &PathBuf| config.file.as_ref().is_some_and(|file| is_same_file(running, file));
     // A process that was given `--state-dir` uses neither the file's directory nor its socket.
     let runs_file = |process: ProcessId| {
         let Some(args) = process.run_args() else { return false };
-        args.config.iter().chain(args.onionbalance.iter().flatten()).any(|file| is_same_file(file))
+        args.config.iter().chain(args.onionbalance.iter().flatten()).any(is_our_file)
     };
     may_have_served(&config.state_dir)
         || !matches!(socket_file::is_socket(&config.admin_socket()), Ok(None))

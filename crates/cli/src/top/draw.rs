@@ -158,13 +158,8 @@ fn draw_events(events: &[EventStatus], palette: Palette, area: Rect, buffer: &mu
             "warn" => palette.tone(Tone::Busy),
             _ => Style::new(),
         };
-        buffer.set_stringn(
-            area.x,
-            line,
-            truncate(&text, columns, palette.ellipsis()),
-            columns,
-            style,
-        );
+        let text = truncate(&text, columns, palette.ellipsis());
+        buffer.set_stringn(area.x, line, text, columns, style);
     }
 }
 
@@ -184,13 +179,8 @@ fn draw_help(palette: Palette, area: Rect, buffer: &mut Buffer) {
     for (line, (key, description)) in (area.y..area.bottom()).zip(KEY_BINDINGS) {
         let (x, _) = buffer.set_stringn(area.x, line, key, area.width.into(), palette.emphasis());
         let x = x.max(area.x + 10);
-        buffer.set_stringn(
-            x,
-            line,
-            description,
-            area.right().saturating_sub(x).into(),
-            palette.plain(),
-        );
+        let columns = area.right().saturating_sub(x).into();
+        buffer.set_stringn(x, line, description, columns, palette.plain());
     }
 }
 

@@ -52,9 +52,10 @@ impl Palette {
 
     /// The style of a table's header. The active table is the one that key presses act on.
     pub(super) fn header(self, is_active: bool) -> Style {
-        match is_active {
-            true => self.coloured(Color::Cyan).add_modifier(Modifier::BOLD | Modifier::UNDERLINED),
-            false => Style::new().add_modifier(Modifier::UNDERLINED),
+        if is_active {
+            self.coloured(Color::Cyan).add_modifier(Modifier::BOLD | Modifier::UNDERLINED)
+        } else {
+            Style::new().add_modifier(Modifier::UNDERLINED)
         }
     }
 

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
+use rustbalance_admin::BackendRequest;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{EventStatus, FullStatus};
-use rustbalance_admin::{BackendCommand, BackendRequest};
 use rustbalance_types::clock;
 
 use super::sample::StatusSample;
 use super::view::TopEvent;
+use crate::backend::effect_text;
 
 /// How many past log events a poll asks for: enough to fill a screen.
 const LOG_EVENTS_MAX: u64 = 50;
@@ -78,12 +79,7 @@ impl StatusPoller {
     /// Sends a backend command to the service. Returns a message about the result.
     fn send_command(&self, request: &BackendRequest) -> Result<String, String> {
         client::order_backend(&self.socket, request).map_err(|error| error.to_string())?;
-        let state = match request.order {
-            BackendCommand::Ready => "gets streams",
-            BackendCommand::Drain => "gets no new stream",
-            BackendCommand::Maintenance => "gets no new stream and is not checked",
-        };
-        Ok(format!("{} {state}", request.address))
+        Ok(format!("{} {}", request.address, effect_text(request.order)))
     }
 }
 

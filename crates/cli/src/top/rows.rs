@@ -12,7 +12,8 @@ use rustbalance_types::clock;
 
 use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};
 use super::sample::StatusSamples;
-use crate::status::{bytes, last_error, text_or_dash, times};
+use crate::output::{bytes, text_or_dash, times};
+use crate::status::last_error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TopTable {

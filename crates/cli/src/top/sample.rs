@@ -70,14 +70,8 @@ impl StatusSamples {
             |other: &&LinkStatus| other.guard == latest.guard && other.stack == latest.stack;
         let position =
             self.latest.status.links.iter().take(index).filter(has_same_guard_and_stack).count();
-        let previous = self
-            .previous
-            .as_ref()?
-            .status
-            .links
-            .iter()
-            .filter(has_same_guard_and_stack)
-            .nth(position)?;
+        let previous_links = self.previous.as_ref()?.status.links.iter();
+        let previous = previous_links.filter(has_same_guard_and_stack).nth(position)?;
         self.rate(counter(previous), counter(latest))
     }
 
@@ -90,7 +84,7 @@ impl StatusSamples {
             .filter_map(|(service, instance)| {
                 self.instance_rate(&service.name, instance.id, counter)
             })
-            .fold(None, |sum: Option<f64>, rate| Some(sum.unwrap_or(0.0) + rate))
+            .reduce(|sum, rate| sum + rate)
     }
 
     /// Returns the sum of a counter's latest values over all instances.

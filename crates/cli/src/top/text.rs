@@ -22,10 +22,12 @@ fn longest_prefix(text: &str, columns: usize) -> &str {
 
 /// Truncates `text` to `columns`. A truncated text ends with `ellipsis`, which is one column wide.
 pub(super) fn truncate(text: &str, columns: usize, ellipsis: &str) -> String {
-    match width(text) <= columns {
-        true => text.to_owned(),
-        false if columns == 0 => String::new(),
-        false => format!("{}{ellipsis}", longest_prefix(text, columns - 1)),
+    if width(text) <= columns {
+        text.to_owned()
+    } else if columns == 0 {
+        String::new()
+    } else {
+        format!("{}{ellipsis}", longest_prefix(text, columns - 1))
     }
 }
 
@@ -33,14 +35,12 @@ pub(super) fn truncate(text: &str, columns: usize, ellipsis: &str) -> String {
 /// People recognize an onion address by its two ends.
 pub(super) fn truncate_middle(text: &str, columns: usize, ellipsis: &str) -> String {
     const TAIL_LEN: usize = ".onion".len() + 6;
-    match text.is_ascii() && text.len() > columns && columns >= 2 * TAIL_LEN {
-        true => format!(
-            "{}{ellipsis}{}",
-            &text[..columns - TAIL_LEN - 1],
-            &text[text.len() - TAIL_LEN..]
-        ),
-        false => truncate(text, columns, ellipsis),
+    if !text.is_ascii() || text.len() <= columns || columns < 2 * TAIL_LEN {
+        return truncate(text, columns, ellipsis);
     }
+    let head = &text[..columns - TAIL_LEN - 1];
+    let tail = &text[text.len() - TAIL_LEN..];
+    format!("{head}{ellipsis}{tail}")
 }
 
 /// Wraps `text` into lines of at most `columns`. Breaks between words, and inside a word only if

@@ -5,6 +5,7 @@ use rustbalance_host::tune::APPLY_COMMAND;
 use rustbalance_host::tune::plan::{PlanLine, TuneStep};
 
 use crate::args::TuneSubcommand;
+use crate::output::variant_name;
 
 /// Formats the lines as a JSON array of objects.
 pub(super) fn json(lines: &[PlanLine]) -> String {
@@ -14,21 +15,16 @@ pub(super) fn json(lines: &[PlanLine]) -> String {
 /// Formats the lines as text: a paragraph for each setting, and then a summary.
 pub(super) fn human(command: TuneSubcommand, lines: &[PlanLine]) -> String {
     let mut text = String::new();
-    let mut rest = lines;
-    while let Some(first) = rest.first() {
-        // Merge consecutive equal lines. A CPU frequency setting, for example, has one for each
-        // CPU.
-        let is_same_as_first = |line: &PlanLine| {
-            let key = |line: &PlanLine| {
-                (line.name.clone(), line.step, line.now.clone(), line.note.clone())
-            };
-            key(line) == key(first) && line.wanted == first.wanted
-        };
-        let count = rest.iter().take_while(|line| is_same_as_first(line)).count();
-        rest = &rest[count..];
+    // Merge consecutive equal lines. A CPU frequency setting, for example, has one for each CPU.
+    let is_same = |a: &PlanLine, b: &PlanLine| {
+        (&a.name, a.step, &a.now, &a.wanted, &a.note)
+            == (&b.name, b.step, &b.now, &b.wanted, &b.note)
+    };
+    for equal_lines in lines.chunk_by(is_same) {
+        let first = &equal_lines[0];
         // `verify` prints only the settings that `apply` would change.
         if command != TuneSubcommand::Verify || first.step == TuneStep::Change {
-            text.push_str(&paragraph(first, count));
+            text.push_str(&paragraph(first, equal_lines.len()));
         }
     }
     text.push_str(&summary(command, lines));
@@ -37,7 +33,7 @@ pub(super) fn human(command: TuneSubcommand, lines: &[PlanLine]) -> String {
 
 /// Formats one setting. `count` is the number of equal lines that `line` stands for.
 fn paragraph(line: &PlanLine, count: usize) -> String {
-    let step_label = format!("{:?}", line.step).to_lowercase();
+    let step_label = variant_name(line.step);
     let now = line.now.as_deref().unwrap_or("?");
     let values = match line.step {
         TuneStep::Ok | TuneStep::Restored => now.to_owned(),
@@ -93,8 +89,9 @@ fn summary(command: TuneSubcommand, lines: &[PlanLine]) -> String {
         }
         _ => String::new(),
     };
-    match counts.is_empty() {
-        true => "nothing is left to restore\n".to_owned(),
-        false => format!("{}{next_step}\n", counts.join(", ")),
+    if counts.is_empty() {
+        "nothing is left to restore\n".to_owned()
+    } else {
+        format!("{}{next_step}\n", counts.join(", "))
     }
 }

@@ -1,6 +1,7 @@
 //! Builds the summary at the top of the screen of `rustbalance top`: the state of each service, the
-//! replies to the three questions, the total traffic, details of the process and its cluster, and
-//! current problems.
+//! *replies* to three questions, the total traffic, details of the process and its cluster, and
+//! current problems. The questions are whether the service is reachable, how fast it is, and what
+//! limits it.
 
 use std::time::Instant;
 
@@ -15,12 +16,13 @@ use rustbalance_admin::status::{
 use rustbalance_types::clock;
 
 use crate::limits;
-use crate::status::bytes;
+use crate::output::bytes;
 use crate::top::cells::Tone;
 use crate::top::palette::Palette;
 use crate::top::rows::{format_bytes, format_rate};
 use crate::top::sample::{StatusSample, StatusSamples};
 use crate::top::text::{join_fitting, truncate, truncate_middle, width, wrap};
+use crate::turbo::wanted_instances;
 
 /// The services' lines take at most the screen's height divided by this number.
 pub(super) const SERVICES_HEIGHT_DIVISOR: usize = 6;
@@ -44,43 +46,26 @@ pub(super) fn lines(
     let columns = usize::from(area.width);
     let is_large = area.height >= LARGE_SCREEN_LINES;
     let status = &samples.latest.status;
+    let line = |text: &str, style| truncated_line(text, columns, style, palette);
+    let bad = palette.tone(Tone::Bad);
     let mut lines = Vec::new();
     if let Some(poll_error) = poll_error {
         let age = now.saturating_duration_since(samples.latest.at).as_secs();
         let text = format!("Waiting for the service. This is how it was {age} s ago.");
-        lines.push(truncated_line(&text, columns, palette.selected(), palette));
+        lines.push(line(&text, palette.selected()));
         if is_large {
-            lines.push(truncated_line(poll_error, columns, palette.tone(Tone::Bad), palette));
+            lines.push(line(poll_error, bad));
         }
     }
     lines.extend(service_lines(&samples.latest, palette, area));
     lines.extend(reply_lines(&samples.latest, palette, area));
-    lines.push(truncated_line(
-        &join_fitting(&traffic_items(samples), columns),
-        columns,
-        Style::new(),
-        palette,
-    ));
+    lines.push(line(&join_fitting(&traffic_items(samples), columns), Style::new()));
     if is_large {
-        lines.push(truncated_line(
-            &join_fitting(&process_items(status), columns),
-            columns,
-            palette.dim(),
-            palette,
-        ));
+        lines.push(line(&join_fitting(&process_items(status), columns), palette.dim()));
         if let Some(cluster) = &status.cluster {
-            lines.push(truncated_line(
-                &join_fitting(&cluster_items(cluster), columns),
-                columns,
-                palette.dim(),
-                palette,
-            ));
+            lines.push(line(&join_fitting(&cluster_items(cluster), columns), palette.dim()));
         }
-        let problem_texts = problems(status);
-        let bad = palette.tone(Tone::Bad);
-        lines.extend(
-            problem_texts.iter().map(|problem| truncated_line(problem, columns, bad, palette)),
-        );
+        lines.extend(problems(status).iter().map(|problem| line(problem, bad)));
         lines.push(Line::default());
     }
     lines
@@ -141,9 +126,10 @@ fn service_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Lin
     for &(service, extension) in services.iter().take(lines_max) {
         let (state, tone) = state_label(service, extension);
         let name = truncate(&service.name, name_width, palette.ellipsis());
-        let (state, name) = match is_only_service {
-            true => (format!("{state}  "), String::new()),
-            false => (format!("{state:<8}  "), format!("{name:<name_width$}  ")),
+        let (state, name) = if is_only_service {
+            (format!("{state}  "), String::new())
+        } else {
+            (format!("{state:<8}  "), format!("{name:<name_width$}  "))
         };
         let text_width = columns.saturating_sub(width(&state) + width(&name));
         let text = match &service.reason {
@@ -155,22 +141,14 @@ fn service_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Lin
         let state = Span::styled(state, palette.tone(tone).patch(palette.emphasis()));
         lines.push(Line::from(vec![state, Span::raw(name), Span::raw(text)]));
         if let Some(reason) = service.reason.as_ref().filter(|_| !is_short_of_lines) {
-            lines.push(truncated_line(
-                &format!("  {reason}"),
-                columns,
-                palette.tone(tone),
-                palette,
-            ));
+            let text = format!("  {reason}");
+            lines.push(truncated_line(&text, columns, palette.tone(tone), palette));
         }
     }
     let hidden = services.len().saturating_sub(lines_max);
     if hidden > 0 && area.height >= LARGE_SCREEN_LINES {
-        lines.push(truncated_line(
-            &format!("and {hidden} more services"),
-            columns,
-            palette.dim(),
-            palette,
-        ));
+        let text = format!("and {hidden} more services");
+        lines.push(truncated_line(&text, columns, palette.dim(), palette));
     }
     lines
 }
@@ -197,12 +175,11 @@ fn summary(service: &ServiceStatus, columns: usize, palette: Palette) -> String 
     let width_without_address = width(summary).saturating_sub(width(onion));
     let address =
         truncate_middle(onion, columns.saturating_sub(width_without_address), palette.ellipsis());
-    match address.ends_with(".onion") || summary.len() <= columns {
-        true => summary.replace(onion.as_str(), &address),
+    if address.ends_with(".onion") || summary.len() <= columns {
+        summary.replace(onion.as_str(), &address)
+    } else {
         // Even a shortened address does not fit, so show only the summary's first sentence.
-        false => {
-            truncate(summary.split(". ").next().unwrap_or_default(), columns, palette.ellipsis())
-        }
+        truncate(summary.split(". ").next().unwrap_or_default(), columns, palette.ellipsis())
     }
 }
 
@@ -222,7 +199,7 @@ fn process_items(status: &ProcessStatus) -> Vec<String> {
     let turbo = &status.turbo_status;
     let mut items = Vec::new();
     if turbo.instances_max > 0 {
-        let wanted = if turbo.enabled { turbo.instances } else { 1 };
+        let wanted = wanted_instances(turbo);
         let switch = if turbo.enabled { "on" } else { "off" };
         items.push(format!("Turbo {switch}, {}/{wanted} serve", turbo.serving));
     }
@@ -253,9 +230,10 @@ fn cluster_items(cluster: &ClusterStatus) -> Vec<String> {
     // `named` means that the member's introduction points are published.
     let published = members.iter().filter(|member| member.named).count();
     vec![
-        match published == members.len() {
-            true => format!("cluster {serving}/{node_count} nodes serve"),
-            false => format!("cluster {serving}/{node_count} nodes serve, {published} published"),
+        if published == members.len() {
+            format!("cluster {serving}/{node_count} nodes serve")
+        } else {
+            format!("cluster {serving}/{node_count} nodes serve, {published} published")
         },
         match publisher {
             Some(publisher) => format!("{publisher} publishes"),

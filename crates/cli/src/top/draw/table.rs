@@ -91,9 +91,10 @@ fn first_visible_row(previous: usize, selected: usize, rows: usize, visible_rows
 
 /// Returns a column's title, with a marker if the rows are sorted by that column.
 fn title(columns: &[Column], column: usize, sort: Sort, palette: Palette) -> String {
-    match sort.column == Some(column) {
-        true => format!("{}{}", columns[column].title, palette.sort_marker(sort.reversed)),
-        false => columns[column].title.to_owned(),
+    if sort.column == Some(column) {
+        format!("{}{}", columns[column].title, palette.sort_marker(sort.reversed))
+    } else {
+        columns[column].title.to_owned()
     }
 }
 
@@ -129,9 +130,12 @@ fn choose_columns(
     is_redundant: impl Fn(usize) -> bool,
     available: usize,
 ) -> Vec<(usize, usize)> {
-    let narrowest = |index: usize| match columns[index].can_shrink {
-        true => natural[index].min(columns[index].min_width.max(columns[index].title.len() + 1)),
-        false => natural[index],
+    let narrowest = |index: usize| {
+        if columns[index].can_shrink {
+            natural[index].min(columns[index].min_width.max(columns[index].title.len() + 1))
+        } else {
+            natural[index]
+        }
     };
     let mut chosen: Vec<usize> = (0..columns.len()).filter(|index| !is_redundant(*index)).collect();
     let comfortable =

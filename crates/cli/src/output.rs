@@ -1,0 +1,146 @@
+//! The output that subcommands share: error messages with their exit codes, requests to the admin
+//! socket whose answer is printed, and the formats of tables and their cells.
+
+use std::fmt::{Debug, Display};
+use std::io::Write as _;
+use std::path::Path;
+use std::process::ExitCode;
+
+use rustbalance_admin::client::AskError;
+use rustbalance_types::histogram::Percentiles;
+
+use crate::args::{EXIT_FAILED, Target};
+use crate::target::socket;
+
+/// Rows of a table; the first is the header.
+pub(crate) type Rows = Vec<Vec<String>>;
+
+/// Writes `text` to standard output. A closed output, as with `| head`, is not an error.
+pub(crate) fn print_stdout(text: &str) {
+    let _ = std::io::stdout().write_all(text.as_bytes());
+}
+
+/// Prints an error message, and returns `code` as the command's exit code.
+pub(crate) fn fail(code: u8, message: impl Display) -> ExitCode {
+    eprintln!("rustbalance: {message}");
+    ExitCode::from(code)
+}
+
+/// Returns the exit code for a command's result, and prints its error if there is one.
+pub(crate) fn finish(result: Result<(), impl Display>) -> ExitCode {
+    result.map_or_else(|error| fail(EXIT_FAILED, error), |()| ExitCode::SUCCESS)
+}
+
+/// Calls `command` with the admin socket of the process that `target` names, and returns its exit
+/// code.
+pub(crate) fn with_socket(target: &Target, command: impl FnOnce(&Path) -> ExitCode) -> ExitCode {
+    match socket(target) {
+        Ok(socket) => command(&socket),
+        Err(error) => error.report(),
+    }
+}
+
+/// Calls `request` with the admin socket of the process that `target` names. Prints the answer as
+/// `render` formats it, and returns the command's exit code.
+pub(crate) fn show<T>(
+    target: &Target,
+    request: impl FnOnce(&Path) -> Result<T, AskError>,
+    render: impl FnOnce(&T) -> serde_json::Result<String>,
+) -> ExitCode {
+    show_and_judge(target, request, render, |_| true)
+}
+
+/// Like [`show`], but the exit code is 1 if `is_success` returns false for the answer.
+pub(crate) fn show_and_judge<T>(
+    target: &Target,
+    request: impl FnOnce(&Path) -> Result<T, AskError>,
+    render: impl FnOnce(&T) -> serde_json::Result<String>,
+    is_success: impl FnOnce(&T) -> bool,
+) -> ExitCode {
+    with_socket(target, |socket| {
+        let answer = match request(socket) {
+            Ok(answer) => answer,
+            Err(error) => return fail(EXIT_FAILED, error),
+        };
+        print_stdout(&render(&answer).unwrap_or_else(|error| error.to_string()));
+        if is_success(&answer) { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) }
+    })
+}
+
+/// Formats a value as indented JSON, with a final newline.
+pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> {
+    serde_json::to_string_pretty(value).map(|text| text + "\n")
+}
+
+/// Returns the name of an enum's variant in lower case.
+pub(crate) fn variant_name(variant: impl Debug) -> String {
+    format!("{variant:?}").to_lowercase()
+}
+
+/// Formats a number, or `-` if it is unknown.
+pub(crate) fn number(value: Option<u64>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Formats a median and a 99th percentile, or `-` if they are unknown.
+pub(crate) fn times(value: Option<Percentiles>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Returns a text without control characters, or `-` if it is unknown.
+pub(crate) fn text_or_dash(text: Option<&str>) -> String {
+    text.unwrap_or("-").replace(char::is_control, "?")
+}
+
+/// Formats a byte count with a decimal unit, or `-` if it is unknown.
+pub(crate) fn bytes(value: Option<u64>) -> String {
+    let Some(value) = value else { return "-".to_owned() };
+    let units = ["B", "kB", "MB", "GB", "TB", "PB"];
+    let mut amount = value as f64;
+    let mut unit = 0;
+    while amount >= 1000.0 && unit + 1 < units.len() {
+        amount /= 1000.0;
+        unit += 1;
+    }
+    match unit {
+        0 => format!("{value} B"),
+        _ => format!("{amount:.1} {}", units[unit]),
+    }
+}
+
+/// Returns a row of a table with these cells.
+pub(crate) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
+    cells.into_iter().map(str::to_owned).collect()
+}
+
+/// Formats rows as a table, each column as wide as its widest cell.
+pub(crate) fn table(rows: &Rows) -> String {
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |column: usize| {
+        rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
+    };
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let mut text = String::new();
+    for row in rows {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        let line = cells.collect::<Vec<_>>().join("  ");
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{bytes, table};
+
+    #[test]
+    fn amounts_are_short_and_tables_are_aligned() {
+        assert_eq!(bytes(Some(999)), "999 B");
+        assert_eq!(bytes(Some(14_433)), "14.4 kB");
+        assert_eq!(bytes(None), "-");
+        let rows =
+            vec![vec!["a".to_owned(), "bb".to_owned()], vec!["ccc".to_owned(), String::new()]];
+        assert_eq!(table(&rows), "a    bb\nccc\n");
+    }
+}
