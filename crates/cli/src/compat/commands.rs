@@ -4,12 +4,13 @@
 //!
 //! `implement!` implements clap's traits through that counterpart. `released_subcommands!` declares
 //! a frozen enum of subcommands; its `with { .. }` gives the defaults of fields added since.
+//! `released_parent!` declares a frozen struct that holds only such an enum.
 
 use std::os::fd::RawFd;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use super::conversion::{Released, implement, released_subcommands};
+use super::conversion::{Released, implement, released_parent, released_subcommands};
 use crate::args::{
     CheckArgs, ClusterArgs, ClusterGrant, ClusterSubcommand, DoctorArgs, ImportArgs,
     ImportSubcommand, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy, RouletteSubcommand, Target,
@@ -104,27 +105,10 @@ released_subcommands!(ReleasedKeyCommand from KeySubcommand {
     "show" => Show { file: PathBuf, published_by: Option<PublishedBy> },
 });
 
-/// Arguments of `import`.
-#[derive(Clone, Debug)]
-pub struct ReleasedImportArgs {
-    pub command: ReleasedImportCommand,
+released_parent! {
+    /// Arguments of `import`.
+    ReleasedImportArgs from ImportArgs { command: ReleasedImportCommand }
 }
-
-impl Released for ReleasedImportArgs {
-    type Current = ImportArgs;
-
-    const SUBCOMMANDS: &[&str] = ReleasedImportCommand::SUBCOMMANDS;
-
-    fn from_current(current: ImportArgs) -> Option<Self> {
-        Some(Self { command: Released::from_current(current.command)? })
-    }
-
-    fn into_current(self) -> ImportArgs {
-        ImportArgs { command: self.command.into_current() }
-    }
-}
-
-implement!(Args for ReleasedImportArgs);
 
 released_subcommands!(ReleasedImportCommand from ImportSubcommand {
     "onionbalance" => Onionbalance { file: PathBuf },
@@ -132,27 +116,10 @@ released_subcommands!(ReleasedImportCommand from ImportSubcommand {
     "rustbalance-v0" => RustbalanceV0 { file: PathBuf },
 });
 
-/// Arguments of `vault`.
-#[derive(Clone, Debug)]
-pub struct ReleasedVaultArgs {
-    pub command: ReleasedVaultCommand,
+released_parent! {
+    /// Arguments of `vault`.
+    ReleasedVaultArgs from VaultArgs { command: ReleasedVaultCommand }
 }
-
-impl Released for ReleasedVaultArgs {
-    type Current = VaultArgs;
-
-    const SUBCOMMANDS: &[&str] = ReleasedVaultCommand::SUBCOMMANDS;
-
-    fn from_current(current: VaultArgs) -> Option<Self> {
-        Some(Self { command: Released::from_current(current.command)? })
-    }
-
-    fn into_current(self) -> VaultArgs {
-        VaultArgs { command: self.command.into_current() }
-    }
-}
-
-implement!(Args for ReleasedVaultArgs);
 
 released_subcommands!(ReleasedVaultCommand from VaultSubcommand {
     "status" => Status { json: bool, target: Target },
@@ -161,27 +128,10 @@ released_subcommands!(ReleasedVaultCommand from VaultSubcommand {
     "wipe" => Wipe { yes: bool, target: Target } with { cluster: false },
 });
 
-/// Arguments of `cluster`.
-#[derive(Clone, Debug)]
-pub struct ReleasedClusterArgs {
-    pub command: ReleasedClusterCommand,
+released_parent! {
+    /// Arguments of `cluster`.
+    ReleasedClusterArgs from ClusterArgs { command: ReleasedClusterCommand }
 }
-
-impl Released for ReleasedClusterArgs {
-    type Current = ClusterArgs;
-
-    const SUBCOMMANDS: &[&str] = ReleasedClusterCommand::SUBCOMMANDS;
-
-    fn from_current(current: ClusterArgs) -> Option<Self> {
-        Some(Self { command: Released::from_current(current.command)? })
-    }
-
-    fn into_current(self) -> ClusterArgs {
-        ClusterArgs { command: self.command.into_current() }
-    }
-}
-
-implement!(Args for ReleasedClusterArgs);
 
 released_subcommands!(ReleasedClusterCommand from ClusterSubcommand {
     "init" => Init { refound: bool, target: Target },

@@ -145,4 +145,31 @@ macro_rules! released_subcommands {
     };
 }
 
-pub(super) use {implement, released_subcommands};
+/// Declares a released struct whose only field is its subcommand, and its conversions to and from
+/// the current struct.
+macro_rules! released_parent {
+    ($(#[$doc:meta])* $released:ident from $current:ident { command: $command:ty }) => {
+        $(#[$doc])*
+        #[derive(Clone, Debug)]
+        pub struct $released {
+            pub command: $command,
+        }
+
+        impl Released for $released {
+            type Current = $current;
+            const SUBCOMMANDS: &[&str] = <$command as Released>::SUBCOMMANDS;
+
+            fn from_current(current: $current) -> Option<Self> {
+                Some(Self { command: Released::from_current(current.command)? })
+            }
+
+            fn into_current(self) -> $current {
+                $current { command: self.command.into_current() }
+            }
+        }
+
+        implement!(Args for $released);
+    };
+}
+
+pub(super) use {implement, released_parent, released_subcommands};
