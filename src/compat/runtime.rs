@@ -1,18 +1,20 @@
 //! Re-exports that keep the paths of earlier releases under `rustbalance::runtime` working. In
 //! `A as B`, `A` is the current name and `B` the released one.
 
-pub use rustbalance_link::CoreRuntime;
+pub use rustbalance_link::{
+    Attempts, CoreGroup, CoreRuntime, Failures, circuits_started, connect_attempts, open_links,
+};
 pub use rustbalance_runtime::{
-    Attempts, CoreGroup, CoreHandle, CoreId, Driver, Failures, Full, Io, IoChoice, LookUpCounts,
-    Mailbox, Sleep, circuits_started, connect_attempts, current_core, open_links, sleep,
-    sleep_until, spawn, timeout,
+    CoreHandle, CoreId, Driver, Full, Io, IoChoice, LookUpCounts, Mailbox, Sleep, current_core,
+    sleep, sleep_until, spawn, timeout,
 };
 
 pub mod core {
-    pub use rustbalance_runtime::core::{
-        CoreGroup, CoreHandle, CoreId, LinkRecord, SpawnCount, SpawnKind, circuits_started,
-        connect_attempts, current_core, open_links,
+    pub use rustbalance_link::group::{SpawnCount, SpawnKind};
+    pub use rustbalance_link::{
+        CoreGroup, LinkRecord, circuits_started, connect_attempts, open_links,
     };
+    pub use rustbalance_runtime::core::{CoreHandle, CoreId, current_core};
 }
 
 pub mod driver {
@@ -28,7 +30,7 @@ pub mod kernel_socket {
 }
 
 pub mod link_stream {
-    pub use rustbalance_runtime::link_stream::{LinkStream, check_source};
+    pub use rustbalance_link::stream::{LinkStream, check_source};
 }
 
 pub mod mailbox {

@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use rand::seq::IndexedRandom as _;
 use rustbalance_lab::{Client, Lab, wait_until};
+use rustbalance_link::CoreGroup;
 use rustbalance_onion::config::OnionAddress;
 use rustbalance_onion::external::foreign::ForeignKeys;
-use rustbalance_runtime::{self as runtime, CoreGroup, CoreId, Driver};
+use rustbalance_runtime::{self as runtime, CoreId, Driver};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, GuardPlan, TorStack};
 use rustbalance_types::clock;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use rustbalance_runtime::{CoreGroup, Driver, Io};
+use rustbalance_link::CoreGroup;
+use rustbalance_runtime::{Driver, Io};
 use rustbalance_types::clock;
 use tokio::sync::Notify;
 

@@ -1,16 +1,16 @@
 //! Stores the ports of the links to guards in `links.json`, on the control core.
 //!
 //! After a power cut the guards still hold the old links. The next process dials them from the same
-//! ports, which ends those links: see `rustbalance_runtime::half_open`. A process that stops in
+//! ports, which ends those links: see `rustbalance_link::half_open`. A process that stops in
 //! good order removes the file, because a guard can recognise a port that returns.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use rustbalance_runtime::half_open::LinkEnds;
-use rustbalance_runtime::limits::HALF_OPEN_SECONDS_MAX;
-use rustbalance_runtime::link_record::{self, UnansweredLinks};
+use rustbalance_link::half_open::LinkEnds;
+use rustbalance_link::limits::HALF_OPEN_SECONDS_MAX;
+use rustbalance_link::registry::{self, UnansweredLinks};
 use rustbalance_runtime::{self as runtime, blocking};
 use rustbalance_types::clock;
 use rustbalance_types::{bounded_file, file_version};
@@ -46,7 +46,7 @@ pub fn load(state_dir: &Path) {
             links.retain(|link| !has_closed_in_order(&list, link));
         }
     }
-    links.into_iter().for_each(link_record::add_half_open);
+    links.into_iter().for_each(registry::add_half_open);
 }
 
 /// Keeps the file up to date while this process owns the state directory. Never returns.
@@ -55,7 +55,7 @@ pub async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
     let mut stored_at = clock::now();
     loop {
         runtime::sleep(POLL_INTERVAL).await;
-        let links = link_record::guard_link_ends(UnansweredLinks::AndOthers);
+        let links = registry::guard_link_ends(UnansweredLinks::AndOthers);
         if *owns_state_dir.borrow()
             && (links != stored || clock::since(stored_at) >= REFRESH_INTERVAL)
         {
@@ -69,7 +69,7 @@ pub async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
 
 /// Leaves in the file only the links whose guard will not see this process close them.
 pub fn store_at_end(state_dir: &Path) {
-    store(state_dir, &link_record::guard_link_ends(UnansweredLinks::Only));
+    store(state_dir, &registry::guard_link_ends(UnansweredLinks::Only));
 }
 
 fn store(state_dir: &Path, links: &[LinkEnds]) {

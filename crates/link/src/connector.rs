@@ -10,11 +10,11 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use futures::io::{AsyncRead, AsyncWrite};
-use rustbalance_runtime::link_stream::LinkStream;
 use tor_rtcompat::tls::TlsConnector;
 use tor_rtcompat::{CertifiedConn, StreamOps};
 
 use crate::shared::{LinkPipe, SharedLink};
+use crate::stream::LinkStream;
 use crate::{replay, tls};
 
 /// The stream on which arti reads and writes a link's cells.

@@ -16,12 +16,12 @@ use rustbalance_circuit::cell::BODY_AT;
 use rustbalance_circuit::cell::command::{
     CERTS, CREATE_FAST, CREATE2, CREATED_FAST, CREATED2, DESTROY, NETINFO,
 };
-use rustbalance_runtime::first_hop::{FirstHop, RelayIdentity};
-use rustbalance_runtime::link_record::{LinkRecord, set_first_hop};
 use rustbalance_runtime::time;
 use tor_bytes::Reader;
 
+use crate::first_hop::{FirstHop, RelayIdentity};
 use crate::multiplexer::LinkCell;
+use crate::registry::LinkRecord;
 
 /// The type of the certificate that a relay's identity key has signed.
 const IDENTITY_V_SIGNING: u8 = 4;
@@ -148,7 +148,7 @@ impl FirstHopObserver {
         }
         self.first_hop.asked_at = self.unanswered.by_age.first().map(|(at, _)| *at);
         if let Some(record) = &self.record {
-            set_first_hop(record, self.first_hop);
+            record.set_first_hop(self.first_hop);
         }
     }
 }

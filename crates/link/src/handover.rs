@@ -27,17 +27,18 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::channel::oneshot;
-use rustbalance_runtime::core::{LinkRecord, cores_of_stack};
-use rustbalance_runtime::first_hop::RelayIdentity;
-use rustbalance_runtime::link_stream::{LinkStream, is_dialling};
 use rustbalance_runtime::socket_origin::{self, OriginDifference};
-use rustbalance_runtime::{blocking, fd_passing, link_record, open_links, time};
+use rustbalance_runtime::{blocking, fd_passing, time};
 use rustbalance_types::clock;
 
+use crate::first_hop::RelayIdentity;
+use crate::group::{current_group, open_links};
 use crate::limits;
 use crate::offer::LinkOffer;
+use crate::registry::LinkRecord;
 use crate::replay::{Replay, replaying};
 use crate::shared::{LinkConnection, LinkPipe, LostGuardLink, SharedLink};
+use crate::stream::{LinkStream, is_dialling};
 
 /// The version of the hand-over protocol. Links pass only between processes with the same version.
 pub const VERSION: u32 = 1;
@@ -148,7 +149,8 @@ impl InheritedLinks {
         offers.sort_by_key(|(offer, _)| (offer.stack, !offer.is_guard));
         let mut inherited = InheritedLinks::default();
         for (index, (offer, sockets)) in offers.into_iter().enumerate() {
-            let cores = cores_of_stack(offer.stack);
+            let cores = current_group().map(|group| group.cores_of_stack(offer.stack));
+            let cores = cores.unwrap_or_default();
             let core = index.checked_rem(cores.len()).map(|at| &cores[at]);
             let core = core.ok_or_else(|| io::Error::other("a Tor stack has no data core"))?;
             let lost =
@@ -208,7 +210,7 @@ pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
 /// Returns the open links of this process, each with the record that names its stack and its relay.
 fn shared_links() -> impl Iterator<Item = (Arc<LinkRecord>, Arc<SharedLink>)> {
     let records = open_links().into_iter();
-    records.filter_map(|record| link_record::shared_link(&record).map(|link| (record, link)))
+    records.filter_map(|record| record.shared().map(|link| (record, link)))
 }
 
 /// Whether `check` returns true for every open link to a guard.

@@ -15,19 +15,30 @@
 //! [`multiplexer`] and [`tls::RecordLayer`] do no I/O; [`shared`] connects them to the socket. In
 //! an upgrade, [`handover`] passes open links to the new process.
 
+mod attempts;
 mod connector;
 mod creates;
+pub mod first_hop;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+pub mod group;
+pub mod half_open;
 pub mod handover;
 mod late_destroy;
 pub mod limits;
 pub mod multiplexer;
 mod offer;
+pub mod owner;
+mod reachable;
+pub mod registry;
 mod replay;
 pub mod rtcompat;
 pub mod shared;
+pub mod stream;
 pub mod tls;
 mod transcript;
 
+pub use self::attempts::{Attempts, Failures};
+pub use self::group::{CoreGroup, circuits_started, connect_attempts, open_links};
+pub use self::registry::LinkRecord;
 pub use self::rtcompat::CoreRuntime;

@@ -12,8 +12,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustbalance_runtime::first_hop::RelayIdentity;
 use tor_bytes::Reader;
+
+use crate::first_hop::RelayIdentity;
 
 /// The description of an open link. The new process replays the recorded handshake to arti, so that
 /// arti verifies and adopts the link.

@@ -28,9 +28,7 @@ use std::time::{Duration, Instant, SystemTime};
 use async_trait::async_trait;
 use futures::channel::oneshot;
 use futures::task::{FutureObj, Spawn, SpawnError};
-use rustbalance_runtime::core::{SpawnKind, note_circuit_started, spawn_link_reactor};
 use rustbalance_runtime::executor::try_spawn;
-use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::{Sleep, blocking, time};
 use rustbalance_types::clock;
 use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
@@ -42,7 +40,9 @@ use tor_rtcompat::{
 };
 
 use crate::connector::Connector;
+use crate::group::{SpawnKind, note_circuit_started, spawn_link_reactor};
 use crate::shared::take_last_flushed_core;
+use crate::stream::LinkStream;
 use crate::{replay, tls};
 
 /// The runtime of the calling core.

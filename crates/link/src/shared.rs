@@ -31,9 +31,7 @@ use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 
 use crossbeam_queue::SegQueue;
 use futures::task::AtomicWaker;
-use rustbalance_runtime::first_hop::RelayIdentity;
-use rustbalance_runtime::link_stream::{DialHold, LinkStream};
-use rustbalance_runtime::{self as runtime, CoreId, link_record};
+use rustbalance_runtime::{self as runtime, CoreId};
 use rustbalance_types::sync::Mutex;
 
 use self::budget::SendBudget;
@@ -42,6 +40,9 @@ use self::pipe::PipeState;
 pub(crate) use self::pipe::{LinkPipe, take_last_flushed_core};
 pub use self::port::LinkPort;
 use self::task::LinkTask;
+use crate::first_hop::RelayIdentity;
+use crate::registry::links_to;
+use crate::stream::{DialHold, LinkStream};
 use crate::tls::TlsSession;
 
 /// Set when an inherited link to a guard closes while the old process still has the link's socket.
@@ -126,7 +127,7 @@ impl SharedLink {
         let task = LinkTask::new(Arc::clone(&link), lost_guard_link);
         match link_entry {
             Some(entry) => {
-                link_record::set_shared(&entry, link.clone());
+                entry.set_shared(link.clone());
                 runtime::core::spawn_on(link.owner, task);
             }
             None => runtime::spawn(task),
@@ -137,7 +138,8 @@ impl SharedLink {
     /// Returns the newest open link to `relay` of the Tor stack with the number `stack`. A link is
     /// found only after arti has verified its relay.
     pub fn find(stack: u16, relay: &RelayIdentity) -> Option<Arc<SharedLink>> {
-        link_record::shared_links::<SharedLink>(stack, relay).find(|link| !link.is_closed())
+        let records = links_to(relay).into_iter().filter(|record| record.stack == stack);
+        records.filter_map(|record| record.shared::<SharedLink>()).find(|link| !link.is_closed())
     }
 
     /// Returns the core that reads and writes the link's socket.

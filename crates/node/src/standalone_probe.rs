@@ -8,8 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use rustbalance_link::CoreGroup;
 use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
-use rustbalance_runtime::{self as runtime, CoreGroup, CoreId, Driver};
+use rustbalance_runtime::{self as runtime, CoreId, Driver};
 use rustbalance_tor::{ArtiSettings, GuardPlan, StackError, TorStack};
 use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;

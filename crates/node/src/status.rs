@@ -23,6 +23,8 @@ use rustbalance_components::bootstrap::Bootstrap;
 use rustbalance_components::cores::Cores;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::stacks::Stacks;
+use rustbalance_link::LinkRecord;
+use rustbalance_link::group::SpawnKind;
 use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{
@@ -31,7 +33,6 @@ use rustbalance_onion::status::{
 };
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_proxy::status::ListenStatus;
-use rustbalance_runtime::core::{LinkRecord, SpawnKind};
 use rustbalance_runtime::{CoreHandle, CoreId, LookUpCounts, net};
 use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::native;

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use rustbalance_types::clock;
 use rustbalance_types::histogram::Durations;
 
-use crate::core::{CoreGroup, CoreHandle};
+use crate::core::{CoreHandle, CoreSet};
 use crate::limits;
 
 impl CoreHandle {
@@ -27,7 +27,7 @@ impl CoreHandle {
         }
         *self.lag.pending_since() = Some(now);
         let lag = Arc::clone(&self.lag);
-        // A failed spawn is ignored: the core has ended and left its group.
+        // A failed spawn is ignored: the core has ended and left its set.
         self.spawn(async move {
             *lag.pending_since() = None;
             lag.waits.note(clock::since(now));
@@ -57,7 +57,7 @@ fn clock_of(thread: Pid) -> ClockId {
     ClockId::from_raw((!thread.as_raw() << 3) | 0b110)
 }
 
-impl CoreGroup {
+impl CoreSet {
     /// Measure the lag of every core, for as long as the future is polled.
     pub async fn watch_lag(&self) {
         loop {
@@ -69,16 +69,17 @@ impl CoreGroup {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::mpsc::sync_channel;
     use std::time::Duration;
 
     use rustbalance_types::clock;
 
-    use crate::{CoreGroup, CoreId, Driver};
+    use crate::{CoreId, CoreSet, Driver};
 
     #[test]
     fn a_core_that_is_busy_lags_and_its_cpu_time_is_seen_from_elsewhere() {
-        let group = CoreGroup::new();
+        let group = Arc::<CoreSet>::default();
         let (entered, has_entered) = sync_channel(1);
         let (end, ends) = tokio::sync::oneshot::channel::<()>();
         let core = {

@@ -16,9 +16,9 @@
 //! A *ring* is an io_uring, or an emulation of one on epoll.
 //!
 //! `rustbalance_node` starts the cores. Other crates spawn, sleep and connect through this crate,
-//! so they need not know which driver a core has. Tor cells are parsed in `rustbalance_link`.
+//! so they need not know which driver a core has. This crate knows nothing of Tor: the links to
+//! relays are in `rustbalance_link`.
 
-mod attempts;
 pub mod blocking;
 mod busy;
 pub mod cgroup;
@@ -26,36 +26,26 @@ pub mod core;
 pub mod driver;
 pub mod executor;
 pub mod fd_passing;
-pub mod first_hop;
-pub mod half_open;
 pub mod kernel_socket;
 mod lag;
 mod lag_record;
 pub mod limits;
-pub mod link_owner;
-pub mod link_record;
-pub mod link_stream;
 mod look_up;
 pub mod mailbox;
 pub mod memory;
 pub mod net;
 mod park;
 pub mod pinning;
-pub mod reachable;
 pub mod ring;
-#[doc(hidden)]
 pub mod socket_origin;
 pub mod spare;
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
 pub mod time;
 mod timers;
-mod unsent;
+pub mod unsent;
 
-pub use self::attempts::{Attempts, Failures};
-pub use self::core::{
-    CoreGroup, CoreHandle, CoreId, circuits_started, connect_attempts, current_core, open_links,
-};
+pub use self::core::{CoreHandle, CoreId, CoreSet, current_core};
 pub use self::driver::{Driver, IoChoice};
 pub use self::executor::spawn;
 pub use self::look_up::LookUpCounts;

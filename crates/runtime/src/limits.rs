@@ -11,34 +11,6 @@
 
 pub(crate) use rustbalance_types::limits::*;
 
-/// How long arti waits for a circuit to be built. This replaces the timeout that arti would learn
-/// from build times; C tor also waits at least 60 s for a first hop. A link that receives nothing
-/// for this long after a CREATE is closed.
-pub const GUARD_ANSWER_MS_MAX: u64 = 60_000;
-
-/// arti counts a failed circuit against its guard, even if the guard is up. We undo such failures
-/// for this long after a guard has refused a circuit or lost its link. The time is this long
-/// because arti records a failure late. We withhold the guard's DESTROY from arti for
-/// `DESTROY_HELD_MS`. The failure then passes through four tasks, which may run on an overloaded
-/// core.
-pub(crate) const GUARD_UNDO_MS_MAX: u64 = 5_000;
-
-/// Guard failures are also undone while a CREATE is unanswered for longer than this. This value
-/// must be less than arti's shortest circuit timeout. That is the timeout of a one-hop circuit, a
-/// sixth of `GUARD_ANSWER_MS_MAX`.
-pub(crate) const CREATE_LATE_MS: u64 = 5_000;
-
-/// For this long after a link could not be opened, no guard failure is undone. Equals arti's first
-/// retry delay for a primary guard that is down.
-pub(crate) const GUARD_DOWN_MS: u64 = 30_000;
-
-/// How long a relay counts as a recent guard after its last link has closed.
-pub(crate) const GUARD_COUNTED_SECONDS: u64 = 24 * 3600;
-
-/// How many recent guards are remembered at most; further guards count only while their link is
-/// open.
-pub(crate) const GUARDS_COUNTED_MAX: usize = 4096;
-
 /// Entries of a ring's submission queue; the completion queue has four times as many. Entries that
 /// do not fit wait in user space.
 pub const RING_ENTRIES: u32 = 512;
@@ -157,48 +129,9 @@ pub const BLOCKING_THREADS_MAX: usize = 4;
 /// value costs system calls, a larger one lets busy tasks starve sockets.
 pub const RUNNER_BATCH_TASKS: u32 = 61;
 
-/// Bytes that a link on tokio receives at a time: two full TLS records.
-pub const LINK_READ_AHEAD_BYTES: usize = 32 * 1024;
-
-/// Bytes in a link's socket that the kernel has not sent yet (`TCP_NOTSENT_LOWAT`); bytes in flight
-/// do not count. Above this the link's writes wait, so cells stay in user space, where circuits are
-/// scheduled fairly.
-pub(crate) const LINK_UNSENT_BYTES_MAX: u32 = 128 * 1024;
-
-/// How long a relay's DESTROY is withheld from arti. arti loses the whole link if a DESTROY arrives
-/// while we close the same circuit (ADR 0018). The delay is far longer than a core takes to close a
-/// circuit, and too short for a client to notice.
-pub const DESTROY_HELD_MS: u64 = 50;
-
-/// DESTROYs of one link that are withheld at a time. Beyond this, arti gets the oldest at once.
-pub const DESTROYS_HELD_MAX: usize = 4096;
-
 /// How often the control core measures each core's lag: how long a task waits before it runs.
 pub const LAG_POLL_MS: u64 = 1000;
 
-/// How long a refusal counts in `FirstHop::makes_circuits`.
-pub const REFUSED_WINDOW_MS: u64 = 10_000;
-
-/// A guard's refusals of circuits are forgotten after this time without another.
-pub const REFUSED_SLOW_SECONDS: u64 = 60;
-
-/// How long a guard may hold a link whose packets do not arrive. Linux gives up after 15 minutes of
-/// retransmissions (`tcp_retries2`), and an idle link may have its first one after 5 minutes.
-pub const HALF_OPEN_SECONDS_MAX: u64 = 1800;
-
-/// Once packets pass again, a guard notices a half-open link by its next retransmission. Linux
-/// retransmits at least every 120 s (`TCP_RTO_MAX`).
-pub(crate) const HALF_OPEN_NOTICED_SECONDS: u64 = 125;
-
-/// How many half-open links are remembered at most; one more replaces the oldest.
-pub(crate) const HALF_OPEN_LINKS_MAX: usize = 1024;
-
-/// A silent link is closed this much later than the kernel gives up its unacknowledged bytes, so
-/// that the kernel tells lost packets from a relay that hangs.
-pub(crate) const SILENT_LINK_GRACE_MS: u64 = 5_000;
-
-const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);
-const _: () = assert!(6 * CREATE_LATE_MS < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(RING_BUFFERS.is_power_of_two());
 const _: () = assert!(RING_SHORT_BUFFERS.is_power_of_two());
 const _: () = assert!(SOCKET_RECEIVED_BYTES_SHORT >= RING_BUFFER_BYTES);

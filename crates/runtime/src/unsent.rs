@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 /// Returns the bytes that the kernel has not sent yet (`SIOCOUTQNSD`); 0 for other sockets than
 /// TCP.
-pub(crate) fn unsent_bytes(socket: BorrowedFd<'_>) -> usize {
+pub fn unsent_bytes(socket: BorrowedFd<'_>) -> usize {
     read_count(socket, libc::SIOCOUTQNSD)
 }
 

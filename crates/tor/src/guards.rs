@@ -16,7 +16,7 @@
 //! keeps other tasks from choosing a guard between the poll and the call.
 //!
 //! The call clears the marks of all guards, so a guard that is really down is dialled again. Once
-//! that dial has failed, marks are left in place for 30 s (the runtime's `GUARD_DOWN_MS`), so that
+//! that dial has failed, marks are left in place for 30 s (`GUARD_DOWN_MS`), so that
 //! another guard takes the failed guard's place.
 //!
 //! This module also closes a link on which the relay has stopped answering. The next attempt to
@@ -35,9 +35,10 @@ use std::time::{Duration, Instant};
 
 use futures::task::FutureObj;
 use rustbalance_link::CoreRuntime;
-use rustbalance_runtime::core::ended_links;
-use rustbalance_runtime::first_hop::{FirstHop, RelayIdentity};
-use rustbalance_runtime::{self as runtime, open_links};
+use rustbalance_link::first_hop::{FirstHop, RelayIdentity};
+use rustbalance_link::group::ended_links;
+use rustbalance_link::open_links;
+use rustbalance_runtime::{self as runtime, time};
 use rustbalance_types::sync::RwLock;
 use tokio::sync::{Mutex, watch};
 use tor_chanmgr::{ChanMgr, ChannelUsage};
@@ -127,7 +128,7 @@ impl GuardSupervisor {
     /// Close the links whose relay has sent nothing for a minute after a CREATE. If a relay's
     /// process hangs, its kernel keeps the connection open, so the link would not close by itself.
     pub(crate) async fn close_silent_links(&self, netdir: &NetDir) {
-        let silent = first_hops(self.stack).filter(|hop| hop.is_silent(runtime::time::cached_now()));
+        let silent = first_hops(self.stack).filter(|hop| hop.is_silent(time::cached_now()));
         let silent = silent.filter_map(|hop| netdir.by_id(&Ed25519Identity::new(hop.relay?)));
         let silent: Vec<_> =
             silent.map(|relay| OwnedChanTarget::from_chan_target(&relay)).collect();
@@ -167,7 +168,7 @@ impl GuardSupervisor {
             }
             let open: Vec<FirstHop> = first_hops(self.stack).collect();
             let has_address = |relay: &_, address| self.has_address(relay, address) == Some(true);
-            ended_links(self.stack).should_undo_failures(&open, has_address, runtime::time::cached_now())
+            ended_links(self.stack).should_undo_failures(&open, has_address, time::cached_now())
         };
         let lock = || self.choice_lock.write();
         let _choice = are_marks_wrong().then(lock);

@@ -10,7 +10,7 @@
 //! * In an *upgrade* a new process takes over from the old one. For a while both use the same
 //!   guards, and so must share the guards' rate limit.
 
-pub(crate) use rustbalance_runtime::limits::*;
+pub(crate) use rustbalance_link::limits::{GUARD_ANSWER_MS_MAX, REFUSED_SLOW_SECONDS};
 pub(crate) use rustbalance_types::limits::*;
 
 pub(crate) mod guards;

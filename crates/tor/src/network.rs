@@ -5,7 +5,7 @@
 //! [`crate::stack`] calls this module while it has no directory, and for the descriptor publisher
 //! while no link is open. DNS is never a cause, because links are opened to IP addresses.
 
-use rustbalance_runtime::Failures;
+use rustbalance_link::Failures;
 use tor_chanmgr::ConnBlockage;
 use tor_circmgr::SkewEstimate;
 use tor_dirmgr::DirBlockage;
@@ -80,7 +80,7 @@ pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_runtime::Failures;
+    use rustbalance_link::Failures;
     use tor_chanmgr::ConnBlockage;
     use tor_dirmgr::DirBlockage;
 

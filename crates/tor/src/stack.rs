@@ -26,7 +26,8 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::StreamExt;
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
-use rustbalance_runtime::{self as runtime, circuits_started, open_links};
+use rustbalance_link::{circuits_started, connect_attempts, open_links};
+use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 use tor_chanmgr::ChannelUsage;
 use tor_circmgr::hspool::HsCircPool;
@@ -326,7 +327,7 @@ impl TorStack {
             let next_try = now + retry_at.saturating_duration_since(clock::now());
             let Some(directory) = &directory else { continue };
             reported.directory = directory.blockage(now);
-            let failures = runtime::connect_attempts().failures;
+            let failures = connect_attempts().failures;
             let trouble = network::why_no_directory(failures, &reported);
             let fraction = directory.frac_at(now);
             let text = directory.to_string();
@@ -396,7 +397,7 @@ impl TorStack {
     /// no connection has failed.
     pub fn why_unreachable(&self) -> Option<String> {
         match open_links().is_empty() {
-            true => network::unreachable(runtime::connect_attempts().failures),
+            true => network::unreachable(connect_attempts().failures),
             false => None,
         }
     }

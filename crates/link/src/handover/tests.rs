@@ -9,10 +9,8 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use rustbalance_circuit::cell::{self, CELL_BYTES, command};
-use rustbalance_runtime::link_owner::as_direct;
-use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::testing::on_ring;
-use rustbalance_runtime::{CoreGroup, CoreId, sleep, timeout};
+use rustbalance_runtime::{CoreId, sleep, timeout};
 use rustbalance_types::clock;
 use rustls::SupportedCipherSuite;
 use tor_rtcompat::SleepProvider as _;
@@ -22,8 +20,11 @@ use super::{
     verify_inherited,
 };
 use crate::creates::tests::certs;
+use crate::group::CoreGroup;
+use crate::owner::as_direct;
 use crate::shared::tests::{RelayStream, VERSIONS, echo, exchange, link_to, numbered};
 use crate::shared::{LinkPipe, SharedLink};
+use crate::stream::LinkStream;
 use crate::tls::tests::SUITES;
 use crate::{CoreRuntime, limits, replay};
 

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rustbalance_circuit::cell::CELL_BYTES;
-use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::ring::pool;
 use rustbalance_runtime::time;
 
@@ -22,6 +21,7 @@ use super::parties::{LinkParties, PortState};
 use crate::creates::FirstHopObserver;
 use crate::limits;
 use crate::multiplexer::Multiplexer;
+use crate::stream::LinkStream;
 use crate::tls::{Plaintext, SealedBytes, TlsSession};
 use crate::transcript::Transcript;
 

@@ -12,7 +12,6 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
-use rustbalance_runtime::link_stream::DialHold;
 use rustbalance_runtime::time::{self, Sleep};
 
 use super::budget::RateSample;
@@ -20,6 +19,7 @@ use super::connection::LinkConnection;
 use super::parties::LinkParties;
 use super::{LostGuardLink, PortMessage, SharedLink};
 use crate::limits;
+use crate::stream::DialHold;
 
 /// Carries cells between the socket and the parties, until the link closes.
 pub(super) struct LinkTask {

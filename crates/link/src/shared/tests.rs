@@ -14,14 +14,15 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use rustbalance_circuit::cell::{self, CELL_BYTES, Cell, command};
-use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::testing::on_ring;
-use rustbalance_runtime::{CoreGroup, CoreId, Driver, sleep, time, timeout};
+use rustbalance_runtime::{CoreId, Driver, sleep, time, timeout};
 use rustbalance_types::clock;
 use rustls::{ServerConnection, StreamOwned, SupportedCipherSuite};
 
 use super::{LinkPipe, LinkPort, SharedLink};
+use crate::group::CoreGroup;
 use crate::limits::{BATCH_CELLS_MAX, DESTROY_HELD_MS};
+use crate::stream::LinkStream;
 use crate::tls::tests::{SUITES, records, server};
 use crate::tls::{client_config, connect};
 

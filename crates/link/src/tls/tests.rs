@@ -196,7 +196,7 @@ fn a_relay_has_to_hold_the_key_of_its_certificate() {
 /// Returns the fields of a connector's ClientHello without their random bytes. rustls shuffles the
 /// extensions, so they are sorted.
 async fn client_hello(
-    connector: impl TlsConnector<rustbalance_runtime::link_stream::LinkStream>,
+    connector: impl TlsConnector<crate::stream::LinkStream>,
 ) -> Result<Vec<Vec<u8>>, Box<dyn std::error::Error>> {
     const KEY_SHARE: &[u8] = &[0, 51];
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;

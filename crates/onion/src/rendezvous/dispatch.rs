@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use rustbalance_link::registry::{guard_link_share, random_guard_core};
 use rustbalance_runtime::Full;
 use rustbalance_runtime::core::is_busy;
-use rustbalance_runtime::link_record::{guard_link_share, random_guard_core};
 use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::sync::Mutex;

@@ -26,9 +26,7 @@ impl RendezvousPoint {
     /// one. A single onion service prefers that core for the client.
     pub(crate) fn link_core(&self) -> Option<u16> {
         self.specifiers.iter().find_map(|specifier| match specifier.parse() {
-            Ok(LinkSpec::Ed25519Id(relay)) => {
-                rustbalance_runtime::link_record::link_core(&relay.into())
-            }
+            Ok(LinkSpec::Ed25519Id(relay)) => rustbalance_link::registry::link_core(&relay.into()),
             _ => None,
         })
     }

@@ -87,7 +87,7 @@ pub(crate) async fn connect(remote_queue: Arc<RemoteQueue>, peer: SockAddr) -> i
 ///
 /// # Errors
 /// The errors of `connect(2)`.
-pub(crate) async fn connect_socket(
+pub async fn connect_socket(
     remote_queue: Arc<RemoteQueue>,
     socket: socket2::Socket,
     peer: SockAddr,

@@ -54,7 +54,7 @@ pub(crate) fn drop_spare() {
 
 /// Returns the queue through which sockets, on any thread, make requests to the calling thread's
 /// ring. `None` if this thread has no ring.
-pub(crate) fn current_remote_queue() -> Option<Arc<RemoteQueue>> {
+pub fn current_remote_queue() -> Option<Arc<RemoteQueue>> {
     RING.try_with(|ring| ring.try_borrow().ok()?.as_ref().map(Ring::remote_queue)).ok().flatten()
 }
 

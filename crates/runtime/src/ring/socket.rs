@@ -226,7 +226,8 @@ impl Socket {
 
     /// Lets no more than `bytes` wait behind the send in flight, where that is below the usual
     /// bound.
-    pub(crate) fn set_outgoing_bytes_max(&self, bytes: usize) {
+    #[doc(hidden)]
+    pub fn set_outgoing_bytes_max(&self, bytes: usize) {
         let reduction = crate::limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(bytes);
         self.shared.state().outgoing_reduction_bytes = reduction.try_into().unwrap_or(u16::MAX);
     }

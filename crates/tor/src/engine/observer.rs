@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_runtime::core::note_circuit_started;
+use rustbalance_link::group::note_circuit_started;
 use rustbalance_runtime::{self as runtime, time};
 
 use super::StackPaths;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use rustbalance_runtime::first_hop::FirstHop;
-use rustbalance_runtime::half_open::SecondLink;
+use rustbalance_link::first_hop::FirstHop;
+use rustbalance_link::half_open::SecondLink;
 use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
@@ -246,7 +246,7 @@ impl GuardRecords {
 mod tests {
     use std::time::Duration;
 
-    use rustbalance_runtime::first_hop::FirstHop;
+    use rustbalance_link::first_hop::FirstHop;
     use rustbalance_types::clock;
 
     use super::{GuardLink, GuardRecords};

@@ -3,7 +3,8 @@
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
-use rustbalance_runtime::{link_record, open_links, time};
+use rustbalance_link::open_links;
+use rustbalance_runtime::time;
 use rustbalance_types::sync::Mutex;
 use rustbalance_types::token_bucket::TokenRate;
 use tokio::sync::watch;
@@ -51,10 +52,8 @@ impl StackHealth {
         let links = open_links();
         let of_stack = links.iter().filter(|link| link.stack == self.stack && !link.is_direct());
         let mut state = self.state();
-        let guard_links = of_stack.map(|link| GuardLink {
-            hop: link.first_hop(),
-            second_link: link_record::second_link(link),
-        });
+        let guard_links = of_stack
+            .map(|link| GuardLink { hop: link.first_hop(), second_link: link.second_link() });
         let now = time::cached_now();
         state.record.note_links(&Vec::from_iter(guard_links), now);
         state.polled_at = now;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use rustbalance_runtime::first_hop::FirstHop;
-use rustbalance_runtime::half_open::SecondLink;
+use rustbalance_link::first_hop::FirstHop;
+use rustbalance_link::half_open::SecondLink;
 use rustbalance_types::clock;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 

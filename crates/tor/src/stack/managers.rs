@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
-use rustbalance_runtime::{self as runtime, blocking};
+use rustbalance_runtime::blocking;
 use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy, ProxyProtocol};
 use tor_circmgr::CircMgr;
 use tor_guardmgr::{GuardMgr, VanguardConfig, VanguardMode};
@@ -179,7 +179,7 @@ fn open_state(
     Ok(state)
 }
 
-/// Have the runtime open links only to the addresses of `path_rules.reachable_addrs`.
+/// Let the process open links only to the addresses of `path_rules.reachable_addrs`.
 fn restrict_links(settings: &ArtiSettings) {
     let proxy = settings.channel().outbound_proxy().and_then(|proxy| match proxy {
         ProxyProtocol::Socks { addr, .. } | ProxyProtocol::HttpConnect { addr, .. } => Some(*addr),
@@ -187,5 +187,5 @@ fn restrict_links(settings: &ArtiSettings) {
     });
     let patterns = settings.reachable().to_vec();
     let allows = move |relay: &_| patterns.iter().any(|pattern| pattern.matches_sockaddr(relay));
-    runtime::core::restrict_links(allows, proxy);
+    rustbalance_link::group::restrict_links(allows, proxy);
 }

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use rustbalance_link::CoreRuntime;
-use rustbalance_runtime::{self as runtime, open_links};
+use rustbalance_link::{connect_attempts, open_links};
+use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -155,7 +156,7 @@ async fn fetch(fetcher: &Directory) -> Result<(), DownloadError> {
         let mut progress = DownloadProgress::new(received_bytes(), clock::now());
         while !fetcher.is_complete() {
             if let Some(problem) = progress.check(received_bytes(), clock::now()) {
-                let failures = runtime::connect_attempts().failures;
+                let failures = connect_attempts().failures;
                 return Err(
                     network::unreachable(failures).map_or(problem, DownloadError::Unreachable)
                 );

@@ -29,7 +29,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rustbalance_circuit::cell::{BODY_AT, command};
-use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::ring::{Socket, pool};
 use rustbalance_runtime::time::{self, Sleep};
 use tor_bytes::Reader;
@@ -40,6 +39,7 @@ use crate::limits;
 use crate::multiplexer::{Framer, LinkCell, LinkParty, Multiplexer};
 use crate::offer::LinkOffer;
 use crate::shared::parties::GUEST_PORT;
+use crate::stream::LinkStream;
 use crate::tls::{RecordLayer, TlsSession};
 
 /// The guest requests the TLS state. It sends no further cell until it is the host.

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use rustbalance_admin::client::AskError;
 use rustbalance_admin::upgrade::Predecessor;
 use rustbalance_link::handover::{self, InheritedLinks, LinkTerms};
-use rustbalance_runtime::link_stream::DialHold;
+use rustbalance_link::stream::DialHold;
 use rustbalance_tor::ArtiSettings;
 use rustbalance_tor::stack::link_settings;
 use rustbalance_types::clock;

@@ -8,7 +8,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use rustbalance_runtime::core::guard_set_count;
+use rustbalance_link::group::guard_set_count;
 
 use super::PowDefence;
 use super::effort::{EffortControl, QueueLoad};

@@ -1,7 +1,7 @@
 //! Restricts the relay addresses to which links may connect (`[arti.path_rules] reachable_addrs`).
 //!
 //! arti accepts a relay as a guard if one of its addresses is allowed, but then tries all its
-//! addresses. So [`crate::link_stream`] checks each address before it connects. Behind an
+//! addresses. So [`crate::stream`] checks each address before it connects. Behind an
 //! `outbound_proxy`, it checks the address in the request to the proxy instead.
 
 use std::io;

@@ -6,8 +6,6 @@
 
 use std::io;
 
-use rustbalance_types::sync::Mutex;
-
 /// The result of one connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectOutcome {
@@ -69,20 +67,6 @@ impl Attempts {
         };
         *count += 1;
         self.failed_total += 1;
-    }
-}
-
-/// The [`Attempts`] that all cores update, behind a lock.
-#[derive(Debug, Default)]
-pub(crate) struct SharedAttempts(Mutex<Attempts>);
-
-impl SharedAttempts {
-    pub(crate) fn note(&self, outcome: ConnectOutcome) {
-        self.0.lock().note(outcome);
-    }
-
-    pub(crate) fn snapshot(&self) -> Attempts {
-        *self.0.lock()
     }
 }
 

@@ -2,18 +2,18 @@
 //!
 //! For a while the old and the new process share the link. One of them has the TCP socket; the
 //! other sends and receives its cells through the first, over a unix socket.
-//! `rustbalance_link::handover` describes the steps, and calls this module.
+//! [`crate::handover`] describes the steps, and calls this module.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::OwnedFd;
 
+use rustbalance_runtime::ring::{self, Socket};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::{LinkSocket, LinkStream, new_socket};
-use crate::core::current_group;
-use crate::ring::{self, Socket};
+use crate::group::current_group;
 
 /// While a `DialHold` exists, this process opens no connection to a guard. It leaves that to the
 /// other process of the upgrade.
@@ -33,7 +33,7 @@ pub fn is_dialling() -> bool {
     let is_connecting = !group.connecting.lock().is_empty();
     // A link whose relay is not identified yet is still in its handshake.
     is_connecting
-        || group.links().iter().any(|link| !link.is_direct && link.first_hop().relay.is_none())
+        || group.links().iter().any(|link| !link.is_direct() && link.first_hop().relay.is_none())
 }
 
 #[doc(hidden)]

@@ -5,7 +5,9 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use crate::core::{CoreGroup, CoreHandle, current_group};
+use rustbalance_runtime::{CoreHandle, current_core};
+
+use crate::group::{CoreGroup, current_group};
 
 thread_local! {
     /// Whether the future that is being polled opens direct links: see [`as_direct`].
@@ -51,7 +53,7 @@ impl LinkOwner {
         let group = current_group().filter(|_| !opens_direct())?;
         let mut connecting = group.connecting.lock();
         let links = group.links();
-        let core = group.cores_for_links().into_iter().min_by_key(|core| {
+        let core = group.cores_for_links(current_core()).into_iter().min_by_key(|core| {
             let core_links = links.iter().filter(|link| link.data_core() == core.id().data_index());
             let hops = core_links.clone().map(|link| link.first_hop());
             // A link that has not been used yet may lead to a guard, so it counts too.
@@ -76,11 +78,12 @@ impl Drop for LinkOwner {
 
 #[cfg(test)]
 mod tests {
+    use rustbalance_runtime::CoreId;
+    use rustbalance_runtime::testing::on_ring;
+
     use super::LinkOwner;
-    use crate::core::{CoreGroup, CoreId};
+    use crate::CoreGroup;
     use crate::first_hop::FirstHop;
-    use crate::link_record::set_first_hop;
-    use crate::testing::on_ring;
 
     /// Three fallback directories leave the cores with unequal numbers of links. The guards then
     /// serve the directory first.
@@ -93,8 +96,9 @@ mod tests {
                 group.enter(CoreId::data(1));
                 let open_cache = |core: CoreId| {
                     let link = group.record_link(([127, 0, 0, 1], 1).into(), false);
-                    link.core.store(core.index(), std::sync::atomic::Ordering::Relaxed);
-                    set_first_hop(&link, FirstHop { is_dir_cache: true, ..FirstHop::default() });
+                    let index = core.data_index().expect("a data core") + 1;
+                    link.core.store(index.into(), std::sync::atomic::Ordering::Relaxed);
+                    link.set_first_hop(FirstHop { is_dir_cache: true, ..FirstHop::default() });
                     link
                 };
                 let _fallbacks = fallback_cores.map(|core| open_cache(CoreId::data(core)));

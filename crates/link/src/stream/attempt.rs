@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::attempts::{ConnectOutcome, outcome};
-use crate::core::CoreGroup;
+use crate::group::CoreGroup;
 
 /// A connection attempt in progress. Dropping it before [`Attempt::end`] counts as a timeout.
 pub(super) struct Attempt {
@@ -20,7 +20,7 @@ impl Attempt {
     pub(super) fn begin(group: Option<Arc<CoreGroup>>, peer: SocketAddr) -> Attempt {
         // A direct link (single onion mode) leads to a relay that a client has chosen. If such a
         // link fails, that says nothing about our guards.
-        let possible_guard = Some(peer).filter(|_| !crate::link_owner::opens_direct());
+        let possible_guard = Some(peer).filter(|_| !crate::owner::opens_direct());
         Attempt { group, possible_guard }
     }
 

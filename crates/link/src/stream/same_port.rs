@@ -4,11 +4,12 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use rustbalance_runtime::time;
+
 use super::{LinkSocket, LinkStream, new_socket};
-use crate::core::CoreGroup;
+use crate::group::CoreGroup;
 use crate::half_open::LinkEnds;
-use crate::link_record::{LinkEnd, is_proxy};
-use crate::time;
+use crate::registry::{LinkEnd, is_proxy};
 
 /// Connects to `peer` from the port of a half-open link. Returns `None` if there is no such link
 /// from today's source address, or if the port is taken.
@@ -26,7 +27,7 @@ pub(super) async fn connect(
 }
 
 fn bind(group: &CoreGroup, peer: SocketAddr, source: Option<Ipv4Addr>) -> Option<socket2::Socket> {
-    let mut half_open = group.guard_history.half_open.to_reset(time::cached_now());
+    let mut half_open = group.registry.history.half_open.to_reset(time::cached_now());
     half_open.retain(|ends| ends.peer == peer);
     if half_open.is_empty() {
         return None;
@@ -55,10 +56,12 @@ fn routed_source(peer: SocketAddr) -> Option<SocketAddr> {
 impl LinkStream {
     /// Records the ends of the connection. Call when the stream has got its TCP socket.
     pub fn note_connected(&self) {
-        let Some(record) = self.record.as_ref().filter(|record| !record.is_direct) else { return };
+        let Some(record) = self.record.as_ref().filter(|record| !record.is_direct()) else {
+            return;
+        };
         let local = self.socket.options().local_addr().ok().and_then(|local| local.as_socket());
         if let Some(ends) = local.map(|local| LinkEnds::new(local, record.peer)) {
-            record.guard_history.half_open.note_connected(ends, time::cached_now());
+            record.registry.history.half_open.note_connected(ends, time::cached_now());
             let _ = record.ends.set(ends);
         }
     }

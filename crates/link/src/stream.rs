@@ -1,10 +1,10 @@
 //! The TCP socket of a link to a relay.
 //!
 //! The socket counts its bytes for the status report, and connects only to allowed addresses
-//! ([`crate::reachable`]). It runs on the ring (io_uring or epoll driver) of the data core that
+//! (the module `reachable`). It runs on the ring (io_uring or epoll driver) of the data core that
 //! owns the link, or on tokio if no data core does.
 //!
-//! During the handshakes, `rustbalance_link` uses the socket as a byte stream. Afterwards it passes
+//! During the handshakes, the socket is used as a byte stream. Afterwards the link's task passes
 //! whole `Vec`s in and out ([`LinkStream::poll_take`], [`LinkStream::send_parts`]), to save copies.
 
 mod attempt;
@@ -25,16 +25,19 @@ use futures::channel::oneshot;
 use futures::io::{AsyncRead, AsyncWrite};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
+use rustbalance_runtime::unsent::unsent_bytes;
+use rustbalance_runtime::{CoreHandle, ring};
 use tokio::io::ReadBuf;
 use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
 
 use self::attempt::Attempt;
 pub use self::handover::{DialHold, is_dialling};
-use crate::core::{CoreHandle, LinkRecord, current_group};
-use crate::link_owner::{LinkOwner, opens_direct};
+use crate::group::current_group;
+use crate::limits;
+use crate::owner::{LinkOwner, opens_direct};
 use crate::reachable::requested_address;
-use crate::{limits, ring};
+use crate::registry::LinkRecord;
 
 /// The socket, on the driver of a data core or of the control core.
 enum LinkSocket {
@@ -221,7 +224,7 @@ impl LinkStream {
     /// Returns the bytes that the kernel has taken and not sent yet. Takes a system call.
     #[doc(hidden)]
     pub fn kernel_unsent_bytes(&self) -> usize {
-        crate::unsent::unsent_bytes(self.socket.options().as_fd())
+        unsent_bytes(self.socket.options().as_fd())
     }
 
     /// Lets the ring and the kernel each hold no more than about `bytes` unsent, where that is
@@ -335,11 +338,12 @@ mod tests {
     use std::time::Duration;
 
     use futures::io::AsyncWriteExt as _;
+    use rustbalance_runtime::limits::SOCKET_OUTGOING_BYTES_MAX;
+    use rustbalance_runtime::testing::on_ring;
+    use rustbalance_runtime::{sleep, timeout};
 
     use super::LinkStream;
-    use crate::limits::{LINK_UNSENT_BYTES_MAX, SOCKET_OUTGOING_BYTES_MAX};
-    use crate::testing::on_ring;
-    use crate::{sleep, timeout};
+    use crate::limits::LINK_UNSENT_BYTES_MAX;
 
     /// Proves that a link whose relay reads nothing takes few bytes, and goes on when it reads.
     #[test]
