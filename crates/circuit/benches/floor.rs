@@ -4,14 +4,13 @@
 //! `cargo bench -p rustbalance-circuit` prints the nanoseconds per byte of payload, for each back
 //! end, protocol, number of circuits and direction. A batch has 31 cells of each circuit.
 
-#![expect(clippy::disallowed_methods, reason = "a benchmark, in a crate without `types`")]
-
 use std::hint::black_box;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use criterion::Criterion;
 use rustbalance_circuit::cell::{CELL_BYTES, Cell};
 use rustbalance_circuit::crypto::{Backend, RelayLayer, Run, Tag, VirtualHop, open, seal};
+use rustbalance_types::clock;
 
 /// Bytes of payload in a full DATA cell of the virtual hop.
 const PAYLOAD_BYTES: usize = 498;
@@ -81,11 +80,11 @@ impl Circuits {
     fn time(&mut self, direction: Direction, bytes: u64) -> Duration {
         let batch_bytes = (self.cells.len() * PAYLOAD_BYTES) as u64;
         let batches = bytes.div_ceil(batch_bytes);
-        let start = Instant::now();
+        let start = clock::now();
         for _ in 0..batches {
             direction(black_box(self));
         }
-        start.elapsed().mul_f64(bytes as f64 / (batches * batch_bytes) as f64)
+        clock::since(start).mul_f64(bytes as f64 / (batches * batch_bytes) as f64)
     }
 }
 

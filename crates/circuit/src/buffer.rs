@@ -3,7 +3,9 @@
 //! A [`Buffer`] holds memory only while it is not empty, and wipes bytes once they are consumed.
 //! All buffers of one circuit engine take their vectors from the same [`Memory`].
 
-use crate::{copy, limits};
+use rustbalance_types::copy;
+
+use crate::limits;
 
 /// A FIFO queue of bytes.
 #[derive(Default)]

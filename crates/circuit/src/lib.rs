@@ -18,7 +18,6 @@ mod buffer;
 pub mod cell;
 mod circuit;
 mod congestion;
-pub mod copy;
 pub mod crypto;
 mod engine;
 mod event;

@@ -4,6 +4,8 @@
 //! room, the engine takes cells from the link's circuits round-robin, and encrypts them as one
 //! *batch*. A *writer* or *reader* is the caller that writes to a stream or reads from it.
 
+pub use rustbalance_types::limits::SHARED_BUFFER_BYTES_MAX;
+
 /// A circuit's *quantum* is the number of cells that it may add to a batch in one round-robin turn.
 /// This is the smallest quantum. With fewer cells, the vector (SIMD) code is poorly used.
 pub const QUANTUM_CELLS_MIN: usize = 8;
@@ -30,10 +32,6 @@ pub const CIRCUITS_TOGETHER_MAX: usize = 8;
 /// A write of at least this many cells may be *shared*: the circuit's queue keeps a reference to
 /// the writer's buffer. A smaller write is copied.
 pub(crate) const SHARED_CELLS_MIN: usize = 16;
-
-/// The largest buffer that a writer may share. Each shared write counts as this much of the
-/// engine's memory.
-pub const SHARED_BUFFER_BYTES_MAX: usize = 64 * 1024;
 
 /// Once a circuit's queue accounts for this much of the engine's memory, further writes are copied
 /// instead of shared.

@@ -6,8 +6,6 @@
 //!
 //! Only the time inside the engine counts, and only the bytes that a client has verified.
 
-#![expect(clippy::disallowed_methods, reason = "a benchmark, in a crate without `types`")]
-
 mod far_side;
 
 use std::time::{Duration, Instant};
@@ -15,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use rustbalance_types::clock;
 
 use self::far_side::{FarCircuit, HANDSHAKE_AT};
 use crate::cell::{self, COMMAND_AT, Cell};
@@ -86,13 +85,13 @@ pub fn measure(
     until: Instant,
 ) -> Result<Throughput, SpeedError> {
     let mut workload = Workload::new(backend, relays)?;
-    while Instant::now() < from {
+    while clock::now() < from {
         workload.round(&mut Throughput::default())?;
     }
     let mut total = Throughput::default();
     loop {
         workload.round(&mut total)?;
-        if Instant::now() >= until {
+        if clock::now() >= until {
             return Ok(total);
         }
     }
@@ -109,13 +108,13 @@ pub fn handshakes(backend: Backend, relays: u8) -> Option<Duration> {
     let mut time = Duration::ZERO;
     for _ in 0..relays {
         let mut request = Vec::new();
-        let start = Instant::now();
+        let start = clock::now();
         let handshake = Handshake::begin(HandshakeKind::Ntor, &keys, rng, &mut request).ok()?;
-        time += start.elapsed();
+        time += clock::since(start);
         let (reply, _) = handshake::answer_ntor(&onion_secret, &[2; 32], &request[HANDSHAKE_AT..])?;
-        let start = Instant::now();
+        let start = clock::now();
         handshake.finish(backend, &reply, 0).ok()?;
-        time += start.elapsed();
+        time += clock::since(start);
     }
     Some(time)
 }
@@ -149,13 +148,13 @@ impl Workload {
     /// Write to every stream, and deliver all cells.
     fn round(&mut self, total: &mut Throughput) -> Result<(), SpeedError> {
         let before = total.bytes;
-        let start = Instant::now();
+        let start = clock::now();
         self.write(start);
-        total.engine_time += start.elapsed();
+        total.engine_time += clock::since(start);
         while self.engine.has_cells(self.link) || !self.sendmes.is_empty() {
-            let start = Instant::now();
+            let start = clock::now();
             self.exchange(start)?;
-            total.engine_time += start.elapsed();
+            total.engine_time += clock::since(start);
             total.bytes += self.deliver()?;
         }
         if total.bytes == before { Err(SpeedError::Stalled) } else { Ok(()) }
@@ -204,7 +203,7 @@ impl Workload {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use rustbalance_types::clock;
 
     use super::{Backend, CIRCUITS, SpeedError, Throughput, WRITE_BYTES, Workload};
 
@@ -229,8 +228,8 @@ mod tests {
         ];
         for change in changes {
             let mut workload = Workload::new(Backend::detect(), 5).expect("circuits are built");
-            workload.write(Instant::now());
-            workload.exchange(Instant::now()).expect("no circuit closes");
+            workload.write(clock::now());
+            workload.exchange(clock::now()).expect("no circuit closes");
             change(&mut workload);
             assert_eq!(workload.deliver(), Err(SpeedError::WrongBytes));
         }

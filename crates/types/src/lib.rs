@@ -14,12 +14,14 @@
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
 //! | permissions in containers | [`trusted_group`], [`mounts`] |
 //! | time, locks | [`clock`], [`timers`], [`sync`] |
+//! | large slices | [`copy`] |
 
 pub mod allowance;
 pub mod bounded_file;
 pub mod circuit_number;
 pub mod clock;
 pub mod config_error;
+pub mod copy;
 pub mod counters;
 pub mod disk_space;
 pub mod file_version;

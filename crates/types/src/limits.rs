@@ -35,6 +35,10 @@ pub const DESCRIPTOR_LIFETIME_MINUTES: u16 = 180;
 /// that follows the loss of all published introduction points has a separate limit.
 pub const PUBLISH_ROUND_INTERVAL_SECONDS: u64 = 60;
 
+/// The largest buffer of received bytes that a backend's socket lends to a circuit without a copy.
+/// Each such write counts as this much of the circuit engine's memory.
+pub const SHARED_BUFFER_BYTES_MAX: usize = 64 * 1024;
+
 /// The buffer of each direction of a stream: two full TLS records' worth of cells.
 pub const RELAY_BUFFER_BYTES: usize = 32 * 1024;
 

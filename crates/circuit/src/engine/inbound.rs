@@ -8,6 +8,8 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use rustbalance_types::copy;
+
 use super::answers::remove_layers;
 use super::{Batch, Engine, client, mark_ended, wake_reader, wake_writer};
 use crate::buffer::wipe;
@@ -15,9 +17,9 @@ use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
 use crate::circuit::Slot;
 use crate::crypto::{self, Run, Tag};
 use crate::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
+use crate::limits;
 use crate::message::{self, Message, command, reason};
 use crate::stream::{Signal, Stream};
-use crate::{copy, limits};
 
 impl Engine {
     /// Handle cells that were received on a link. Cells of closed circuits are dropped.

@@ -4,13 +4,14 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rustbalance_types::copy;
 
 use super::{Engine, Timer, client, set_pacing_timer};
 use crate::circuit::Slot;
 use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
+use crate::limits;
 use crate::message::{DATA_BYTES_MAX, Message, command, reason};
 use crate::stream::{Allowance, Stream};
-use crate::{copy, limits};
 
 /// The error of a stream that the caller has ended.
 const ENDED_LOCALLY: StreamError = StreamError::Closed(CloseCause::Local);

@@ -5,10 +5,10 @@
 //! swapped. No key here is secret.
 
 use std::slice;
-use std::time::Instant;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::clock;
 
 use super::{BATCH_CELLS, PERIOD_BYTES};
 use crate::cell::{self, BODY_AT, Cell};
@@ -50,7 +50,7 @@ impl FarCircuit {
         backend: Backend,
         relay_count: u8,
     ) -> Option<(FarCircuit, StreamKey)> {
-        let now = Instant::now();
+        let now = clock::now();
         let next_cell = |engine: &mut Engine| {
             let mut cells = Vec::new();
             engine.transmit(link, &mut cells, 1, now);

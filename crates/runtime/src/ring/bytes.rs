@@ -17,7 +17,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf as _, Bytes};
-use rustbalance_circuit::copy;
+use rustbalance_types::copy;
 
 use super::pool;
 use crate::limits;

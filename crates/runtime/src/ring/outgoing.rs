@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use rustbalance_circuit::copy;
+use rustbalance_types::copy;
 
 use super::pool;
 use crate::limits;

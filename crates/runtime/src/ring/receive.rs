@@ -97,7 +97,7 @@ fn next_piece(state: &mut SocketState) -> Vec<u8> {
         previous_at.is_some_and(|at| now < at + Duration::from_millis(limits::PIECE_QUICK_MS));
     pool::take(match is_quick && !overload::is_scarce() {
         true if state.takes_pieces => limits::LINK_PIECE_BYTES_MAX,
-        true => rustbalance_circuit::limits::SHARED_BUFFER_BYTES_MAX,
+        true => limits::SHARED_BUFFER_BYTES_MAX,
         false => limits::RING_BUFFER_BYTES,
     })
 }

@@ -9,6 +9,7 @@
 pub const PIECE_BYTES: usize = 2048;
 
 /// Append `from` to `to`, as [`Vec::extend_from_slice`] does, but piece by piece.
+#[inline]
 pub fn append(to: &mut Vec<u8>, from: &[u8]) {
     to.reserve(from.len());
     from.chunks(PIECE_BYTES).for_each(|piece| to.extend_from_slice(piece));
@@ -16,6 +17,7 @@ pub fn append(to: &mut Vec<u8>, from: &[u8]) {
 
 /// Copy the start of `from` to the start of `to`, as many bytes as the shorter slice has, and
 /// return how many.
+#[inline]
 pub fn fill(to: &mut [u8], from: &[u8]) -> usize {
     let length = to.len().min(from.len());
     let pieces = to[..length].chunks_mut(PIECE_BYTES).zip(from[..length].chunks(PIECE_BYTES));
