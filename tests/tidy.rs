@@ -17,6 +17,8 @@ mod documents;
 mod errors;
 #[path = "tidy/extensions.rs"]
 mod extensions;
+#[path = "tidy/habits.rs"]
+mod habits;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/locks.rs"]
@@ -78,6 +80,11 @@ fn files_have_a_doc_and_are_of_a_size_to_read() {
 #[test]
 fn banned_words_have_a_replacement() {
     expect_none("words", words::check(&Tree::of_this_repository()));
+}
+
+#[test]
+fn the_products_code_has_no_habit_that_stops_a_reader() {
+    expect_none("habits", habits::check(&Tree::of_this_repository()));
 }
 
 #[test]
