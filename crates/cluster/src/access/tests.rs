@@ -1,4 +1,5 @@
-//! The table "Who may send what" of `docs/cluster.md`, cell by cell, between machines on loopback.
+//! The table "Who may send what" of `docs/reference/cluster.md`, cell by cell, between machines on
+//! loopback.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,7 +153,7 @@ fn membership(doors: Vec<PeerEndpoint>) -> StoredMembership {
 
 /// The rows of the manual's table: the messages, and for each sender whether they have an effect.
 fn documented_rows() -> Vec<(String, Vec<bool>)> {
-    let path = rustbalance_types::testing::repository().join("docs/cluster.md");
+    let path = rustbalance_types::testing::repository().join("docs/reference/cluster.md");
     let text = std::fs::read_to_string(path).expect("the manual is in the repository");
     let header = format!("| message | effect | {} |", SENDERS.join(" | "));
     let lines = text.lines().skip_while(|line| *line != header).skip(2);

@@ -140,7 +140,7 @@ impl TestVault {
 
     /// Sends a message to `receiver`, and lets `receiver` call this vault back. Returns whether
     /// `receiver` has acted on the message. `row` selects the message: it names a row of the table
-    /// "Who may send what" in `docs/cluster.md`.
+    /// "Who may send what" in `docs/reference/cluster.md`.
     pub(crate) async fn has_effect(&self, row: &str, receiver: &TestVault) -> bool {
         let at_ms = receiver.vault.state().timestamp().max(clock::unix_ms()) + 1;
         // A client name or machine key that the receiver can learn only from this message.
