@@ -7,7 +7,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use support::program::{NO_NETWORK, Place};
+use support::program::{NO_NETWORK, Place, without_connections};
 
 /// The start of a right configuration; what is wrong goes in place of a line, or after it.
 const SERVICE: &str = "state_dir = \"state\"
@@ -399,7 +399,8 @@ fn the_command_lines_own_state_directory_is_held_to_the_same() {
 fn more_instances_than_cores_are_only_warned_of() {
     let place = place();
     place.configure(&format!("{SERVICE}[turbo]\ninstances = 256\n{NO_NETWORK}"));
-    let check = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
+    let check = ["check", "--config", "rustbalance.toml"];
+    let check = without_connections(|| place.rustbalance(&check));
     assert_eq!(check.code, 0, "{}", check.err);
     assert_says(&check.err, &["rustbalance.toml", "warning", "turbo.instances", "256 instances"]);
 }

@@ -12,7 +12,7 @@ mod protections;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::process::Command;
 
-use support::program::{Answer, NO_NETWORK, Place};
+use support::program::{Answer, NO_NETWORK, Place, without_connections};
 
 /// The least that a service has.
 const SERVICE: &str = "HiddenServiceDir site\nHiddenServicePort 80\n";
@@ -90,7 +90,8 @@ fn follow(place: &Place, printed: &str) -> Answer {
         assert!(output.status.success(), "{command}: {output:?}");
     }
     write(place, "etc/rustbalance.toml", format!("{printed}{NO_NETWORK}"));
-    place.rustbalance(&["check", "--config", "etc/rustbalance.toml", "--state-dir", "state"])
+    let check = ["check", "--config", "etc/rustbalance.toml", "--state-dir", "state"];
+    without_connections(|| place.rustbalance(&check))
 }
 
 #[test]
@@ -136,6 +137,18 @@ fn every_line_of_a_service_has_its_key_and_its_comment_and_the_result_is_accepte
     directory(&place, "etc");
     let checked = follow(&place, &said.out);
     assert_eq!((checked.code, said.err.as_str()), (0, ""), "{checked:?}");
+}
+
+#[test]
+fn check_in_these_tests_reaches_no_backend() {
+    let place = place();
+    let backend = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let address = backend.local_addr().expect("it is bound");
+    let said = import(&place, format!("HiddenServiceDir site\nHiddenServicePort 80 {address}\n"));
+    directory(&place, "etc");
+    let checked = follow(&place, &said.out);
+    let warning = format!("cannot connect to the backend {address}");
+    assert!(checked.code == 0 && checked.err.contains(&warning), "{checked:?}");
 }
 
 #[test]

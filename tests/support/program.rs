@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use rustbalance_lab::wait_until;
+use seccompiler::TargetArch;
 
 /// `[arti]` tables with which nothing leaves this machine, and nothing is found on it.
 pub const NO_NETWORK: &str = "\
@@ -96,4 +97,25 @@ impl Place {
         let code = status.code().unwrap_or_else(|| panic!("{arguments:?}: {status}\n{err}"));
         Answer { code, out, err }
     }
+}
+
+/// Runs `work` on a thread on which `connect(2)` is refused, also in the programs that it starts.
+///
+/// `check` connects to each local backend. A test needs this where its configuration names a port
+/// or a socket that the test has not set up, and at which another program may listen.
+pub fn without_connections<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let filters = serde_json::json!({ "refuse": {
+        "match_action": { "errno": nix::libc::ECONNREFUSED },
+        "mismatch_action": "allow",
+        "filter": [{ "syscall": "connect" }],
+    }});
+    let arch = TargetArch::try_from(std::env::consts::ARCH).expect("it has a table of calls");
+    let filters = seccompiler::compile_from_json(filters.to_string().as_bytes(), arch);
+    let filters = filters.expect("the filter is valid");
+    let filtered = || {
+        seccompiler::apply_filter(&filters["refuse"]).expect("the kernel takes the filter");
+        work()
+    };
+    let ended = std::thread::scope(|scope| scope.spawn(filtered).join());
+    ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -28,7 +28,7 @@ use rustbalance_types::whole_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use support::program::{Answer, NO_NETWORK, Place};
+use support::program::{Answer, NO_NETWORK, Place, without_connections};
 
 /// The address that the lists name.
 const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
@@ -116,8 +116,8 @@ fn configure(place: &Place, mut config: Value) {
 /// Why `check` refuses a configuration, if it does.
 fn refusal(place: &Place, config: Value) -> Option<String> {
     configure(place, config);
-    let checked = place.command(&["check", "--config", "rustbalance.toml"]).output();
-    let checked = checked.expect("the binary was built");
+    let mut check = place.command(&["check", "--config", "rustbalance.toml"]);
+    let checked = without_connections(|| check.output()).expect("the binary was built");
     (!checked.status.success()).then(|| String::from_utf8_lossy(&checked.stderr).into_owned())
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use support::program::{NO_NETWORK, Place};
+use support::program::{NO_NETWORK, Place, without_connections};
 
 use super::{SERVICE, directory, follow, import, place, tables, tor, write};
 
@@ -172,7 +172,8 @@ fn compare(place: &Place, torrc: &str) -> usize {
     assert_same_as_dump(&found, &dump);
     assert_eq!(found, tables(place, &dump), "{dump}");
     write(place, "etc/rustbalance.toml", format!("{}{NO_NETWORK}", said.out));
-    let checked = place.rustbalance(&["check", "--config", "etc/rustbalance.toml"]);
+    let check = ["check", "--config", "etc/rustbalance.toml"];
+    let checked = without_connections(|| place.rustbalance(&check));
     assert_eq!(checked.code, 0, "{said:?}{checked:?}");
     2
 }
