@@ -328,12 +328,12 @@ mod tests {
         std::fs::write(odd.join("service/ob_config"), ob_config(MASTER)).expect("a file");
         let file = root.path().join("torrc");
         std::fs::write(&file, torrc(&odd).text().expect("a torrc")).expect("a file");
-        let tor = std::process::Command::new("tor")
+        let tor = crate::find_program(Path::new("tor")).expect("scripts/setup installs tor");
+        let tor = std::process::Command::new(tor)
             .args(["--defaults-torrc", "/dev/null", "--verify-config", "-f"])
             .arg(&file)
-            .output();
-        // Without tor there is nothing to test.
-        let Ok(tor) = tor else { return };
+            .output()
+            .expect("tor can be started");
         let said = String::from_utf8_lossy(&tor.stdout);
         assert!(tor.status.success(), "{said}");
         assert!(!said.contains("[warn]") || said.contains("running Tor as root"), "{said}");

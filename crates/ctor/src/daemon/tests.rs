@@ -1,6 +1,6 @@
 //! A real tor without a network: started, killed, started again, given other services, ended.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -16,16 +16,15 @@ const MASTER: &str = "4a2zwxetkje5lwvahfv75arzrctn6bznkwmosvfyobmyv2fc3idbpwyd.o
 /// Longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The first daemon, below this directory; `None` on a machine without tor.
-fn settings(root: &Path, extra: &str) -> Option<DaemonSettings> {
-    let places = ["/usr/bin/tor", "/usr/sbin/tor", "/usr/local/bin/tor"];
-    Some(DaemonSettings {
+/// The first daemon, below this directory.
+fn settings(root: &Path, extra: &str) -> DaemonSettings {
+    DaemonSettings {
         number: 1,
-        binary: places.iter().map(PathBuf::from).find(|path| path.is_file())?,
+        binary: crate::find_program(Path::new("tor")).expect("scripts/setup installs tor"),
         directory: root.join("1"),
         cpu: None,
         extra: format!("DisableNetwork 1\n{extra}"),
-    })
+    }
 }
 
 /// A service of this name.
@@ -79,7 +78,7 @@ fn process_of(torrc: &Path) -> Option<Pid> {
 #[tokio::test]
 async fn a_daemon_that_is_killed_comes_back_and_one_that_is_told_to_stop_ends() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let Some(settings) = settings(root.path(), "") else { return };
+    let settings = settings(root.path(), "");
     let torrc = settings.directory.join("torrc");
     let (services, seen) = watch::channel(vec![carried(&settings, "a")]);
     let (hear, mut heard) = mpsc::channel(1000);
@@ -128,7 +127,7 @@ async fn a_daemon_that_is_killed_comes_back_and_one_that_is_told_to_stop_ends() 
 #[tokio::test]
 async fn a_daemon_that_refuses_its_configuration_says_why() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let Some(settings) = settings(root.path(), "NoSuchOption 1") else { return };
+    let settings = settings(root.path(), "NoSuchOption 1");
     let (_services, seen) = watch::channel(vec![carried(&settings, "a")]);
     let (hear, mut heard) = mpsc::channel(1000);
     let (_close, closes) = mpsc::channel(10);
@@ -148,7 +147,7 @@ async fn a_daemon_that_refuses_its_configuration_says_why() {
 #[tokio::test]
 async fn a_daemon_waits_until_the_one_before_it_has_left_its_directory() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let Some(settings) = settings(root.path(), "") else { return };
+    let settings = settings(root.path(), "");
     let (_services, seen) = watch::channel(vec![carried(&settings, "a")]);
     let start = || {
         let ((hear, heard), (stop, stopped)) = (mpsc::channel(1000), oneshot::channel::<()>());
