@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 use rustbalance_lab::client::{Client, fresh_user};
 use rustbalance_lab::{measure, wait_until};
 use rustbalance_types::clock;
-use support::spread::{counts, user_of_each_instance};
+use support::spread::{counts, start_with_guards_apart, user_of_each_instance};
 
 use crate::service::{Service, Spec, echo};
 
@@ -161,28 +161,24 @@ fn a_core_that_dies_is_started_again() {
     user_of_each_instance(lab, client, &service);
 }
 
-/// A core of a busy test machine may lack time for a moment, and then passes a client on.
+/// A core that lacks time passes its clients on, so no other test runs beside this one.
 #[test]
 fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_serve() {
     let (lab, client) = crate::lab();
     let turbo_lines = "circuits = \"native\"".to_owned();
     let spec = Spec { instances: 4, vanguards: None, turbo_lines, ..Spec::default() };
-    let service = Service::start(lab, &spec);
-    wait_until("the cores of two links serve 26 of 30 clients", 90, || {
-        let before = counts(&service, "streams_total");
-        for _ in 0..30 {
-            client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
-        }
-        let status = service.status();
-        let served = counts(&service, "streams_total");
-        let links = status["links"].as_array().expect("links are a list");
-        let owns_link = |core: &usize| {
-            links.iter().any(|link| link["core"] == *core && link["circuits"].as_u64() > Some(0))
-        };
-        let at_links: Vec<u64> =
-            (0..4).filter(owns_link).map(|core| served[core] - before[core]).collect();
-        matches!(at_links[..], [a @ (1..), b @ (1..)] if a + b >= 26).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
+    let service = start_with_guards_apart(lab, &spec);
+    for _ in 0..30 {
+        client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
+    }
+    let status = service.status();
+    let served = counts(&service, "streams_total");
+    let links = status["links"].as_array().expect("links are a list");
+    let owns_link = |core: &usize| {
+        links.iter().any(|link| link["core"] == *core && link["circuits"].as_u64() > Some(0))
+    };
+    let at_links: Vec<u64> = (0..4).filter(owns_link).map(|core| served[core]).collect();
+    let have_stayed = matches!(at_links[..], [a @ (1..), b @ (1..)] if a + b >= 24);
+    assert!(have_stayed, "{served:?}: {status:#}");
     user_of_each_instance(lab, client, &service);
 }

@@ -7,6 +7,7 @@ use std::io::{Read as _, Write as _};
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Lab, measure, wait_until};
 use serde_json::Value;
+use support::spread::start_with_guards_apart;
 
 use crate::service::{Service, Spec, echo, sum_of_instances};
 
@@ -25,21 +26,12 @@ fn instances(status: &Value) -> impl Iterator<Item = &Value> {
     status["instances"].as_array().expect("instances are a list").iter()
 }
 
-/// Every relay of the lab is a fallback directory, so a link that is older than the choice of the
-/// guards may turn out to lead to one, on the core of the other guard's link.
-fn guards_share_a_core(service: &Service) -> bool {
-    let status = service.status();
-    let links = status["links"].as_array().expect("links are a list");
-    let in_use = links.iter().filter(|link| link["circuits"].as_u64() > Some(0));
-    matches!(in_use.collect::<Vec<_>>()[..], [first, second] if first["core"] == second["core"])
-}
-
 #[test]
 fn two_hundred_fresh_circuits_none_fails_and_both_instances_serve() {
     let (lab, client) = crate::lab();
     let root = tempfile::tempdir().expect("a temporary directory can be made");
     let (tcp, _, hashes) = nginx(lab, root.path(), &[1024]);
-    let service = Service::start(lab, &Spec { backends: vec![tcp], ..Spec::default() });
+    let service = start_with_guards_apart(lab, &Spec { backends: vec![tcp], ..Spec::default() });
     let failed: Vec<String> = std::thread::scope(|scope| {
         let fetch = |_| {
             let (onion, hash) = (&service.onion, &hashes[0]);
@@ -65,14 +57,8 @@ fn two_hundred_fresh_circuits_none_fails_and_both_instances_serve() {
     assert_eq!(served.iter().sum::<u64>(), 200, "{status:#}");
     // A client comes over circuits of its own, or there would be fewer rendezvous.
     assert!(sum_of_instances(&status, "rendezvous_total") >= 200, "{status:#}");
-    if guards_share_a_core(&service) {
-        rustbalance_lab::skipped_in_part(
-            "the instances' shares: both guards' links are on one core",
-        );
-    } else {
-        let is_fair = served.iter().all(|share| (50..=150).contains(share));
-        assert!(is_fair, "each serves 25 to 75 %: {served:?}");
-    }
+    let is_fair = served.iter().all(|share| (50..=150).contains(share));
+    assert!(is_fair, "each serves 25 to 75 %: {served:?}");
     assert!(
         status["summary"]
             .as_str()

@@ -1,5 +1,6 @@
 //! Gets clients onto every instance. At rest only the cores that own a guard's link serve clients.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -7,10 +8,28 @@ use rustbalance_lab::client::{Client, fresh_user};
 use rustbalance_lab::{Lab, wait_until};
 
 use crate::introducer::{Introducer, Meeting};
-use crate::service::Service;
+use crate::service::{Service, Spec};
 
 /// Clients before the load begins: one of two guards gets none of them once in 32,768 times.
 const CLIENTS_AT_REST: usize = 16;
+
+/// The most starts that [`start_with_guards_apart`] makes.
+const STARTS_MAX: usize = 8;
+
+/// Starts a service whose two guards' links are on different cores, as on the public network.
+///
+/// In the lab every relay is a fallback directory. So a link of the bootstrap may turn out to lead
+/// to a guard, on the core of the other guard's link. A new service then takes that one's place.
+pub fn start_with_guards_apart(lab: &Lab, spec: &Spec) -> Service {
+    let has_guards_apart = |service: &Service| {
+        let status = service.status();
+        let links = status["links"].as_array().expect("links are a list");
+        let to_guards = links.iter().filter(|link| link["purpose"] == "guard");
+        to_guards.filter_map(|link| link["core"].as_u64()).collect::<BTreeSet<_>>().len() > 1
+    };
+    let mut services = (0..STARTS_MAX).map(|_| Service::start(lab, spec));
+    services.find(has_guards_apart).expect("the guards' links get different cores at some start")
+}
 
 /// Returns a count of each instance.
 pub fn counts(service: &Service, name: &str) -> Vec<u64> {
