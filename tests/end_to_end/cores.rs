@@ -141,17 +141,16 @@ fn a_core_that_dies_is_started_again() {
         clock::since(died)
     );
     assert!(service.log().contains("the core died"), "{}", service.log());
-    // Its links ended with it, and with them circuits of the other instance: these are made again,
-    // and until then a client may get no answer.
-    let mut in_a_row = 0;
-    wait_until("clients are served", 90, || {
-        in_a_row = match client.fetch_fresh(&service.onion, 80, "/") {
-            Ok(_) => in_a_row + 1,
-            Err(_) => 0,
-        };
-        (in_a_row == 5).then_some(())
+    // Its links ended with it, and with them the circuits of some points of the other instance.
+    let survivor = || service.service_status()["instances"][0].clone();
+    wait_until("the other instance's points", 60, || {
+        (survivor()["intro_points"] == 3).then_some(())
     })
-    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", survivor(), service.log()));
+    for _ in 0..5 {
+        let page = client.fetch_fresh(&service.onion, 80, "/");
+        page.unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()));
+    }
     wait_until("new points", 60, || {
         let one = instance();
         (one["state"] == "serving" && one["intro_points"] == 3).then_some(())
