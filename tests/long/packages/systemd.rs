@@ -100,12 +100,6 @@ fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes(
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let client = lab.client("upgrades").expect("a client starts");
     let guest = &mut installed(&lab, &["rustbalance"]);
-    // Emulated on a busy host, the control core can stay away for longer than the watchdog allows.
-    guest.does(
-        r"printf '[Service]\nWatchdogSec=600\n' |
-        install -D -m 644 /dev/stdin /run/systemd/system/rustbalance.service.d/slow.conf
-        systemctl daemon-reload",
-    );
     guest.does("systemctl start rustbalance");
     let onion = status(guest, "rustbalance")["services"][0]["onion"].take();
     let onion = onion.as_str().expect("a service has an address");
@@ -119,7 +113,7 @@ fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes(
     guest.does("runuser -u rustbalance -- rustbalance upgrade");
     guest.does("systemctl kill --signal=KILL --kill-whom=main rustbalance");
     guest.wait_for("systemctl show rustbalance --property=NRestarts | grep =1");
-    guest.does("systemctl start rustbalance");
+    guest.does("systemctl start rustbalance; ! journalctl -u rustbalance | grep -i 'watchdog t'");
 
     // A process that systemd has started itself.
     let after_crash = lab.client("after-crash").expect("a client starts");
