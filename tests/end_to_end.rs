@@ -122,7 +122,7 @@ fn lab() -> &'static (Lab, Client) {
     })
 }
 
-/// What that client says of its requests.
+/// What that client says of its requests. Other processes share the lab, but not this file.
 fn client_log(lab: &Lab) -> PathBuf {
-    lab.dir().join("client-of-the-tests.log")
+    lab.dir().join(format!("client-of-the-tests-{}.log", std::process::id()))
 }

@@ -32,6 +32,8 @@ fn nodes_serve_one_address_and_one_of_them_publishes_whichever_dies() {
         others.all(is_ready).then_some(())
     });
     aggregated(&nodes, 3);
+    // Otherwise a relay may go on acknowledging introductions for a point that has closed.
+    let _stirring = client.stirring(lab.relays()).expect("tor answers");
     (0..10).for_each(|_| fetch(client, &nodes));
 
     let first = publisher_of(&nodes, 9);
@@ -47,7 +49,6 @@ fn nodes_serve_one_address_and_one_of_them_publishes_whichever_dies() {
     let newcomer = lab.client("after-a-death").expect("a client starts");
     (0..5).for_each(|_| fetch(&newcomer, &nodes));
     // This one knows the points of the dead node as well, and may lose time with them.
-    let _stirring = client.stirring(lab.relays()).expect("tor answers");
     let again = served_again(client, &nodes[0].service, 180);
     println!("a client with an older descriptor is served again after {again:?}");
 

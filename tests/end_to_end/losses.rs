@@ -3,27 +3,27 @@
 
 use rustbalance_lab::Lab;
 
-use crate::recovery::Fetched;
+use crate::recovery::{Fetched, TORS_PATIENCE};
 use crate::service::Service;
 use crate::upgrading::GIVEN_UP;
 
 /// So many requests are served meanwhile, at least.
 const REQUESTS_MIN: usize = 3;
 
-/// What the client of all tests has written to its log so far.
+/// What the client of this process has written to its log so far.
 fn said(lab: &Lab) -> String {
     std::fs::read_to_string(crate::client_log(lab)).expect("the client has written it")
 }
 
 /// Proves that no request to a service fails while `change` has it change its points. One whose
 /// introduction is lost, since its point closes just then, takes half a minute: the client makes
-/// another one after three times its circuit build time-out.
+/// another one after three times its circuit build time-out. That may happen to one request twice.
 pub fn loses_no_request(service: &Service, change: impl FnOnce()) {
     let (lab, client) = crate::lab();
     // A point that goes on to acknowledge introductions could take the next one as well.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
     let before = said(lab).len();
-    let ((), fetched) = Fetched::during(client, &service.onion, change);
+    let ((), fetched) = Fetched::during_with(client, &service.onion, TORS_PATIENCE, change);
     let said = said(lab).split_off(before);
     let given_up = said.matches(GIVEN_UP).count();
     assert_eq!(
