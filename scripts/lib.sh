@@ -220,9 +220,8 @@ counted() {
 }
 
 # without_warnings COMMAND...: of cargo; fails also where it has a warning for one of our packages,
-# by the compiler or a lint, now or when it compiled that. The lints themselves stand in Cargo.toml,
-# as warnings: were they errors there, a newer compiler's new warning would stop people who only want
-# to use the program; and flags for the compiler would have all dependencies built once more.
+# by the compiler or a lint, now or when it compiled that. Cargo.toml names the lints, and
+# .cargo/config.toml makes warnings of them all. A flag such as `-D warnings` would need a second build.
 without_warnings() {
     "$@" 2>&1 | awk '{ print; fflush() } /^warning: .* generated [0-9]+ warning/ { found = 1 }
         END { if (found) { print "error: warnings count as errors here"; exit 1 } }'
