@@ -11,12 +11,13 @@ readonly PACKAGES_TO_BUILD=(build-essential pkg-config)
 readonly PACKAGES_TO_RUN=(tor nginx-light curl iproute2 systemd)
 readonly PACKAGES_OF_PEERS=(haproxy onionbalance age gdb libnginx-mod-stream faketime strace librsvg2-bin
     openssl python3-prometheus-client python3-stem python3-txtorcon)
-# They look at scripts and packages, and at examples for containers by schemas from PyPI.
-readonly PACKAGES_OF_CHECKS=(shellcheck lintian python3-venv)
+# They look at scripts, and at examples for containers by schemas from PyPI.
+readonly PACKAGES_OF_CHECKS=(shellcheck python3-venv)
 readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
 readonly PACKAGES_OF_BROWSER=(chromium nodejs npm)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
-readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs socat)
+readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs socat
+    lintian)
 # Programs that the long tests run on the control port. nyx runs in tmux, and pip compiles parts of
 # Tahoe-LAFS.
 readonly PACKAGES_OF_CONTROLLERS=(onionshare-cli litecoind nyx tmux python3-dev golang-go
@@ -227,26 +228,59 @@ without_warnings() {
         END { if (found) { print "error: warnings count as errors here"; exit 1 } }'
 }
 
-# --- Packages (Debian and its kin) --------------------------------------------------------------
+# --- Packages, by Debian's names ----------------------------------------------------------------
+
+# has_programs_of PACKAGE: whether what we use of that package is there, on a system without dpkg.
+has_programs_of() {
+    local program=$1 module=${1#python3-}
+    case $1 in
+        build-essential) program=cc ;;
+        binutils) program=readelf ;;
+        e2fsprogs) program=mke2fs ;;
+        golang-go) program=go ;;
+        iproute2) program=ip ;;
+        librsvg2-bin) program=rsvg-convert ;;
+        nftables) program=nft ;;
+        nginx-light) program=nginx ;;
+        nodejs) program=node ;;
+        prometheus) program=promtool ;;
+        python3-dev) program=python3-config ;;
+        qemu-system-x86) program=qemu-system-x86_64 ;;
+        systemd) program=systemd-analyze ;;
+        libnginx-mod-stream)
+            [[ -e /usr/lib/nginx/modules/ngx_stream_module.so ]]
+            return
+            ;;
+        python3-*)
+            /usr/bin/python3 -c "import ${module//-/_}" 2>/dev/null
+            return
+            ;;
+    esac
+    command -v "$program" >/dev/null
+}
 
 # NodeSource's package nodejs has npm in it, and cannot be beside Debian's npm.
 is_installed() {
-    if [[ $1 == npm ]] && command -v npm >/dev/null; then return 0; fi
-    [[ "$(dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null)" == installed ]]
+    if [[ $1 == npm ]] || ! command -v dpkg-query >/dev/null; then
+        has_programs_of "$1"
+    else
+        [[ "$(dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null)" == installed ]]
+    fi
 }
 
 # ensure_packages PACKAGE...: installs what is missing; does nothing, and needs no rights, when
 # nothing is.
 ensure_packages() {
     local missing=() package sudo=()
-    if ! command -v dpkg-query >/dev/null; then
-        complain "this is no Debian: install these yourself, then run me again: $*"
-        return 1
-    fi
     for package in "$@"; do
         is_installed "$package" || missing+=("$package")
     done
     ((${#missing[@]} > 0)) || return 0
+    if ! command -v dpkg-query >/dev/null; then
+        complain "this is no Debian: install what Debian has in these packages, then run me again:" \
+            "${missing[*]}"
+        return 1
+    fi
     if ((EUID != 0)); then
         if ! command -v sudo >/dev/null; then
             complain "missing packages: ${missing[*]}"

@@ -198,6 +198,25 @@ fn a_check_of_advisories_without_their_database_says_that_it_has_skipped() {
     assert!(passes && output.starts_with("no advisory was checked, because "), "{output}");
 }
 
+/// Asks for the packages of `scripts/test`, with a PATH that has this machine's programs but no
+/// dpkg.
+#[test]
+fn without_dpkg_the_programs_suffice_and_only_missing_ones_are_named() {
+    let directory = Directory::new("no-dpkg");
+    let link = r#"mkdir bin
+        for folder in ${PATH//:/ }; do ln -s "$folder"/* bin/ 2>/dev/null || true; done
+        rm --force bin/dpkg* bin/apt* bin/sudo"#;
+    let (is_made, said) = bash(directory.path(), link);
+    assert!(is_made, "{said}");
+    let ensure = r#"PATH=$PWD/bin
+        ensure_packages "${PACKAGES_TO_BUILD[@]}" "${PACKAGES_TO_RUN[@]}" \
+            "${PACKAGES_OF_PEERS[@]}" "${PACKAGES_OF_CHECKS[@]}""#;
+    assert_eq!(bash(directory.path(), ensure), (true, String::new()));
+    std::fs::remove_file(directory.path().join("bin/ip")).expect("it was linked");
+    let (passes, said) = bash(directory.path(), ensure);
+    assert!(!passes && said.ends_with("again: iproute2\n"), "{said}");
+}
+
 /// Files below `directory` that a shell runs, by their first line, and what they read in.
 fn shell_scripts(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory).expect("it is readable").flatten() {
