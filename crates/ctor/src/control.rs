@@ -101,9 +101,8 @@ impl Control {
     /// its cookie yet, so the caller should retry.
     pub async fn connect(path: &Path, cookie: &Path) -> Result<Control, ControlError> {
         let failed =
-            |action, source| ControlError::Socket { action, path: path.to_owned(), source };
-        let socket =
-            UnixStream::connect(path).await.map_err(|error| failed("connect to", error))?;
+            |source| ControlError::Socket { action: "connect to", path: path.to_owned(), source };
+        let socket = UnixStream::connect(path).await.map_err(failed)?;
         let mut control = Control { stream: ControlStream::new(BufReader::new(socket)) };
         let bytes = bounded_file::read(cookie, limits::LINE_FILE_BYTES_MAX).map(Zeroizing::new);
         let bytes = bytes.ok().filter(|bytes| bytes.len() == COOKIE_BYTES);
@@ -192,12 +191,8 @@ impl<S: AsyncBufRead + AsyncWrite + Unpin> ControlStream<S> {
     async fn read_reply_line(&mut self) -> Result<ReplyLine, ControlError> {
         let line = self.read_line().await?;
         self.note_event(&line);
-        let Some((code, rest)) = line.split_at_checked(3) else {
-            return Err(ControlError::Malformed);
-        };
-        let Some((separator, text)) = rest.split_at_checked(1) else {
-            return Err(ControlError::Malformed);
-        };
+        let (code, rest) = line.split_at_checked(3).ok_or(ControlError::Malformed)?;
+        let (separator, text) = rest.split_at_checked(1).ok_or(ControlError::Malformed)?;
         let mut text = text.to_owned();
         if separator == "+" {
             loop {
@@ -232,10 +227,8 @@ impl<S: AsyncBufRead + AsyncWrite + Unpin> ControlStream<S> {
 
 /// Escapes the control characters in a text from the daemon, so that it can be logged as one line.
 fn printable(text: &str) -> String {
-    let escaped = |character: char| match character.is_control() {
-        true => character.escape_default().to_string(),
-        false => character.to_string(),
-    };
+    let escaped =
+        |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
     text.chars().map(escaped).collect()
 }
 

@@ -17,10 +17,13 @@
 //! In an *upgrade*, a new RustBalance process takes over while the old one still runs. The new
 //! process starts its daemon only after the old process has ended its own.
 
+use std::convert::Infallible;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustbalance_types::bounded_file::read_text;
@@ -205,7 +208,7 @@ pub async fn run(
     let mut back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
     loop {
         let started = clock::now();
-        let failure = run_once(
+        let outcome = run_once(
             settings,
             &mut service_updates,
             &mut close_requests,
@@ -213,7 +216,7 @@ pub async fn run(
             stop.as_mut(),
         )
         .await;
-        let Some(error) = failure else { return };
+        let Err(error) = outcome else { return };
         if clock::since(started) >= Duration::from_secs(limits::CTOR_RAN_WELL_SECONDS) {
             back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
         }
@@ -251,150 +254,95 @@ async fn lock_directory(
     }
 }
 
-/// Writes the daemon's files, and runs one tor process until it ends. Returns why it ended, or
-/// `None` if `stop` ended it.
+/// Writes the daemon's files, and runs one tor process until it ends. Fails unless `stop` has
+/// ended the process.
 async fn run_once(
     settings: &DaemonSettings,
     service_updates: &mut watch::Receiver<Vec<Carried>>,
     close_requests: &mut mpsc::Receiver<Close>,
     report: &mut impl FnMut(DaemonReport<'_>),
     stop: impl Future<Output = ()>,
-) -> Option<DaemonError> {
+) -> Result<(), DaemonError> {
     let services = service_updates.borrow_and_update().clone();
-    let started = write_files(settings, &services).and_then(|torrc| {
-        let binary = &settings.binary;
-        let failed = |source| DaemonError::Start { binary: binary.clone(), source };
-        Process::start(settings.number, binary, &torrc, settings.cpu).map_err(failed)
-    });
-    let mut process = match started {
-        Ok(process) => process,
-        Err(error) => return Some(error),
-    };
+    let torrc = write_files(settings, &services)?;
+    let mut process = Process::start(settings.number, &settings.binary, &torrc, settings.cpu)
+        .map_err(|source| DaemonError::Start { binary: settings.binary.clone(), source })?;
     // Drop the queued requests: their circuits ended with the previous tor process.
     while close_requests.try_recv().is_ok() {}
-    let end = {
-        // The daemon is *up* once its control port has answered.
-        let (up_sender, is_up) = watch::channel(false);
-        let polling =
-            poll_control(settings, services, service_updates, close_requests, report, up_sender);
-        let mut polling = std::pin::pin!(polling);
-        let mut stop = std::pin::pin!(stop);
-        loop {
-            process.is_up = *is_up.borrow();
-            tokio::select! {
-                ended = process.run() => break DaemonEnd::Process(ended),
-                error = polling.as_mut() => break DaemonEnd::Control(error),
-                () = stop.as_mut() => break DaemonEnd::Stopped,
-                // Wakes the loop to update `process.is_up`. From then on, tor's warnings no longer
-                // count as configuration problems.
-                () = wait_until_up(&is_up), if !process.is_up => {}
-            }
-        }
-    };
-    let failure = match end {
-        DaemonEnd::Stopped => None,
-        DaemonEnd::Process(ended) => Some(ended_error(ended, &mut process)),
-        DaemonEnd::Control(error) => {
+    let is_up = Arc::clone(&process.is_up);
+    let polling = poll_control(settings, services, service_updates, close_requests, report, &is_up);
+    let outcome = tokio::select! {
+        ended = process.run() => Err(ended_error(ended, &process)),
+        polled = polling => {
+            let Err(error) = polled;
             report(DaemonReport::Down { reason: &error.to_string() });
             // The process often exits at the same moment. Its exit status and last warning are then
             // the more useful error.
             let grace = Duration::from_millis(limits::CTOR_END_MS_MAX);
             let exited = tokio::time::timeout(grace, process.run()).await;
-            Some(exited.map_or(error, |ended| ended_error(ended, &mut process)))
+            Err(exited.map_or(error, |ended| ended_error(ended, &process)))
         }
+        () = stop => Ok(()),
     };
     process.end().await;
-    failure
-}
-
-/// Why a run of the daemon ended: a stop, the exit of the process, or a failed control connection.
-enum DaemonEnd {
-    Stopped,
-    Process(io::Result<std::process::ExitStatus>),
-    Control(DaemonError),
-}
-
-/// Waits until the daemon's control port has answered. Never returns if connecting has failed.
-async fn wait_until_up(is_up: &watch::Receiver<bool>) {
-    let mut is_up = is_up.clone();
-    if is_up.wait_for(|up| *up).await.is_err() {
-        std::future::pending::<()>().await;
-    }
+    outcome
 }
 
 /// Returns the error for a tor process that has exited. If its control port never answered, the
 /// error includes tor's last warning, which is then about its configuration.
-fn ended_error(ended: io::Result<std::process::ExitStatus>, process: &mut Process) -> DaemonError {
+fn ended_error(ended: io::Result<std::process::ExitStatus>, process: &Process) -> DaemonError {
     let exit_status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-    let last_warning = process.last_startup_warning.take().filter(|_| !process.is_up);
-    DaemonError::Ended {
-        exit_status,
-        last_warning: last_warning.map_or_else(String::new, |text| format!(": {text}")),
-    }
+    let last_warning = match &process.last_startup_warning {
+        Some(text) if !process.is_up.load(Ordering::Relaxed) => format!(": {text}"),
+        _ => String::new(),
+    };
+    DaemonError::Ended { exit_status, last_warning }
 }
 
-/// Connects to the daemon's control port, and sends `true` to `up_sender`. Then polls the guards
-/// and the descriptors, closes circuits on request, and reloads tor when the services change.
-/// Returns only when one of these steps fails.
+/// Connects to the daemon's control port, and sets `is_up`. Then polls the guards and the
+/// descriptors, closes circuits on request, and reloads tor when the services change. Returns only
+/// when one of these steps fails.
 async fn poll_control(
     settings: &DaemonSettings,
     mut services: Vec<Carried>,
     service_updates: &mut watch::Receiver<Vec<Carried>>,
     close_requests: &mut mpsc::Receiver<Close>,
     report: &mut impl FnMut(DaemonReport<'_>),
-    up_sender: watch::Sender<bool>,
-) -> DaemonError {
-    let mut control = match connect(settings).await {
-        Ok(control) => control,
-        Err(error) => return error,
-    };
-    up_sender.send_replace(true);
+    is_up: &AtomicBool,
+) -> Result<Infallible, DaemonError> {
+    let mut control = connect(settings).await?;
+    is_up.store(true, Ordering::Relaxed);
     tracing::info!(daemon = settings.number, "the daemon is up");
     let mut next_guards_poll = clock::now();
     loop {
         if clock::now() >= next_guards_poll {
             next_guards_poll = clock::now() + Duration::from_millis(limits::CTOR_GUARDS_POLL_MS);
-            match query_guards(&mut control).await {
-                Ok(guards) => report(DaemonReport::Guards { guards: &guards }),
-                Err(error) => return error.into(),
-            }
+            let reply = control.command("GETINFO entry-guards orconn-status").await?;
+            report(DaemonReport::Guards { guards: &parse_guards_reply(&reply) });
         }
         for service in &services {
-            if let Err(error) = query_descriptor(settings, &mut control, service, report).await {
-                return error.into();
-            }
+            query_descriptor(settings, &mut control, service, report).await?;
         }
-        let next_poll_earliest = tokio::time::Instant::from_std(clock::now())
-            + Duration::from_millis(limits::CTOR_POLL_MS_MIN);
-        let next_poll = tokio::time::Instant::from_std(clock::now())
-            + Duration::from_millis(limits::CTOR_POLL_MS);
+        let polled_at = tokio::time::Instant::from_std(clock::now());
+        let next_poll = polled_at + Duration::from_millis(limits::CTOR_POLL_MS);
         let services_changed = loop {
-            let close = tokio::select! {
+            tokio::select! {
                 () = tokio::time::sleep_until(next_poll) => break false,
-                event = control.intro_circuit() => match event {
-                    Ok(()) => break false,
-                    Err(error) => return error.into(),
-                },
+                event = control.intro_circuit() => {
+                    event?;
+                    break false;
+                }
                 changed = service_updates.changed() => break changed.is_ok(),
-                Some(close) = close_requests.recv() => close,
-            };
-            if let Err(error) = close_circuit(&mut control, close).await {
-                return error.into();
+                Some(close) = close_requests.recv() => close_circuit(&mut control, close).await?,
             }
         };
         if services_changed {
             services = service_updates.borrow_and_update().clone();
-            let reloaded = match write_files(settings, &services) {
-                Ok(_) => control.command("SIGNAL RELOAD").await.map_err(DaemonError::from),
-                Err(error) => Err(error),
-            };
-            if let Err(error) = reloaded {
-                return error;
-            }
+            write_files(settings, &services)?;
+            control.command("SIGNAL RELOAD").await?;
         }
-        // Introduction circuits often open three at a time. Wait, so that one query covers them
-        // all.
-        tokio::time::sleep_until(next_poll_earliest).await;
+        // Introduction circuits often open three at a time. Wait, so that one query covers them.
+        tokio::time::sleep_until(polled_at + Duration::from_millis(limits::CTOR_POLL_MS_MIN)).await;
     }
 }
 
@@ -473,11 +421,6 @@ async fn close_circuit(control: &mut Control, close: Close) -> Result<(), Contro
     // The requester may have stopped waiting for the answer.
     let _ = closed.send(was_open);
     Ok(())
-}
-
-/// Asks the daemon for the guards to which it has an open connection.
-async fn query_guards(control: &mut Control) -> Result<Vec<String>, ControlError> {
-    Ok(parse_guards_reply(&control.command("GETINFO entry-guards orconn-status").await?))
 }
 
 /// Parses the reply to `GETINFO entry-guards orconn-status`. Returns the guards that are both up

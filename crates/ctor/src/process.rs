@@ -9,10 +9,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::unistd::{AccessFlags, Pid, access};
 use rustbalance_runtime::{memory, pinning};
 use rustbalance_types::redact::REDACTED;
 use tokio::io::BufReader;
@@ -33,9 +35,10 @@ pub(crate) struct Process {
     child: Child,
     /// tor's standard output, to which it logs; `None` once tor has closed it.
     output: Option<LineReader<BufReader<ChildStdout>>>,
-    /// Whether tor has answered on its control port; the caller sets this. Until then, tor's
-    /// warnings are about its configuration, and are repeated as warnings in our log.
-    pub(crate) is_up: bool,
+    /// Whether tor has answered on its control port; `daemon` sets this while [`Process::run`] is
+    /// reading the log. Until then, tor's warnings are about its configuration, and are repeated as
+    /// warnings in our log.
+    pub(crate) is_up: Arc<AtomicBool>,
     /// The last warning that tor logged before `is_up` was set. It explains a failed start.
     pub(crate) last_startup_warning: Option<String>,
 }
@@ -76,7 +79,7 @@ impl Process {
         let output = child.stdout.take();
         let output =
             output.map(|out| LineReader::new(BufReader::new(out), limits::CTOR_LINE_BYTES_MAX));
-        Ok(Process { number, child, output, is_up: false, last_startup_warning: None })
+        Ok(Process { number, child, output, is_up: Arc::default(), last_startup_warning: None })
     }
 
     /// Copies tor's log to ours until tor exits, and returns its exit status.
@@ -96,7 +99,7 @@ impl Process {
     fn log_line(&mut self, line: &str) {
         tracing::debug!(daemon = self.number, "tor: {line}");
         let is_warning = line.contains("[warn]") || line.contains("[err]");
-        if is_warning && !self.is_up {
+        if is_warning && !self.is_up.load(Ordering::Relaxed) {
             let text = scrubbed(line);
             tracing::warn!(daemon = self.number, "tor: {text}");
             // After a failed start, tor's last line only says to see the earlier warnings.
@@ -125,10 +128,7 @@ impl Process {
 /// Finds an executable file. A bare `name` is searched for in `PATH` and in the usual system
 /// directories; a path is only checked.
 pub fn find_program(name: &Path) -> Option<PathBuf> {
-    let is_program = |path: &PathBuf| {
-        use nix::unistd::{AccessFlags, access};
-        path.is_file() && access(path, AccessFlags::X_OK).is_ok()
-    };
+    let is_program = |path: &PathBuf| path.is_file() && access(path, AccessFlags::X_OK).is_ok();
     if name.components().count() > 1 || name.is_absolute() {
         return Some(name.to_owned()).filter(is_program);
     }
@@ -160,11 +160,13 @@ fn is_sensitive(word: &str) -> bool {
     let is_ip = |text: &str| {
         text.parse::<std::net::IpAddr>().is_ok() || text.parse::<std::net::SocketAddr>().is_ok()
     };
+    // An IPv6 address may begin or end with brackets or colons, which `bare` has lost.
+    let bracketed = word.trim_matches(|c: char| !c.is_ascii_alphanumeric() && !"[]:".contains(c));
     word.contains(".onion")
         || word.starts_with('$')
         || parts().any(|part| is_fingerprint(part) || is_onion_id(part))
         || is_ip(bare)
-        || is_ip(word.trim_matches(|c: char| !c.is_ascii_alphanumeric() && !"[]:".contains(c)))
+        || is_ip(bracketed)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Generates the text of a C tor daemon's torrc, and of the `ob_config` file in each of its hidden
-//! service directories. Neither file contains a secret.
+//! service directories. Neither file contains a secret. [`crate::daemon`] and `config::generate`
+//! write the files.
 //!
 //! Each hidden service is an OnionBalance *instance*: it has keys of its own, and also answers for
 //! the *master address*, the onion address that clients use.
@@ -195,21 +196,21 @@ fn as_text(path: &Path) -> Result<&str, TorrcError> {
 /// [`TorrcError::SocketTooLong`].
 pub fn check_socket(path: &Path, bytes_max: usize) -> Result<(), TorrcError> {
     let bytes = path.as_os_str().len();
-    match bytes > bytes_max {
-        true => Err(TorrcError::SocketTooLong { path: path.to_owned(), bytes, bytes_max }),
-        false => Ok(()),
+    if bytes > bytes_max {
+        return Err(TorrcError::SocketTooLong { path: path.to_owned(), bytes, bytes_max });
     }
+    Ok(())
 }
 
 /// Returns the option value `{prefix}unix:{path}`, quoted if necessary.
 fn unix_socket_value(prefix: &str, path: &Path) -> Result<String, TorrcError> {
     check_socket(path, limits::UNIX_SOCKET_PATH_BYTES_MAX)?;
     let path = as_text(path)?;
-    Ok(match is_plain(path) {
-        true => format!("{prefix}unix:{path}"),
-        // Quoted twice: the socket's path is quoted, and so is a value that contains quotes.
-        false => c_string(&format!("{prefix}unix:{}", c_string(path))),
-    })
+    if is_plain(path) {
+        return Ok(format!("{prefix}unix:{path}"));
+    }
+    // Quoted twice: the socket's path is quoted, and so is a value that contains quotes.
+    Ok(c_string(&format!("{prefix}unix:{}", c_string(path))))
 }
 
 /// Returns `value` unchanged if it needs no quotes, and otherwise as a C string.
