@@ -51,7 +51,8 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     // SAFETY: by the trait's contract, the caller asks for at least a byte.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let (size, alignment) = (layout.size(), layout.align());
+        let size = layout.size();
+        let alignment = layout.align();
         // SAFETY: both functions accept any size, and a layout's alignment is a power of two.
         let block = unsafe {
             if is_aligned_by_default(size, alignment) {
@@ -66,7 +67,8 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     // SAFETY: by the trait's contract, the caller asks for at least a byte.
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        let (size, alignment) = (layout.size(), layout.align());
+        let size = layout.size();
+        let alignment = layout.align();
         // SAFETY: both functions accept any size, and a layout's alignment is a power of two.
         let block = unsafe {
             if is_aligned_by_default(size, alignment) {

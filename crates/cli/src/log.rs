@@ -7,7 +7,7 @@ use rustbalance_admin::client;
 use crate::args::LogArgs;
 use crate::output::show;
 
-/// Run the command.
+/// Runs `rustbalance log`.
 pub fn run(args: &LogArgs) -> ExitCode {
     show(
         &args.target,

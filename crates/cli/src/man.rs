@@ -67,7 +67,7 @@ const ENVIRONMENT: &[(&[&str], Definition)] = &[
     (&["top"], ("TERM", "Colours are left out as well where the terminal has none.")),
 ];
 
-/// Run the command.
+/// Runs `rustbalance man`.
 pub fn run(args: &ManArgs) -> ExitCode {
     match write(&args.directory) {
         Ok(_) => ExitCode::SUCCESS,

@@ -48,7 +48,7 @@ const REDRAW_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The width of the output of `--once`, in columns, if standard output is not a terminal.
 const DEFAULT_WIDTH: u16 = 120;
 
-/// Run the command.
+/// Runs `rustbalance top`.
 pub fn run(args: &TopArgs) -> ExitCode {
     let interval = Duration::from_secs(args.every);
     let palette = Palette::from_environment(|name| std::env::var(name).ok());

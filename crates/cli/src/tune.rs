@@ -22,7 +22,7 @@ use crate::output::{fail, print_stdout};
 /// The configuration file that the systemd unit uses, relative to `--root`.
 const INSTALLED_CONFIG: &str = "etc/rustbalance/rustbalance.toml";
 
-/// Run the command.
+/// Runs `rustbalance tune`.
 pub fn run(args: &TuneArgs) -> ExitCode {
     let command = args.command.unwrap_or(TuneSubcommand::Plan);
     let loaded =

@@ -15,7 +15,7 @@ use crate::args::{Target, TurboArgs, TurboChange, TurboSubcommand};
 use crate::limits;
 use crate::output::{finish, json, print_stdout, show, with_socket};
 
-/// Run the command.
+/// Runs `rustbalance turbo`.
 pub fn run(args: &TurboArgs) -> ExitCode {
     match &args.command {
         TurboSubcommand::On(change) => send_and_wait(TurboCommand::On, change),

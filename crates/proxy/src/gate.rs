@@ -50,7 +50,8 @@ impl Bucket {
     /// taken even then, which suits bytes that have already been transferred.
     fn take(&self, amount: u64, rate: Rate, now: u64, allow_debt: bool) -> bool {
         let microseconds = |amount: u64| amount.saturating_mul(1_000_000) / rate.per_second.max(1);
-        let (cost_us, burst_us) = (microseconds(amount), microseconds(rate.burst));
+        let cost_us = microseconds(amount);
+        let burst_us = microseconds(rate.burst);
         let mut is_allowed = false;
         let _ = self.full_at_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| {
             let full_at = at.max(now).saturating_add(cost_us);

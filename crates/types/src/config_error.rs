@@ -32,7 +32,8 @@ impl Problem {
         reason: impl Into<String>,
         fix: impl Into<String>,
     ) -> Problem {
-        let (reason, fix) = (reason.into(), fix.into());
+        let reason = reason.into();
+        let fix = fix.into();
         Problem { line: Some(line), key: key.to_owned(), reason, fix }
     }
 

@@ -11,7 +11,7 @@ use std::fmt;
 
 use crate::stream::CIRCUIT_PREFIX;
 
-/// What is printed in place of a value.
+/// The text that is printed in place of a value.
 pub const REDACTED: &str = "[redacted]";
 
 /// A value that prints as `[redacted]`.

@@ -110,7 +110,9 @@ pub fn is_listened_on(path: &Path) -> bool {
 /// 0000000000000000: 00000002 00000000 00010000 0001 01 18437 /run/app.sock
 /// ```
 fn listening_path(line: &[u8]) -> Option<&Path> {
-    let (mut rest, mut flags) = (line, 0);
+    let mut rest = line;
+    let mut flags = 0;
+    // Seven fields precede the path; the fourth has the flags.
     for field in 0..7 {
         rest = rest.trim_ascii_start();
         let (value, after) = rest.split_at(rest.iter().position(|byte| *byte == b' ')?);

@@ -13,12 +13,12 @@ use clap::{Args, Subcommand};
         rustbalance admin token --metrics                         for Prometheus\n\n\
         The dashboard is off unless the configuration has `listen` under [admin].")]
 pub struct AdminArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: AdminSubcommand,
 }
 
-/// What to do.
+/// The subcommands of `admin`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum AdminSubcommand {
     /// Print the token that opens the dashboard and the API

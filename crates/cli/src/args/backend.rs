@@ -16,12 +16,12 @@ use super::target::Target;
         A backend keeps this state until the next command or the end of the process, also over a \
         reload.")]
 pub struct BackendArgs {
-    /// What to do with backends.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: BackendSubcommand,
 }
 
-/// What to do with backends.
+/// The subcommands of `backend`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum BackendSubcommand {
     /// Show every backend: state, connections, failures, the last health check

@@ -18,12 +18,12 @@ use crate::limits;
         A backend with proxy_protocol gets the ID in the PROXY header. Circuits that arrive at a \
         [[listen]] belong to a C tor daemon: close them at its control port.")]
 pub struct CircuitArgs {
-    /// What to do with circuits.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: CircuitSubcommand,
 }
 
-/// What to do with circuits.
+/// The subcommands of `circuit`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum CircuitSubcommand {
     /// Send a circuit's streams to the lane `banned`, or refuse them if it has no backend

@@ -19,7 +19,7 @@ pub(super) const LONG: &str = "Several machines serve one onion address, and any
     One of them publishes at a time, with the introduction points of all.\n\nEach machine has \
     [cluster] in its configuration, and the same services with the same keys.";
 
-/// What a node gets of the services' keys.
+/// The keys that a ticket grants to the joining node.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Grant {
     /// No keys: the node has them already
@@ -30,7 +30,7 @@ pub enum Grant {
     Master,
 }
 
-/// What to do with Roulette.
+/// The actions of `cluster roulette`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum RouletteSubcommand {
     /// Publish all nodes
@@ -76,12 +76,12 @@ fn parse_identity(text: &str) -> Result<String, &'static str> {
         rustbalance cluster ticket --grant credentials --for IDENTITY\n\n\
         Each command asks the process that runs on this machine.")]
 pub(crate) struct ClusterArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: ClusterSubcommand,
 }
 
-/// What to do.
+/// The subcommands of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterSubcommand {
     /// Create a cluster with this node as its only member

@@ -14,12 +14,12 @@ use crate::limits;
 /// Arguments of `ctor`.
 #[derive(Clone, Debug, Args)]
 pub struct CtorArgs {
-    /// What to do with C tor daemons.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: CtorSubcommand,
 }
 
-/// What to do with C tor daemons.
+/// The subcommands of `ctor`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum CtorSubcommand {
     /// Write torrcs, OnionBalance's and HAProxy's configuration, and how to run them

@@ -18,12 +18,12 @@ use crate::limits;
         three. \
         --json names the relays as well.")]
 pub struct DescriptorArgs {
-    /// What to do with descriptors.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: DescriptorSubcommand,
 }
 
-/// What to do with descriptors.
+/// The subcommands of `descriptor`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum DescriptorSubcommand {
     /// Show what was published: period, revision, points of each instance, each HSDir's receipt

@@ -21,12 +21,12 @@ use super::target::Target;
         swap waits until the HSDirs have the new descriptors. Exit code 0 on success, 1 with \
         the reason when nothing was replaced, 64 where there is no such instance or service.")]
 pub struct HydraArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: HydraSubcommand,
 }
 
-/// What to do.
+/// The subcommands of `hydra`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum HydraSubcommand {
     /// Show which instances stand by, which are flooded, and which were replaced

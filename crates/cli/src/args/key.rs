@@ -36,7 +36,7 @@ pub(crate) struct KeyArgs {
     #[arg(long, value_name = "GID", global = true)]
     pub trusted_group: Option<u32>,
 
-    /// What to do with a key.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: KeySubcommand,
 }
@@ -52,7 +52,7 @@ pub struct OpeningArgs {
     pub passphrase_fd: Option<std::os::fd::RawFd>,
 }
 
-/// What to do with a key.
+/// The subcommands of `key`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeySubcommand {
     /// Make a new key and print its onion address

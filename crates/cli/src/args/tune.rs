@@ -51,7 +51,7 @@ pub struct TuneArgs {
     pub force: bool,
 }
 
-/// What to do.
+/// The subcommands of `tune`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Subcommand)]
 pub enum TuneSubcommand {
     /// Show what `apply` would change, and change nothing

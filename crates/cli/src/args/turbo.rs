@@ -24,12 +24,12 @@ use crate::limits;
         on, off, set and reset wait at most 60 s until the wanted number of instances serve, and \
         print progress on standard error. Exit code 0 on success, else 1 with the reason.")]
 pub struct TurboArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: TurboSubcommand,
 }
 
-/// What to do.
+/// The subcommands of `turbo`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum TurboSubcommand {
     /// Turn Turbo on: as many instances as were chosen last

@@ -20,12 +20,12 @@ use super::target::Target;
         current time periods. A new time period, which begins once a day, waits until the keys are \
         open.")]
 pub(crate) struct VaultArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: VaultSubcommand,
 }
 
-/// What to do.
+/// The subcommands of `vault`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VaultSubcommand {
     /// Show the state of each service's keys, and when they expire
