@@ -12,7 +12,7 @@ use std::time::Duration;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rustbalance_onion::publish::descriptor;
 use rustbalance_onion::publish::period::PeriodKeys;
-use rustbalance_proxy::Plane;
+use rustbalance_proxy::ServiceProxy;
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 use rustbalance_runtime::{self as runtime, Driver, Mailbox};
 use rustbalance_types::clock;
@@ -204,7 +204,7 @@ fn backend() -> std::net::SocketAddr {
 
 /// The copy loop, from a TCP backend to a client that is always ready.
 fn relay(criterion: &mut Criterion) {
-    let plane = Plane::new(vec![PortConfig::new(
+    let plane = ServiceProxy::new(vec![PortConfig::new(
         80,
         PortTarget::backends([BackendAddress::Tcp(backend())]),
     )]);

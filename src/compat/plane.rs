@@ -2,7 +2,7 @@
 //! `A as B`, `A` is the current name and `B` the released one. *Plane* is the former name of the
 //! proxy, which joins clients' streams with backends.
 
-pub use rustbalance_proxy::{Plane, StreamOutcome};
+pub use rustbalance_proxy::{ServiceProxy as Plane, StreamOutcome};
 
 pub mod config {
     pub use rustbalance_proxy::config::{
@@ -13,8 +13,8 @@ pub mod config {
 
 pub mod front {
     pub use rustbalance_proxy::listener::{
-        ClientListener as Front, CloseCircuit, FindPlane, ListenerError as FrontError, Occupied,
-        Prepared,
+        ClientListener as Front, CloseCircuit, FindProxy as FindPlane, ListenerError as FrontError,
+        Occupied, Prepared,
     };
 }
 

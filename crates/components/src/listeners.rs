@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 use rustbalance_proxy::handoff::Handoff;
-use rustbalance_proxy::listener::{ClientListener, FindPlane, ListenerError, Occupied, Prepared};
+use rustbalance_proxy::listener::{ClientListener, FindProxy, ListenerError, Occupied, Prepared};
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_types::overload::Overload;
 use tokio::sync::watch;
@@ -122,7 +122,7 @@ impl Listeners {
         let registry = Arc::clone(&self.registry);
         let overload = Arc::clone(&self.overload);
         // Finds the proxy of the named service (its `plane`), for a new connection.
-        let find_proxy: Arc<FindPlane> = Arc::new(move |service: &str| {
+        let find_proxy: Arc<FindProxy> = Arc::new(move |service: &str| {
             // Memory is short: new connections are refused, as at introduction points.
             if overload.refuses() {
                 return None;

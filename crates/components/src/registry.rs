@@ -27,7 +27,7 @@ use rustbalance_onion::{
 };
 use rustbalance_policy::hydra::peers::PeerState;
 use rustbalance_policy::serving::ServingState;
-use rustbalance_proxy::Plane;
+use rustbalance_proxy::ServiceProxy;
 use rustbalance_proxy::config::PortConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
@@ -90,7 +90,7 @@ pub struct ServiceShared {
     /// The onion side of the service: its introduction points, queues and counters.
     pub service: Arc<Service>,
     /// The proxy, with the ports and backends. All generations of one address share it.
-    pub plane: Arc<Plane>,
+    pub plane: Arc<ServiceProxy>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
     /// Whether the service was added at run time. Such a service has one generation, and no
@@ -157,7 +157,7 @@ impl ServiceShared {
             // caller calls `reconfigure` once nothing can fail any more.
             Some(older) => Arc::clone(&older.plane),
             None => {
-                let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
+                let plane = ServiceProxy::with_reach(Vec::new(), common.reach(&settings.name));
                 configure_proxy(&plane, &resolved);
                 plane
             }
@@ -288,7 +288,7 @@ pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedServic
     }
 }
 
-fn configure_proxy(proxy: &Plane, resolved: &ResolvedService) {
+fn configure_proxy(proxy: &ServiceProxy, resolved: &ResolvedService) {
     proxy.set_resolved_ports(resolved.ports.clone());
     proxy.set_circuit_limits(resolved.circuit_limits.clone());
 }
@@ -401,8 +401,8 @@ impl ServiceRegistry {
         self.current.borrow().iter().filter(|shared| !shared.is_added).cloned().collect()
     }
 
-    /// Returns one generation for each proxy ([`Plane`]): the oldest of its generations that passes
-    /// `filter`.
+    /// Returns one generation for each proxy ([`ServiceProxy`]): the oldest of its generations that
+    /// passes `filter`.
     pub fn one_per_plane(
         &self,
         filter: impl Fn(&ServiceShared) -> bool,

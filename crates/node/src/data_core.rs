@@ -25,7 +25,7 @@ use rustbalance_link::LinkRecord;
 use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, Service, SessionStream};
 use rustbalance_proxy::handoff::Handoff;
-use rustbalance_proxy::{Plane, StreamOutcome};
+use rustbalance_proxy::{ServiceProxy, StreamOutcome};
 use rustbalance_runtime::{self as runtime, CoreId, pinning};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, OnionClient, StackError, TorStack};
@@ -96,7 +96,7 @@ async fn injected_fault(core: u16) {
 /// Proxies one service's streams to its backends, on one core.
 struct StreamProxy {
     /// The service's proxy, which chooses a backend for each stream.
-    plane: Arc<Plane>,
+    plane: Arc<ServiceProxy>,
     /// The onion side of the service, which knows whether another machine serves.
     service: Arc<Service>,
     /// The instance that the streams belong to; it holds their counters.

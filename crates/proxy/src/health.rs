@@ -22,7 +22,7 @@ use crate::backend::{Backend, is_exhaustion};
 use crate::config::{BackendAddress, CheckConfig, CheckRequest, ProxyProtocol};
 use crate::limits::{BACKEND_RETRY_MS, ONION_CHECK_SECONDS_DEFAULT};
 use crate::status::BackendCommand;
-use crate::{Plane, proxy_protocol};
+use crate::{ServiceProxy, proxy_protocol};
 
 /// The interval between probes of a backend that has refused a stream and has no configured checks.
 const PROBE_INTERVAL: Duration =
@@ -66,7 +66,7 @@ impl CheckError {
 
 /// Check the backends of a service's proxy until the proxy is dropped, and start over whenever its
 /// backends change. Returns at once if another call already checks this proxy.
-pub async fn watch(proxy: Weak<Plane>) {
+pub async fn watch(proxy: Weak<ServiceProxy>) {
     if proxy.upgrade().is_none_or(|proxy| proxy.has_health_task.swap(true, Ordering::Relaxed)) {
         return;
     }
@@ -104,7 +104,7 @@ struct WatchedBackend {
 }
 
 /// Returns every backend of the proxy, with its check.
-fn watched_backends(proxy: &Plane) -> Vec<WatchedBackend> {
+fn watched_backends(proxy: &ServiceProxy) -> Vec<WatchedBackend> {
     let mut all = Vec::new();
     for port in proxy.ports().iter() {
         let timeout = port.config.connect_timeout;
@@ -134,7 +134,7 @@ fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
 }
 
 /// Returns every backend whose address is a host name, with the interval between its look-ups.
-fn named_backends(proxy: &Plane) -> Vec<(Arc<Backend>, Duration)> {
+fn named_backends(proxy: &ServiceProxy) -> Vec<(Arc<Backend>, Duration)> {
     let mut all = Vec::new();
     for port in proxy.ports().iter() {
         let backends = port.backends.iter().map(|entry| &entry.backend);

@@ -1,4 +1,4 @@
-//! The proxy: joins clients' streams with backends. A [`Plane`] is the proxy of one service.
+//! The proxy: joins clients' streams with backends. A [`ServiceProxy`] is the proxy of one service.
 //!
 //! ```text
 //!   IncomingStream --> gate --> port: choose a backend --connect--> stream::relay --> end
@@ -97,7 +97,7 @@ use crate::buffers::Buffer;
 
 /// The proxy of one service: its ports, their backends, and the limits of its circuits.
 #[derive(Debug)]
-pub struct Plane {
+pub struct ServiceProxy {
     /// The ports, in the order of the configuration. A stream works with a snapshot of this list.
     ports: RwLock<Arc<[Port]>>,
     /// Connects to backends that are not sockets: handlers (backends inside an embedding program)
@@ -115,15 +115,15 @@ pub struct Plane {
     answers: Arc<ServiceAnswers>,
 }
 
-impl Plane {
+impl ServiceProxy {
     /// A proxy for these ports, all of whose backends are sockets.
-    pub fn new(ports: Vec<PortConfig>) -> Arc<Plane> {
-        Plane::with_reach(ports, Reach::default())
+    pub fn new(ports: Vec<PortConfig>) -> Arc<ServiceProxy> {
+        ServiceProxy::with_reach(ports, Reach::default())
     }
 
     /// A proxy for these ports, whose backends may also be handlers and onion services.
-    pub fn with_reach(ports: Vec<PortConfig>, reach: Reach) -> Arc<Plane> {
-        let proxy = Plane {
+    pub fn with_reach(ports: Vec<PortConfig>, reach: Reach) -> Arc<ServiceProxy> {
+        let proxy = ServiceProxy {
             ports: RwLock::default(),
             reach,
             isolation: Apart::from_all_others(),
@@ -142,7 +142,7 @@ impl Plane {
         self.set_resolved_ports(ports.into_iter().map(ResolvedPort::from).collect());
     }
 
-    /// Like [`Plane::set_ports`], with every setting of each port.
+    /// Like [`ServiceProxy::set_ports`], with every setting of each port.
     #[doc(hidden)]
     pub fn set_resolved_ports(&self, ports: Vec<ResolvedPort>) {
         let mut current = self.ports.write();
@@ -234,7 +234,7 @@ impl Plane {
     /// [`limits::BACKEND_ATTEMPTS_SECONDS_MAX`] at most; only then is the stream accepted. The
     /// crate's documentation says which END a client gets otherwise.
     pub async fn serve(
-        self: Arc<Plane>,
+        self: Arc<ServiceProxy>,
         incoming: impl IncomingStream,
         counters: &Arc<InstanceCounters>,
         instance: u16,
@@ -368,7 +368,8 @@ impl Plane {
         self.ports().iter().flat_map(Port::status).collect()
     }
 
-    /// Returns the further status fields of every backend, in the order of [`Plane::status`].
+    /// Returns the further status fields of every backend, in the order of
+    /// [`ServiceProxy::status`].
     #[doc(hidden)]
     pub fn status_extensions(&self) -> Vec<BackendStatusExtension> {
         let ports = self.ports();

@@ -5,7 +5,7 @@
 //!   each core:  SO_REUSEPORT socket --accept--> choose a core --this core--> read PROXY header
 //!                                                   |                          ^        |
 //!                                                   '--> other core's queue ---'        v
-//!                                                                                proxy (Plane)
+//!                                                                                 ServiceProxy
 //! ```
 //!
 //! For a TCP address each core has its own socket. The kernel spreads connections over these by a
@@ -50,11 +50,11 @@ use crate::config::{BackendAddress, ListenConfig};
 use crate::passed::PassedSockets;
 use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFields};
 use crate::status::ListenStatus;
-use crate::{Plane, limits};
+use crate::{ServiceProxy, limits};
 
 /// Looks up the proxy of a service by name; a reload may replace the proxy. Returns `None` if new
 /// clients have to be refused.
-pub type FindPlane = dyn Fn(&str) -> Option<Arc<Plane>> + Send + Sync;
+pub type FindProxy = dyn Fn(&str) -> Option<Arc<ServiceProxy>> + Send + Sync;
 
 /// The listener of one `[[listen]]` section of the configuration. All cores share it.
 pub struct ClientListener {
@@ -71,7 +71,7 @@ pub struct ClientListener {
     /// Whether the socket was passed to this process; other processes then share it.
     is_passed: bool,
     /// Finds the service's proxy.
-    find_proxy: Arc<FindPlane>,
+    find_proxy: Arc<FindProxy>,
     /// Closes a client's circuit; `None` if this process cannot close this listener's circuits.
     close: Option<Arc<CloseCircuit>>,
     counters: Arc<InstanceCounters>,
@@ -147,7 +147,7 @@ impl ClientListener {
         config: ListenConfig,
         number: u16,
         (occupied, passed): (Occupied, &PassedSockets),
-        find_proxy: Arc<FindPlane>,
+        find_proxy: Arc<FindProxy>,
     ) -> Result<Prepared, ListenerError> {
         let failed = |source| ListenerError { address: config.address.to_string(), source };
         let passed = passed.at(&config.address).map_err(failed)?;

@@ -13,7 +13,7 @@ use super::serve::refused;
 use super::support::{closed_port, listen, port_80, soon};
 use crate::config::{BackendAddress, CheckConfig, CheckRequest, PortConfig, ProxyProtocol};
 use crate::status::{BackendCommand, BackendState, BackendStatus};
-use crate::{Plane, health};
+use crate::{ServiceProxy, health};
 
 /// A quick check.
 pub(super) fn check(request: CheckRequest) -> CheckConfig {
@@ -26,16 +26,19 @@ fn checked(
     address: BackendAddress,
     request: CheckRequest,
     proxy_protocol: Option<ProxyProtocol>,
-) -> Arc<Plane> {
+) -> Arc<ServiceProxy> {
     let check = Some(check(request));
     let config = PortConfig { check, proxy_protocol, ..port_80(vec![address]) };
-    let proxy = Plane::new(vec![config]);
+    let proxy = ServiceProxy::new(vec![config]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     proxy
 }
 
 /// The status of the backend once `is` is true of it.
-pub(super) async fn once(proxy: &Plane, is: impl Fn(&BackendStatus) -> bool) -> BackendStatus {
+pub(super) async fn once(
+    proxy: &ServiceProxy,
+    is: impl Fn(&BackendStatus) -> bool,
+) -> BackendStatus {
     soon(async {
         loop {
             let status = proxy.status().remove(0);
@@ -129,7 +132,7 @@ async fn http_checks_want_a_good_status_in_time() {
 async fn checks_end_with_their_proxy() {
     let (_bound, address) = closed_port();
     let config = PortConfig { check: Some(check(CheckRequest::Tcp)), ..port_80(vec![address]) };
-    let proxy = Plane::new(vec![config]);
+    let proxy = ServiceProxy::new(vec![config]);
     let watch = tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     once(&proxy, |status| status.check.is_some()).await;
     drop(proxy);
@@ -165,7 +168,7 @@ async fn a_good_check_puts_a_backend_back_that_streams_were_refused_at() {
     let (bound, address) = closed_port();
     let check = CheckConfig { fall: 100, ..check(CheckRequest::Tcp) };
     let config = PortConfig { check: Some(check), ..port_80(vec![address]) };
-    let proxy = Plane::new(vec![config]);
+    let proxy = ServiceProxy::new(vec![config]);
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     assert_eq!(proxy.status()[0].state, BackendState::Down);
     let _listener = bound.listen(8).expect("it is bound");
@@ -179,7 +182,7 @@ async fn a_good_check_puts_a_backend_back_that_streams_were_refused_at() {
 #[tokio::test]
 async fn a_backend_that_is_not_checked_is_found_again_without_a_client() {
     let (bound, address) = closed_port();
-    let proxy = Plane::new(vec![port_80(vec![address])]);
+    let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
     assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     assert_eq!(proxy.status()[0].state, BackendState::Down);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));

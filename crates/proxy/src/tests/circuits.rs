@@ -12,7 +12,7 @@ use super::support::{begin, listen, port_80, serve, soon};
 use crate::config::{
     BackendAddress, BackendConfig, CircuitLimits, OverLimit, PortConfig, PortTarget, Rate, Verdict,
 };
-use crate::{Plane, StreamOutcome};
+use crate::{ServiceProxy, StreamOutcome};
 
 /// The circuit of every stream that tests begin.
 const CIRCUIT: CircuitId = CircuitId { instance: 0, serial: 1 };
@@ -20,13 +20,13 @@ const CIRCUIT: CircuitId = CircuitId { instance: 0, serial: 1 };
 const LONG: Duration = Duration::from_secs(3600);
 
 /// A proxy whose port 80 has a backend for each of these verdicts.
-fn proxy(backends: Vec<(BackendAddress, Verdict)>) -> Arc<Plane> {
+fn proxy(backends: Vec<(BackendAddress, Verdict)>) -> Arc<ServiceProxy> {
     let backend = |(address, lane): (BackendAddress, Verdict)| BackendConfig {
         lane,
         ..BackendConfig::from(address)
     };
     let target = PortTarget::Backends(backends.into_iter().map(backend).collect());
-    Plane::new(vec![PortConfig { target, ..port_80(Vec::new()) }])
+    ServiceProxy::new(vec![PortConfig { target, ..port_80(Vec::new()) }])
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use crate::config::{
     BackendAddress, BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget,
 };
 use crate::status::BackendState;
-use crate::{Plane, health};
+use crate::{ServiceProxy, health};
 
 /// More than the buffers between two ends, and quick.
 const BODY_BYTES: usize = 8 << 20;
@@ -279,7 +279,8 @@ async fn a_backend_that_hangs_is_found_by_its_check_and_keeps_the_streams_it_has
         fall: 2,
     };
     let target = PortTarget::backends([its_address, address]);
-    let proxy = Plane::new(vec![PortConfig { target, check: Some(check), ..port_80(Vec::new()) }]);
+    let proxy =
+        ServiceProxy::new(vec![PortConfig { target, check: Some(check), ..port_80(Vec::new()) }]);
     let counters = Arc::new(InstanceCounters::default());
     // Nothing is checked yet: the first stream goes to the one that hangs, and is open.
     let (begun, mut client, fate) = begin(80);

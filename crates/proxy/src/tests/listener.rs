@@ -15,7 +15,7 @@ use rustbalance_types::stream::CircuitId;
 use tokio::sync::watch;
 
 use super::support::{fill_noise, port_80};
-use crate::Plane;
+use crate::ServiceProxy;
 use crate::config::{BackendAddress, ListenConfig, PortConfig, ProxyProtocol};
 use crate::listener::handoff::Handoff;
 use crate::listener::{ClientListener, Occupied, Prepared};
@@ -77,7 +77,7 @@ impl Served {
         (listen, address): (BackendAddress, SocketAddr),
         passed: Vec<PassedSocket>,
     ) -> Served {
-        let proxy = Plane::new(vec![port]);
+        let proxy = ServiceProxy::new(vec![port]);
         let config = ListenConfig {
             address: listen,
             service: "main".to_owned(),

@@ -18,7 +18,7 @@ use crate::config::{
 };
 use crate::reach::Reach;
 use crate::status::BackendState;
-use crate::{Plane, StreamOutcome, health};
+use crate::{ServiceProxy, StreamOutcome, health};
 
 /// Streams that were asked for: to where, shared with which others, and the service's end.
 type Asked = (String, Apart, DuplexStream);
@@ -66,11 +66,15 @@ impl OpenOnion for Pipes {
 }
 
 /// A proxy that reaches this port of an onion service through `pipes`.
-fn proxy(pipes: &Arc<Pipes>, port: u16, config: impl Fn(PortConfig) -> PortConfig) -> Arc<Plane> {
+fn proxy(
+    pipes: &Arc<Pipes>,
+    port: u16,
+    config: impl Fn(PortConfig) -> PortConfig,
+) -> Arc<ServiceProxy> {
     let address = BackendAddress::Onion { host: "abc.onion".to_owned(), port };
     let onions: Arc<dyn OpenOnion> = Arc::clone(pipes) as _;
     let reach = Reach { onions: Some(onions), ..Reach::default() };
-    Plane::with_reach(vec![config(port_80(vec![address]))], reach)
+    ServiceProxy::with_reach(vec![config(port_80(vec![address]))], reach)
 }
 
 #[tokio::test]
@@ -121,7 +125,7 @@ async fn a_service_that_refuses_is_a_backend_that_does_and_so_is_one_without_tor
     assert_eq!(refused(&refusing, 80).await, EndReason::ConnectRefused);
     assert_eq!(refusing.status()[0].state, BackendState::Down);
     let address = BackendAddress::Onion { host: "abc.onion".to_owned(), port: 80 };
-    let alone = Plane::new(vec![port_80(vec![address])]);
+    let alone = ServiceProxy::new(vec![port_80(vec![address])]);
     assert_eq!(refused(&alone, 80).await, EndReason::ConnectRefused);
 }
 

@@ -11,10 +11,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::support::{Fate, begin, listen, port_80, serve, soon};
 use crate::config::{BackendConfig, PortConfig, PortTarget};
-use crate::{Plane, limits};
+use crate::{ServiceProxy, limits};
 
 /// A client whose first byte is the number of its circuit.
-async fn client(proxy: &Arc<Plane>, circuit: u8) -> (DuplexStream, Arc<Mutex<Fate>>) {
+async fn client(proxy: &Arc<ServiceProxy>, circuit: u8) -> (DuplexStream, Arc<Mutex<Fate>>) {
     let (begun, mut client, fate) = begin(80);
     let counters = Arc::new(InstanceCounters::default());
     drop(serve(proxy, begun.of_circuit(circuit.into()), &counters));
@@ -31,7 +31,7 @@ async fn next(listener: &TcpListener) -> (u8, TcpStream) {
 }
 
 /// Wait until so many streams wait.
-async fn queued(proxy: &Plane, count: u32) {
+async fn queued(proxy: &ServiceProxy, count: u32) {
     let waits = async {
         while proxy.status()[0].queued != count {
             tokio::task::yield_now().await;
@@ -47,7 +47,8 @@ async fn where_one_circuit_waits_with_1024_streams_anothers_only_stream_is_serve
     let one = BackendConfig { connections_max: Some(1), ..address.into() };
     let target = PortTarget::Backends(vec![one]);
     let queue_timeout = Duration::from_secs(120);
-    let proxy = Plane::new(vec![PortConfig { target, queue_timeout, ..port_80(Vec::new()) }]);
+    let proxy =
+        ServiceProxy::new(vec![PortConfig { target, queue_timeout, ..port_80(Vec::new()) }]);
     // One has the place, and the queue is full.
     let mut greedy = vec![client(&proxy, 1).await];
     let (who, first) = next(&listener).await;

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
 
 use crate::config::{BackendAddress, PortConfig, PortTarget};
-use crate::{Plane, StreamOutcome};
+use crate::{ServiceProxy, StreamOutcome};
 
 /// What a client's stream holds between the two ends.
 pub(super) const PIPE_BYTES: usize = 16 * 1024;
@@ -285,7 +285,7 @@ pub(super) fn closed_port() -> (tokio::net::TcpSocket, BackendAddress) {
 
 /// Serve a stream in a task of its own.
 pub(super) fn serve(
-    proxy: &Arc<Plane>,
+    proxy: &Arc<ServiceProxy>,
     begun: Begun,
     counters: &Arc<InstanceCounters>,
 ) -> tokio::task::JoinHandle<StreamOutcome> {

@@ -12,7 +12,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use super::checks::{check, once};
 use super::support::port_80;
 use crate::config::{BackendAddress, CheckConfig, CheckRequest, PortConfig, ResolvedPort};
-use crate::{Plane, health};
+use crate::{ServiceProxy, health};
 
 /// The bytes before an Ed25519 seed in PKCS #8 (RFC 8410, section 7).
 const PKCS8_HEAD: [u8; 16] = [0x30, 46, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 34, 4, 32];
@@ -49,7 +49,7 @@ fn tls_server() -> BackendAddress {
 async fn first_result(request: CheckRequest, check_tls: bool, check_status: Option<u16>) -> String {
     let timeout = std::time::Duration::from_secs(30);
     let check = Some(CheckConfig { timeout, ..check(request) });
-    let proxy = Plane::new(Vec::new());
+    let proxy = ServiceProxy::new(Vec::new());
     let config = PortConfig { check, ..port_80(vec![tls_server()]) };
     proxy.set_resolved_ports(vec![ResolvedPort { check_tls, check_status, ..config.into() }]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
