@@ -2,8 +2,8 @@
 //! `[admin] listen`, and on a unix socket through which the dashboard can be an onion service.
 //!
 //! A request passes through three modules. `connections` limits the number and the duration of
-//! connections. `frame` checks `Host`, `Origin` and the body's size, and adds the security headers
-//! to the answer. `routes` selects the handler.
+//! connections. `middleware` checks `Host`, `Origin` and the body's size, and adds the security
+//! headers to the answer. `routes` selects the handler.
 //!
 //! | paths | who has access |
 //! |---|---|
@@ -24,12 +24,12 @@ mod access;
 mod actions;
 mod api;
 mod connections;
-mod frame;
 mod guesses;
 mod live;
 mod live_view;
 pub(crate) mod local;
 mod logins;
+mod middleware;
 pub mod pages;
 mod paths;
 mod refusal;
@@ -46,7 +46,7 @@ use rustbalance_types::socket_file::{self, SocketFile};
 use tokio::net::{TcpListener, UnixListener};
 
 use self::connections::{HttpListener, OpenConnections};
-use self::frame::ListenerKind;
+use self::middleware::ListenerKind;
 use self::site::Site;
 use self::token::{Token, TokenError};
 use super::StatusSource;

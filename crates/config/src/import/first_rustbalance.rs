@@ -10,7 +10,7 @@
 //! | `[[backends]]`, in early versions | remote instances |
 //! | `[publish] max_intro_points` | `intro_points_max` |
 //! | `[health] http_probe_*` | `[service.port.check]` |
-//! | every other key | a warning with advice, without the key's value (module `fates`) |
+//! | every other key | a warning with advice, without the key's value (module `old_keys`) |
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ use crate::load::read_file;
 use crate::problem::{ConfigError, Problem};
 use crate::shown::{quoted, quoted_path};
 
-mod fates;
+mod old_keys;
 #[cfg(test)]
 mod tests;
 
@@ -348,7 +348,7 @@ impl Reader {
 
     /// Adds a warning with advice for each key that has no equivalent.
     fn warn_of_dropped_keys(&self, warnings: &mut Vec<String>) {
-        warnings.extend(fates::warnings(&self.tables));
+        warnings.extend(old_keys::warnings(&self.tables));
         if self.tables.contains_key("backends") {
             warnings.push(
                 "backends: each needs `HiddenServiceOnionBalanceInstance 1` in its torrc, and \

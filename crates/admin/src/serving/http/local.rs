@@ -28,7 +28,7 @@ use super::access::LocalRequest;
 use super::connections::with_write_timeout;
 use super::refusal::Refusal;
 use super::site::Site;
-use super::{api, frame, routes};
+use super::{api, middleware, routes};
 use crate::{StatusSource, limits};
 
 /// The routes of the admin socket. Built once, since building them also generates the OpenAPI
@@ -36,7 +36,7 @@ use crate::{StatusSource, limits};
 static ROUTES: LazyLock<Router<Arc<Site>>> = LazyLock::new(|| {
     let mark_local = async |mut request: Request, next: Next| {
         request.extensions_mut().insert(LocalRequest);
-        frame::run_with_timeout(request, next).await
+        middleware::run_with_timeout(request, next).await
     };
     let not_found = async || Refusal::new(StatusCode::NOT_FOUND, "the API begins with /api/v1/");
     let (routes, _) = api::routes();

@@ -13,9 +13,9 @@
 mod backends;
 mod charts;
 mod cluster;
-mod csrf;
 mod descriptor;
 mod history;
+mod parts;
 mod process;
 mod questions;
 mod service;
@@ -28,8 +28,8 @@ use std::time::SystemTime;
 use maud::{DOCTYPE, Markup, html};
 use rustbalance_types::clock;
 
-use self::csrf::csrf_field;
 pub use self::history::History;
+use self::parts::csrf_field;
 pub use self::view::PageView;
 use self::words::without_green_if;
 use crate::status::StatusExtension;

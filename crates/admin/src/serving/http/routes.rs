@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use rustbalance_types::clock;
 
 use super::access::{Browser, FormFields, parse_form};
-use super::frame::{self, ListenerKind};
+use super::middleware::{self, ListenerKind};
 use super::pages::{self, PageView};
 use super::paths::LOGIN;
 use super::refusal::Refusal;
@@ -27,7 +27,7 @@ use crate::{limits, metrics};
 /// The error text of a 405 answer.
 pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
 
-/// Returns the router for one listener. The middleware in [`frame`] checks each request first.
+/// Returns the router for one listener. The [`middleware`] checks each request first.
 pub(super) fn router(site: &Arc<Site>, listener: ListenerKind) -> Router {
     Router::new()
         .route("/", get(dashboard))
@@ -51,7 +51,7 @@ pub(super) fn router(site: &Arc<Site>, listener: ListenerKind) -> Router {
         .fallback(|| refuse(StatusCode::NOT_FOUND, "there is no such page"))
         .layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
         .layer(from_fn(catch_panic))
-        .layer(from_fn_with_state((Arc::clone(site), listener), frame::check_and_run))
+        .layer(from_fn_with_state((Arc::clone(site), listener), middleware::check_and_run))
         .with_state(Arc::clone(site))
 }
 

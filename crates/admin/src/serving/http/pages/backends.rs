@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 use rustbalance_types::histogram::Percentiles;
 
-use super::csrf::csrf_field;
+use super::parts::csrf_field;
 use super::words::{Tone, UNKNOWN, ago, bytes, count, count_or_unknown, state_label, truncate};
 use crate::status::questions::{FullBackend, ShownBackendState, backends_of};
 use crate::status::{BackendState, BackendStatus, ServiceStatus, ServiceStatusExtension};

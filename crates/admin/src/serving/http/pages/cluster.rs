@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 
-use super::csrf::csrf_field;
+use super::parts::csrf_field;
 use super::service::swap_summary;
 use super::words::{
     Tone, UNKNOWN, byte_rate, count, count_or_unknown, duration, state_label, time_until, truncate,

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
-use super::csrf::csrf_field;
+use super::parts::csrf_field;
 use super::view::PageView;
 use super::words::{
     Tone, UNKNOWN, ago, byte_rate, count, count_or_unknown, plural, state_label, time_until,

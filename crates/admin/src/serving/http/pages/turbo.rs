@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::csrf::csrf_field;
+use super::parts::csrf_field;
 use super::words::{self, plural};
 use crate::limits;
 use crate::status::{ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus};
