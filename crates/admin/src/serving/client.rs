@@ -291,7 +291,18 @@ fn send_http<T: DeserializeOwned>(
 fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError> {
     let passphrase = passphrase.expose().as_bytes();
     let line = format!("{}\n", json!({ "command": "unlock", "bytes": passphrase.len() }));
-    let answer = exchange(path, [line.as_bytes(), passphrase], limits::UNLOCK_SECONDS_MAX)?;
+    send_line(path, &line, passphrase, limits::UNLOCK_SECONDS_MAX)
+}
+
+/// Send a JSON `line` with its line feed, followed by the bytes of `secret`, and parse the answer.
+/// `seconds` is the time limit.
+pub(super) fn send_line<T: DeserializeOwned>(
+    path: &Path,
+    line: &str,
+    secret: &[u8],
+    seconds: u64,
+) -> Result<T, AskError> {
+    let answer = exchange(path, [line.as_bytes(), secret], seconds)?;
     let answer_error = |source| AskError::Answer { path: path.to_owned(), source };
     let answer: Value = serde_json::from_slice(&answer).map_err(answer_error)?;
     match answer.get("error").and_then(Value::as_str) {

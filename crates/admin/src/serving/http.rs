@@ -26,12 +26,10 @@ mod api;
 mod connections;
 mod guesses;
 mod live;
-mod live_view;
 pub(crate) mod local;
 mod logins;
 mod middleware;
 pub mod pages;
-mod paths;
 mod refusal;
 mod routes;
 mod site;
@@ -126,7 +124,7 @@ pub async fn serve(
         () = serve_on(&network, &onion, &site) => {}
         () = async {
             drain_begun.await;
-            site.live.end_streams();
+            site.live.shutdown.cancel();
             std::future::pending().await
         } => {}
     }

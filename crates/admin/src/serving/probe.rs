@@ -1,5 +1,5 @@
-//! The client's side of the admin socket's request for a probe, with which the running process
-//! visits an onion service over its own links. The request is one line of JSON:
+//! Asks the running process for a *probe*: a visit to an onion service, over the process's own
+//! links. `rustbalance probe` calls [`ask`], which sends one line of JSON to the admin socket:
 //!
 //! ```text
 //!   {"command":"probe","target":{"address":"...","path":"/","seconds":120},"client_key":false}
@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use rustbalance_types::probe_report::ProbeReport;
 use rustbalance_types::secret::SecretBytes;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::client::{AskError, exchange};
+use super::client::{AskError, send_line};
 use crate::limits;
 
 /// Why the process has made no probe.
@@ -42,11 +42,5 @@ pub fn ask(
         None => &[],
     };
     let seconds = time_limit.as_secs() + limits::ADMIN_SECONDS_MAX;
-    let answer = exchange(path, [line.as_bytes(), key], seconds)?;
-    let answer_error = |source| AskError::Answer { path: path.to_owned(), source };
-    let answer: Value = serde_json::from_slice(&answer).map_err(answer_error)?;
-    if let Some(text) = answer.get("error").and_then(Value::as_str) {
-        return Err(AskError::Refused { path: path.to_owned(), text: text.to_owned() });
-    }
-    serde_json::from_value(answer).map_err(answer_error)
+    send_line(path, &line, key, seconds)
 }

@@ -33,8 +33,7 @@ pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> 
         (Some(_), None) => TurboCommand::On,
         (Some(_), Some(Ok(instances))) => TurboCommand::Set(instances),
         (Some(_), Some(Err(_))) => {
-            let text = "The number of instances is not valid.".to_owned();
-            return redirect(&site, &fields, ActionNotice::Refused(text));
+            return refuse(&site, &fields, "The number of instances is not valid.");
         }
     };
     redirect(&site, &fields, turbo_notice(site.source.order_turbo(command)))
@@ -58,8 +57,7 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
     };
     let port = fields.get("port").map(str::parse::<u16>).transpose();
     let (Some(command), Some(address), Ok(port)) = (command, fields.get("address"), port) else {
-        let text = "The form has no valid backend or command.".to_owned();
-        return redirect(&site, &fields, ActionNotice::Refused(text));
+        return refuse(&site, &fields, "The form has no valid backend or command.");
     };
     let service = fields.get("service");
     if command != BackendCommand::Ready && fields.get("confirmed") != Some("yes") {
@@ -95,8 +93,7 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
 pub(super) async fn swap(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let instance = fields.get("instance").and_then(|text| text.parse::<u16>().ok());
     let (Some(instance), Some(service)) = (instance, fields.get("service")) else {
-        let text = "The form has no valid instance or service.".to_owned();
-        return redirect(&site, &fields, ActionNotice::Refused(text));
+        return refuse(&site, &fields, "The form has no valid instance or service.");
     };
     if fields.get("confirmed") != Some("yes") {
         let text = format!(
@@ -121,8 +118,7 @@ pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) 
         Some("calm") => RouletteLevel::Calm,
         Some("panic") => RouletteLevel::Panic,
         _ => {
-            let text = "There is no such level.".to_owned();
-            return redirect(&site, &fields, ActionNotice::Refused(text));
+            return refuse(&site, &fields, "There is no such level.");
         }
     };
     if fields.get("confirmed") != Some("yes") {
@@ -166,6 +162,11 @@ fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
         }
         Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
     }
+}
+
+/// Redirect to the dashboard, which shows `reason` as the cause of a refusal.
+fn refuse(site: &Site, fields: &FormFields, reason: &str) -> Response {
+    redirect(site, fields, ActionNotice::Refused(reason.to_owned()))
 }
 
 /// Store `notice` with the browser's login, and redirect to the dashboard, which shows it.

@@ -31,7 +31,6 @@ use tokio_io_timeout::TimeoutStream;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::paths::LOGIN;
 use crate::limits;
 
 /// A response extension that marks a streaming answer. Its connection never counts as idle.
@@ -199,7 +198,7 @@ async fn answer_requests(
     let routes = TowerToHyperService::new(routes);
     let answer = move |request: Request<Incoming>| {
         // A client at the login page is not authenticated yet, so its connection stays evictable.
-        let is_login = request.uri().path() == LOGIN;
+        let is_login = request.uri().path() == "/login";
         let response_future = routes.call(request);
         let guard = Arc::clone(&guard);
         if !is_login {

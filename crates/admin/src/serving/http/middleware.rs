@@ -18,7 +18,6 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
-use super::paths::{CLUSTER, CLUSTER_VAULT, VAULT, VERIFY};
 use super::refusal::Refusal;
 use super::site::Site;
 use super::token::LOCAL_NAME;
@@ -65,9 +64,12 @@ pub(super) async fn check_and_run(
 /// Run a request within its route's time limit.
 pub(super) async fn run_with_timeout(request: Request, next: Next) -> Response {
     let seconds = match request.uri().path() {
-        VERIFY => limits::HTTP_VERIFY_SECONDS_MAX,
-        CLUSTER | CLUSTER_VAULT => limits::CLUSTER_COMMAND_SECONDS_MAX,
-        VAULT => limits::UNLOCK_SECONDS_MAX,
+        // Queries HSDirs.
+        "/api/v1/descriptors/verify" => limits::HTTP_VERIFY_SECONDS_MAX,
+        // These wait for the other nodes.
+        "/api/v1/cluster/order" | "/api/v1/cluster/vault" => limits::CLUSTER_COMMAND_SECONDS_MAX,
+        // Unlocking takes seconds for each key.
+        "/api/v1/vault/order" => limits::UNLOCK_SECONDS_MAX,
         _ => limits::HTTP_REQUEST_SECONDS_MAX,
     };
     let answered = tokio::time::timeout(Duration::from_secs(seconds), next.run(request));

@@ -16,7 +16,6 @@ use rustbalance_types::clock;
 use super::access::{Browser, FormFields, parse_form};
 use super::middleware::{self, ListenerKind};
 use super::pages::{self, PageView};
-use super::paths::LOGIN;
 use super::refusal::Refusal;
 use super::site::Site;
 use super::token::Token;
@@ -32,7 +31,7 @@ pub(super) fn router(site: &Arc<Site>, listener: ListenerKind) -> Router {
     Router::new()
         .route("/", get(dashboard))
         .route("/watch", get(watch))
-        .route(LOGIN, get(login_page).post(login))
+        .route("/login", get(login_page).post(login))
         .route("/logout", post(logout))
         .route("/events", get(live::events))
         .route("/actions/turbo", post(actions::turbo))

@@ -5,13 +5,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use axum::body::Bytes;
 use rustbalance_types::sync::Mutex;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::CancellationToken;
 
 use super::guesses::Guesses;
-use super::live_view::LiveView;
 use super::logins::Logins;
 use super::pages::History;
 use super::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError};
+use crate::limits;
 use crate::serving::StatusSource;
 
 /// The state that all requests share. Only the control core uses it.
@@ -72,5 +75,27 @@ impl Site {
             metrics_token: Token::load_or_make(&state_dir.join(METRICS_TOKEN))?,
             ..Site::local(source)
         })
+    }
+}
+
+/// The state that all open dashboard pages share. Each page has a stream of server-sent events, on
+/// which the module `live` sends *snapshots*: the newly rendered HTML of the dashboard's content.
+pub(super) struct LiveView {
+    /// The newest snapshot, encoded as a server-sent event. `live::refresh` writes it.
+    pub(super) snapshot: watch::Sender<Bytes>,
+    /// Bounds the number of event streams; each open page has one.
+    pub(super) stream_slots: Arc<Semaphore>,
+    /// Cancelled to end all event streams. A stream that is opened later ends at once.
+    pub(super) shutdown: CancellationToken,
+}
+
+impl Default for LiveView {
+    fn default() -> LiveView {
+        let stream_slots = Arc::new(Semaphore::new(limits::HTTP_EVENT_STREAMS_MAX));
+        LiveView {
+            snapshot: watch::Sender::new(Bytes::new()),
+            stream_slots,
+            shutdown: CancellationToken::new(),
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 use rustbalance_types::histogram::Percentiles;
 
-use super::parts::csrf_field;
+use super::parts::{csrf_field, table_head};
 use super::words::{Tone, UNKNOWN, ago, bytes, count, count_or_unknown, state_label, truncate};
 use crate::status::questions::{FullBackend, ShownBackendState, backends_of};
 use crate::status::{BackendState, BackendStatus, ServiceStatus, ServiceStatusExtension};
@@ -24,21 +24,13 @@ pub(super) fn section(
         } @else {
             div .scroll {
                 table .backends {
-                    thead {
-                        tr {
-                            th scope="col" { "Backend" }
-                            th scope="col" { "State" }
-                            th scope="col" { "Actions" }
-                            th scope="col" .n { "Connect" }
-                            th scope="col" .n { "First byte" }
-                            th scope="col" .n { "Open" }
-                            th scope="col" .n { "Queued" }
-                            th scope="col" .n { "Failed" }
-                            th scope="col" .n { "Unanswered" }
-                            th scope="col" .n { "To clients" }
-                            th scope="col" .n { "From clients" }
-                        }
-                    }
+                    (table_head(
+                        &["Backend", "State", "Actions"],
+                        &[
+                            "Connect", "First byte", "Open", "Queued",
+                            "Failed", "Unanswered", "To clients", "From clients",
+                        ],
+                    ))
                     tbody {
                         @for backend in backends_of(service, extension) {
                             (row(service, backend, csrf, now))

@@ -5,6 +5,7 @@
 use maud::{Markup, html};
 
 use super::history::{Series, SeriesKind};
+use super::parts::table_head;
 use super::words::{bytes, count};
 use crate::limits;
 
@@ -121,16 +122,10 @@ fn table(series: &Series) -> Markup {
     html! {
         div .scroll {
             table {
-                thead {
-                    tr {
-                        th scope="col" { "Minutes ago" }
-                        th scope="col" .n { "To clients" }
-                        th scope="col" .n { "From clients" }
-                        th scope="col" .n { "Introductions" }
-                        th scope="col" .n { "Rendezvous" }
-                        th scope="col" .n { "Failures" }
-                    }
-                }
+                (table_head(
+                    &["Minutes ago"],
+                    &["To clients", "From clients", "Introductions", "Rendezvous", "Failures"],
+                ))
                 tbody {
                     @for (row, chunk) in minutes.chunks(ROW_MINUTES).enumerate() {
                         @let sum = |kind| chunk.iter().map(|minute| minute.get(kind)).sum::<u64>();

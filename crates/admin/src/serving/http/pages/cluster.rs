@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 
-use super::parts::csrf_field;
+use super::parts::{csrf_field, table_head};
 use super::service::swap_summary;
 use super::words::{
     Tone, UNKNOWN, byte_rate, count, count_or_unknown, duration, state_label, time_until, truncate,
@@ -54,16 +54,10 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
         @if !cluster.members.is_empty() {
             div .scroll {
                 table {
-                    thead {
-                        tr {
-                            th scope="col" { "Node" }
-                            th scope="col" { "State" }
-                            th scope="col" .n { "Points" }
-                            th scope="col" .n { "To clients" }
-                            th scope="col" .n { "From clients" }
-                            th scope="col" .n { "Last heard" }
-                        }
-                    }
+                    (table_head(
+                        &["Node", "State"],
+                        &["Points", "To clients", "From clients", "Last heard"],
+                    ))
                     tbody { @for node in &cluster.members { (node_row(node)) } }
                     tfoot {
                         tr {

@@ -1,4 +1,5 @@
-//! The hidden field with which each form proves that it comes from the dashboard.
+//! Markup that several sections of the dashboard share: the head of a table, and the hidden field
+//! with which each form proves that it comes from the dashboard.
 
 use maud::{Markup, html};
 
@@ -6,4 +7,17 @@ use maud::{Markup, html};
 /// `script.js` then fills the field in.
 pub(super) fn csrf_field(csrf: &str) -> Markup {
     html! { input type="hidden" name="csrf" value=(csrf); }
+}
+
+/// Renders the head of a table: first the titles of its text columns, then those of its columns of
+/// numbers.
+pub(super) fn table_head(texts: &[&str], numbers: &[&str]) -> Markup {
+    html! {
+        thead {
+            tr {
+                @for title in texts { th scope="col" { (title) } }
+                @for title in numbers { th scope="col" .n { (title) } }
+            }
+        }
+    }
 }

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use rustbalance_types::link_status::LinkStatus;
 
 use super::history::{Series, SeriesKind};
+use super::parts::table_head;
 use super::view::PageView;
 use super::words::{
     Tone, UNKNOWN, byte_rate, bytes, count, count_or_unknown, plural, state_label, time_until,
@@ -170,15 +171,7 @@ pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) 
         } @else {
             div .scroll {
                 table {
-                    thead {
-                        tr {
-                            th scope="col" { "Relay" }
-                            th scope="col" .n { "Circuits" }
-                            th scope="col" .n { "Received" }
-                            th scope="col" .n { "Sent" }
-                            th scope="col" .n { "Refusals" }
-                        }
-                    }
+                    (table_head(&["Relay"], &["Circuits", "Received", "Sent", "Refusals"]))
                     tbody {
                         @for (index, link) in status.links.iter().enumerate() {
                             (link_row(link, extensions.get(index).unwrap_or(&empty)))

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
-use super::parts::csrf_field;
+use super::parts::{csrf_field, table_head};
 use super::view::PageView;
 use super::words::{
     Tone, UNKNOWN, ago, byte_rate, count, count_or_unknown, plural, state_label, time_until,
@@ -184,18 +184,10 @@ fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: Syst
         } @else {
             div .scroll {
                 table {
-                    thead {
-                        tr {
-                            th scope="col" { "Instance" }
-                            th scope="col" { "State" }
-                            th scope="col" .n { "Points" }
-                            th scope="col" .n { "Circuits" }
-                            th scope="col" .n { "Streams" }
-                            th scope="col" .n { "To clients" }
-                            th scope="col" .n { "From clients" }
-                            th scope="col" .n { "CPU" }
-                        }
-                    }
+                    (table_head(
+                        &["Instance", "State"],
+                        &["Points", "Circuits", "Streams", "To clients", "From clients", "CPU"],
+                    ))
                     tbody {
                         @for instance in &service.instances {
                             (instance_row(view, service, instance, csrf))
