@@ -110,7 +110,7 @@ fn parse_host_and_port(
 }
 
 /// Parse a port number, which must not be 0.
-fn port_number(text: &str) -> Option<u16> {
+pub(crate) fn port_number(text: &str) -> Option<u16> {
     let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|port| is_digits && *port > 0)
 }

@@ -73,13 +73,7 @@ fn check_listen(entry: &At<String>, checker: &mut Checker<'_>) -> Option<SocketA
     if entry.value.is_empty() {
         return None;
     }
-    let address = entry.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
-    let Some(address) = address else {
-        let reason = format!("\"{}\" is not an address with a port", entry.value.escape_debug());
-        let fix = "write IP:PORT or [IPV6]:PORT, as in \"127.0.0.1:9180\"";
-        checker.problems.push(entry.problem(reason, fix));
-        return None;
-    };
+    let address = checker.socket_address(entry, "127.0.0.1:9180")?;
     if !address.ip().is_loopback() {
         checker.warnings.push(format!(
             "admin.listen: {address} is not a loopback address: plain HTTP exposes the token, and \

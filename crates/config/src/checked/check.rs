@@ -305,23 +305,14 @@ pub(super) fn check_turbo(
         checker.warnings.push(warning.to_owned());
     }
     let spin = Duration::from_micros(spin_us.into());
-    let circuits = check_circuits(&raw.circuits().at, checker);
+    let engines = [("native", CircuitEngine::Native), ("arti", CircuitEngine::Arti)];
+    let circuits = checker.word(&raw.circuits().at, "circuit engine", &engines).unwrap_or_default();
     let pin = raw.pin().value();
     if !pin && cores.is_some() {
         let warning = "turbo.pin is false, so no thread is pinned to the CPUs of turbo.cores";
         checker.warnings.push(warning.to_owned());
     }
     Some(Turbo { enabled, instances, stacks, source_addresses, cores, pin, spin, circuits })
-}
-
-/// Check `turbo.circuits`, which chooses the code that builds and carries clients' circuits.
-fn check_circuits(entry: &At<String>, checker: &mut Checker<'_>) -> CircuitEngine {
-    let mut engines = [CircuitEngine::Native, CircuitEngine::Arti].into_iter();
-    engines.find(|engine| engine.to_string() == entry.value).unwrap_or_else(|| {
-        let reason = format!("there is no circuit engine \"{}\"", entry.value.escape_debug());
-        checker.problems.push(entry.problem(reason, "write \"native\" or \"arti\""));
-        CircuitEngine::default()
-    })
 }
 
 /// Check `turbo.instances`. With `has_externals`, 0 is allowed; see [`check_turbo`].

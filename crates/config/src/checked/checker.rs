@@ -1,8 +1,9 @@
 //! [`Checker`] collects the problems of a configuration file while the modules of `checked` check
-//! its tables. It also has the checks that they all need: of numbers, addresses and paths.
+//! its tables. It also has the checks that they all need: of numbers, addresses, words and paths.
 //!
 //! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
@@ -91,6 +92,41 @@ impl Checker<'_> {
                 None
             }
         }
+    }
+
+    /// Parses `IP:PORT` with a port other than 0, or records a problem whose advice shows
+    /// `example`.
+    pub(super) fn socket_address(
+        &mut self,
+        entry: &At<String>,
+        example: &str,
+    ) -> Option<SocketAddr> {
+        let address = entry.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+        if address.is_none() {
+            let text = entry.value.escape_debug();
+            let reason = format!("\"{text}\" is not an address with a port");
+            let fix = format!("write IP:PORT or [IPV6]:PORT, as in \"{example}\"");
+            self.problems.push(entry.problem(reason, fix));
+        }
+        address
+    }
+
+    /// Returns the value that `words` pairs with the word in `entry`, or records a problem that
+    /// lists all words. `noun` says in that problem what the word stands for, such as "mode".
+    pub(super) fn word<T: Copy>(
+        &mut self,
+        entry: &At<String>,
+        noun: &str,
+        words: &[(&str, T)],
+    ) -> Option<T> {
+        if let Some((_, value)) = words.iter().find(|(word, _)| *word == entry.value) {
+            return Some(*value);
+        }
+        let quoted: Vec<String> = words.iter().map(|(word, _)| format!("\"{word}\"")).collect();
+        let (last, others) = quoted.split_last().expect("a key has at least one word");
+        let reason = format!("there is no {noun} \"{}\"", entry.value.escape_debug());
+        self.problems.push(entry.problem(reason, format!("write {} or {last}", others.join(", "))));
+        None
     }
 
     /// Checks a path, and resolves it against the configuration file's directory.

@@ -4,7 +4,6 @@
 //!
 //! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::checker::Checker;
@@ -16,10 +15,17 @@ use crate::limits::{
     ROULETTE_EPOCH_SECONDS_MIN,
 };
 use crate::reader::At;
-use crate::settings::{Cluster, ClusterHydra, ClusterPace, PROFILES, Roulette, RouletteLevel};
+use crate::settings::{Cluster, ClusterHydra, PROFILES, Roulette, RouletteLevel};
 
 /// The maximum length of a node's name.
 const NAME_CHARS_MAX: usize = 64;
+
+/// The maximum number of standby nodes. A standby's introduction points are not published, so at
+/// least one node must not be a standby.
+const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
+
+/// The address that the advice for an invalid `listen` or `advertise` shows.
+const EXAMPLE_ADDRESS: &str = "192.0.2.1:7400";
 
 pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Cluster {
     let rotation_range = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
@@ -37,9 +43,15 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
     Cluster {
         enabled: raw.enabled().value(),
         name: raw.name.as_ref().map(|entry| check_name(entry, checker)),
-        listen: raw.listen.as_ref().and_then(|entry| check_address(entry, checker)),
-        advertise: raw.advertise.as_ref().and_then(|entry| check_address(entry, checker)),
-        pace: check_profile(&raw.profile().at, checker),
+        listen: raw
+            .listen
+            .as_ref()
+            .and_then(|entry| checker.socket_address(entry, EXAMPLE_ADDRESS)),
+        advertise: raw
+            .advertise
+            .as_ref()
+            .and_then(|entry| checker.socket_address(entry, EXAMPLE_ADDRESS)),
+        pace: checker.word(&raw.profile().at, "profile", &PROFILES).unwrap_or_default(),
         weight: checker.within(raw.weight(), 0..=CLUSTER_WEIGHT_MAX),
         rotation,
         island_after,
@@ -54,21 +66,12 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
     }
 }
 
-/// The maximum number of standby nodes. A standby's introduction points are not published, so at
-/// least one node must not be a standby.
-const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
-
 /// Checks `[cluster.roulette]`. `draw` is the number of nodes that are published at a time, and
 /// `epoch` is the time until other nodes are selected. `grace` is how long introduction points
 /// still answer after they have left the descriptors.
 fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
-    let entry = raw.level().at;
-    let known = RouletteLevel::ALL.iter().find(|(name, _)| *name == entry.value);
-    let level = known.map(|(_, level)| *level).unwrap_or_else(|| {
-        let reason = format!("there is no level \"{}\"", entry.value.escape_debug());
-        checker.problems.push(entry.problem(reason, "write \"off\", \"calm\" or \"panic\""));
-        RouletteLevel::Off
-    });
+    let level = checker.word(&raw.level().at, "level", &RouletteLevel::ALL);
+    let level = level.unwrap_or(RouletteLevel::Off);
     let epoch_range = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
     let epoch = checker.within(raw.epoch_s(), epoch_range);
     let draw = checker.within(raw.draw(), 1..=ROULETTE_DRAW_MAX);
@@ -88,27 +91,4 @@ fn check_name(entry: &At<String>, checker: &mut Checker<'_>) -> String {
         checker.problems.push(entry.problem(reason, fix));
     }
     name.clone()
-}
-
-/// Checks `cluster.profile`, which selects the timeouts between nodes (a [`ClusterPace`]).
-fn check_profile(entry: &At<String>, checker: &mut Checker<'_>) -> ClusterPace {
-    let known = PROFILES.iter().find(|(name, _)| *name == entry.value);
-    known.map_or_else(
-        || {
-            let reason = format!("there is no profile \"{}\"", entry.value.escape_debug());
-            checker.problems.push(entry.problem(reason, "write \"lan\" or \"wan\""));
-            ClusterPace::Lan
-        },
-        |(_, pace)| *pace,
-    )
-}
-
-fn check_address(entry: &At<String>, checker: &mut Checker<'_>) -> Option<SocketAddr> {
-    let address = entry.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
-    if address.is_none() {
-        let reason = format!("\"{}\" is not an address with a port", entry.value.escape_debug());
-        let fix = "write IP:PORT or [IPV6]:PORT, as in \"192.0.2.1:7400\"";
-        checker.problems.push(entry.problem(reason, fix));
-    }
-    address
 }

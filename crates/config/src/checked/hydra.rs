@@ -27,12 +27,7 @@ pub(super) fn check_swaps(key: KeyValue<i64>, checker: &mut Checker<'_>) -> u32 
 
 /// Checks `mode` of `[hydra]` or `[cluster.hydra]`.
 pub(super) fn check_mode(entry: &At<String>, checker: &mut Checker<'_>) -> HydraMode {
-    let known = HydraMode::ALL.iter().find(|(name, _)| *name == entry.value);
-    known.map(|(_, mode)| *mode).unwrap_or_else(|| {
-        let reason = format!("there is no mode \"{}\"", entry.value.escape_debug());
-        checker.problems.push(entry.problem(reason, "write \"off\", \"manual\" or \"auto\""));
-        HydraMode::Manual
-    })
+    checker.word(entry, "mode", &HydraMode::ALL).unwrap_or(HydraMode::Manual)
 }
 
 /// Moves the flood thresholds from `[cluster.hydra]` to `[hydra]`, and reports a threshold that has

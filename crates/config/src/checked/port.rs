@@ -11,8 +11,8 @@ use rustbalance_proxy::config::{
     Verdict,
 };
 
-use super::address;
 use super::checker::Checker;
+use crate::address::{self, port_number};
 use crate::full::CheckExtension;
 use crate::keys::{LANES, PROXY_PROTOCOLS, RawBackend, RawCheck, RawPort};
 use crate::kinds::Scalar;
@@ -58,12 +58,6 @@ pub(super) fn check_virtual(raw: &RawPort, checker: &mut Checker<'_>) -> Option<
         }
     }
     None
-}
-
-/// Parses a port number from 1 to 65535.
-fn port_number(text: &str) -> Option<u16> {
-    let is_all_digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|port| is_all_digits && *port > 0)
 }
 
 /// Returns what serves the port: its `backends`, or the built-in test page (`hello = true`). The
