@@ -29,7 +29,8 @@ impl Topology {
         let system = root.join("sys/devices/system");
         let read_list = |path: &str| {
             let text = bounded_file::read_regular_text(&system.join(path), SETTING_BYTES_MAX);
-            parse_list(&text.ok()?)
+            let numbers = parse_list(&text.ok()?)?;
+            Some(numbers.into_iter().map(usize::from).collect::<Vec<usize>>())
         };
         let mut node_of_cpu = BTreeMap::new();
         for node in read_list("node/online").unwrap_or_default() {
@@ -70,14 +71,14 @@ impl Topology {
     }
 }
 
-/// Parses a list such as `0-2,5`, the format of sysfs for CPUs and nodes.
-fn parse_list(text: &str) -> Option<Vec<usize>> {
-    let mut numbers = Vec::new();
+/// Parses a list such as `0-2,5`, the kernel's format for CPUs, nodes and ports.
+pub(crate) fn parse_list(text: &str) -> Option<BTreeSet<u16>> {
+    let mut set = BTreeSet::new();
     for part in text.trim().split(',').filter(|part| !part.is_empty()) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        numbers.extend((first.parse::<u16>().ok()?..=last.parse().ok()?).map(usize::from));
+        set.extend(first.trim().parse::<u16>().ok()?..=last.trim().parse::<u16>().ok()?);
     }
-    Some(numbers)
+    Some(set)
 }
 
 #[cfg(test)]

@@ -17,8 +17,7 @@ use rustbalance_types::workload::Workload;
 use super::drop_ins::DropIns;
 use super::sysctl_d::SysctlLines;
 use super::unit_cpus::UnitCpus;
-use super::value;
-use crate::topology::Topology;
+use crate::topology::{Topology, parse_list};
 use crate::{cpus, limits, sizing};
 
 /// The inode numbers of the initial user and PID namespaces (`PROC_USER_INIT_INO` and
@@ -103,7 +102,7 @@ impl Machine {
         };
         machine.skip_reason = machine.find_skip_reason();
         let online = machine.try_read("/sys/devices/system/cpu/online").unwrap_or_default();
-        machine.cpus = value::list(&online).unwrap_or_default();
+        machine.cpus = parse_list(&online).unwrap_or_default();
         machine.ordered_cpus =
             to_u16(topology(root, &machine.cpus).order().iter().copied()).collect();
         let allowed = systemd_unit.allowed(&machine.cpus);
@@ -178,7 +177,7 @@ impl Machine {
 
     /// Returns the NUMA nodes of RustBalance's CPUs; `None` if the machine has only one node.
     pub(crate) fn own_numa_nodes(&self) -> Option<BTreeSet<u16>> {
-        let online = value::list(&self.try_read("/sys/devices/system/node/online")?)?;
+        let online = parse_list(&self.try_read("/sys/devices/system/node/online")?)?;
         let has_own_cpu = |node: &u16| !self.cpus_of_node(*node).is_disjoint(&self.own_cpus);
         (online.len() > 1).then(|| online.into_iter().filter(has_own_cpu).collect())
     }
@@ -200,7 +199,7 @@ impl Machine {
 
     fn cpus_of_node(&self, node: u16) -> BTreeSet<u16> {
         let cpus = self.try_read(&format!("/sys/devices/system/node/node{node}/cpulist"));
-        cpus.and_then(|cpus| value::list(&cpus)).unwrap_or_default()
+        cpus.and_then(|cpus| parse_list(&cpus)).unwrap_or_default()
     }
 
     /// Returns the CPUs that should handle the card's interrupts: those on the card's NUMA node

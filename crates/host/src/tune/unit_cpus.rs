@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::drop_ins::DropIns;
-use super::value;
+use crate::topology::parse_list;
 
 /// The directories of units and their drop-ins, by priority, highest first.
 const UNIT_DIRECTORIES: [&str; 7] = [
@@ -114,6 +114,6 @@ impl UnitCpus {
         if text.is_empty() {
             set.clear();
         }
-        set.extend(value::list(&text.replace([' ', '\t'], ",")).unwrap_or_default());
+        set.extend(parse_list(&text.replace([' ', '\t'], ",")).unwrap_or_default());
     }
 }

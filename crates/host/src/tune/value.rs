@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
+use crate::topology::parse_list;
+
 /// The value of a kernel setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
@@ -62,7 +64,7 @@ impl Notation {
                 let is_word = !word.is_empty() && !word.contains(char::is_whitespace);
                 is_word.then(|| Value::Word(word.to_owned()))
             }
-            Notation::List => list(text).map(Value::Set),
+            Notation::List => parse_list(text).map(Value::Set),
             Notation::Mask => parse_mask(text).map(Value::Set),
         }
     }
@@ -114,16 +116,6 @@ impl AllowedChange {
             _ => wanted.clone(),
         }
     }
-}
-
-/// Parses a list such as `0-2,5`, the kernel's format for CPUs, nodes and ports.
-pub(super) fn list(text: &str) -> Option<BTreeSet<u16>> {
-    let mut set = BTreeSet::new();
-    for part in text.trim().split(',').filter(|part| !part.is_empty()) {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        set.extend(first.trim().parse::<u16>().ok()?..=last.trim().parse::<u16>().ok()?);
-    }
-    Some(set)
 }
 
 /// Formats a set as a list such as `0-2,5`.

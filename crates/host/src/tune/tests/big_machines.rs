@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use rustbalance_config::Config;
 
 use super::Tree;
+use crate::topology::parse_list;
 use crate::tune::machine::Machine;
 use crate::tune::plan::plan;
 use crate::tune::profile::Profile;
-use crate::tune::value::{list, list_text};
+use crate::tune::value::list_text;
 
 /// The number of a CPU, by its socket, core and thread.
 type Numbering = fn(u16, u16, u16) -> u16;
@@ -63,7 +64,7 @@ fn machine(tree: &Tree, name: &str, turbo: &str) -> Machine {
 fn wanted(machine: &Machine, name: &str) -> BTreeSet<u16> {
     let lines = plan(&Profile::built_in(), machine, false).into_iter();
     let lines = lines.filter(|line| line.name == name);
-    lines.flat_map(|line| list(&line.wanted).expect("a list of CPUs")).collect()
+    lines.flat_map(|line| parse_list(&line.wanted).expect("a list of CPUs")).collect()
 }
 
 #[test]
