@@ -74,9 +74,10 @@ pub fn onion_alone(text: &str) -> Result<String, AddressError> {
     let text = text.trim().to_ascii_lowercase();
     let rest = text.split_once("://").map_or(text.as_str(), |(_, rest)| rest);
     let host = rest.split(['/', ':']).next().unwrap_or(rest);
-    match is_onion(host) && host != text {
-        true => Err(AddressError::MoreThanOnion { onion: host.to_owned() }),
-        false => Ok(text),
+    if is_onion(host) && host != text {
+        Err(AddressError::MoreThanOnion { onion: host.to_owned() })
+    } else {
+        Ok(text)
     }
 }
 
@@ -156,9 +157,10 @@ pub(crate) fn check_unix_path(path: &Path) -> Result<(), AddressError> {
     if bytes > UNIX_SOCKET_PATH_BYTES_MAX {
         return Err(AddressError::UnixTooLong { bytes, bytes_max: UNIX_SOCKET_PATH_BYTES_MAX });
     }
-    match path.to_string_lossy().contains(char::is_control) {
-        true => Err(AddressError::UnixNul),
-        false => Ok(()),
+    if path.to_string_lossy().contains(char::is_control) {
+        Err(AddressError::UnixNul)
+    } else {
+        Ok(())
     }
 }
 
@@ -205,9 +207,10 @@ fn explain(text: &str) -> AddressError {
     let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
     if let Ok(address) = text.parse::<Ipv6Addr>() {
         // The whole text is an IPv6 address, but its last group may be meant as a port.
-        return match host.parse::<Ipv6Addr>().is_ok() && port_number(port).is_some() {
-            true => AddressError::Brackets { right: format!("[{host}]:{port}") },
-            false => AddressError::NoPort { with_port: format!("[{address}]:{EXAMPLE_PORT}") },
+        return if host.parse::<Ipv6Addr>().is_ok() && port_number(port).is_some() {
+            AddressError::Brackets { right: format!("[{host}]:{port}") }
+        } else {
+            AddressError::NoPort { with_port: format!("[{address}]:{EXAMPLE_PORT}") }
         };
     }
     match host.parse::<IpAddr>() {

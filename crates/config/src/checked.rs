@@ -106,9 +106,10 @@ impl Config {
             let fix = "give a shorter --state-dir";
             problems.push(Problem::nowhere("--state-dir", error.reason(), fix));
         }
-        match problems.is_empty() {
-            true => Ok(self),
-            false => Err(ConfigError::wrong(Path::new("command line"), problems)),
+        if problems.is_empty() {
+            Ok(self)
+        } else {
+            Err(ConfigError::wrong(Path::new("command line"), problems))
         }
     }
 

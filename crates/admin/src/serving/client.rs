@@ -332,10 +332,7 @@ pub(super) fn exchange(
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset && !answer.is_empty() => {}
             read => drop(read?),
         }
-        match answer.is_empty() {
-            true => Err(io::ErrorKind::UnexpectedEof.into()),
-            false => Ok(answer),
-        }
+        if answer.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(answer) }
     };
     send_and_read().map_err(|source| explain(path, timeout, source))
 }

@@ -121,10 +121,11 @@ async fn circuit(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRe
     let CircuitLine { close, circuit, verdict, seconds } = serde_json::from_slice(line)?;
     if let Some(id) = close {
         let circuit: CircuitId = id.parse()?;
-        return match revocations::close_circuit(source, circuit).await? {
-            true => Ok(json!({ "closed": true })),
-            false => Err(LineRefused::UnknownCircuit(id)),
-        };
+        let was_open = revocations::close_circuit(source, circuit).await?;
+        if !was_open {
+            return Err(LineRefused::UnknownCircuit(id));
+        }
+        return Ok(json!({ "closed": true }));
     }
     let circuit = circuit.unwrap_or_default().parse()?;
     if seconds > limits::VERDICT_SECONDS_MAX {
@@ -136,10 +137,11 @@ async fn circuit(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRe
     // some service's table has ever been full.
     let table_was_full =
         || source.status().services.iter().any(|service| service.circuits.not_remembered_total > 0);
-    match revocations::set_verdict(source, &request).await? {
-        false if table_was_full() => Err(LineRefused::VerdictTableFull),
-        _ => Ok(json!({ "said": true })),
+    let is_set = revocations::set_verdict(source, &request).await?;
+    if !is_set && table_was_full() {
+        return Err(LineRefused::VerdictTableFull);
     }
+    Ok(json!({ "said": true }))
 }
 
 #[cfg(test)]

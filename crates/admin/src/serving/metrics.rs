@@ -70,9 +70,10 @@ pub fn render(source: &dyn StatusSource, open_metrics: bool) -> (String, String)
     let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(Snapshot(source.full_status())));
     let mut body = String::new();
-    let (content_type, written) = match open_metrics {
-        true => (OPEN_METRICS_CONTENT_TYPE, text::encode(&mut body, &registry)),
-        false => (prometheus_text::CONTENT_TYPE, prometheus_text::encode(&mut body, &registry)),
+    let (content_type, written) = if open_metrics {
+        (OPEN_METRICS_CONTENT_TYPE, text::encode(&mut body, &registry))
+    } else {
+        (prometheus_text::CONTENT_TYPE, prometheus_text::encode(&mut body, &registry))
     };
     written.expect("writing to a string cannot fail");
     (content_type.to_owned(), body)

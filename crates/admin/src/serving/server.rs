@@ -171,9 +171,10 @@ pub async fn serve(
 
 /// Serve one connection, which carries either an HTTP request or a JSON line.
 async fn serve_connection(stream: UnixStream, source: Arc<dyn StatusSource>) -> io::Result<()> {
-    match local::is_http(&stream).await? {
-        true => local::answer(stream, source).await,
-        false => answer_line(stream, &*source).await,
+    if local::is_http(&stream).await? {
+        local::answer(stream, source).await
+    } else {
+        answer_line(stream, &*source).await
     }
 }
 

@@ -88,9 +88,10 @@ pub(super) fn check(
     let hydra = check_hydra(&raw.hydra, turbo.as_ref(), &mut checker);
     let vault = check_vault(&raw.vault, &mut checker);
     let cluster = check_cluster(&raw.cluster, &mut checker);
-    match cluster.enabled {
-        true => refuse_reserved_names(&raw, &mut checker),
-        false => refuse_cluster_keys(&raw, &mut checker),
+    if cluster.enabled {
+        refuse_reserved_names(&raw, &mut checker)
+    } else {
+        refuse_cluster_keys(&raw, &mut checker)
     }
     let log = check_log(&raw.log, &mut checker);
     let single_onion = check_single_onion(&raw, turbo.as_ref(), &mut checker);

@@ -268,9 +268,10 @@ pub(super) fn check_choice<T: Copy>(
 /// Checks `[service.port.check]`. With an onion backend, the default interval and timeout are
 /// longer.
 fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'_>) -> CheckConfig {
-    let (interval_default, timeout_default) = match has_onion_backend {
-        true => (ONION_CHECK_SECONDS_DEFAULT, ONION_CHECK_SECONDS_DEFAULT),
-        false => (CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_TIMEOUT_SECONDS_DEFAULT),
+    let (interval_default, timeout_default) = if has_onion_backend {
+        (ONION_CHECK_SECONDS_DEFAULT, ONION_CHECK_SECONDS_DEFAULT)
+    } else {
+        (CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_TIMEOUT_SECONDS_DEFAULT)
     };
     let kinds = [("tcp", false), ("http", true)];
     let is_http = raw.kind.as_ref().and_then(|entry| check_choice(entry, &kinds, checker));
@@ -279,19 +280,18 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
     let http_keys: Vec<At<()>> = http_keys.chain(status).collect();
     // Without `kind`, a key of HTTP checks implies such a check.
     let is_http = is_http.unwrap_or(!http_keys.is_empty());
-    let request = match is_http {
-        true => CheckRequest::Http {
+    let request = if is_http {
+        CheckRequest::Http {
             path: check_request_text(raw.path(), |text| text.starts_with('/'), checker),
             host: check_request_text(raw.host(), |text| !text.is_empty(), checker),
-        },
-        false => {
-            for entry in &http_keys {
-                let reason = "a TCP check sends no request";
-                let fix = "write kind = \"http\", or remove the key";
-                checker.problems.push(entry.problem(reason, fix));
-            }
-            CheckRequest::Tcp
         }
+    } else {
+        for entry in &http_keys {
+            let reason = "a TCP check sends no request";
+            let fix = "write kind = \"http\", or remove the key";
+            checker.problems.push(entry.problem(reason, fix));
+        }
+        CheckRequest::Tcp
     };
     let interval =
         checker.number(raw.interval_s.as_ref(), 1..=CHECK_INTERVAL_SECONDS_MAX, interval_default);

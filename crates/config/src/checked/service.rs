@@ -285,13 +285,10 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
             let overlap = earlier_ranges.iter().find(|(from, to, _)| first <= *to && *from <= last);
             if let Some((from, to, line)) = overlap {
                 let common = first.max(*from)..=last.min(*to);
-                let reason = match common.start() == common.end() {
-                    true => format!("port {} is taken by line {line}", common.start()),
-                    false => format!(
-                        "ports {} to {} are taken by line {line}",
-                        common.start(),
-                        common.end()
-                    ),
+                let reason = if common.start() == common.end() {
+                    format!("port {} is taken by line {line}", common.start())
+                } else {
+                    format!("ports {} to {} are taken by line {line}", common.start(), common.end())
                 };
                 checker.problems.push(entry.problem(reason, "give each port once in a service"));
             }

@@ -150,9 +150,10 @@ fn write_listen(
     let _ = writeln!(text, "\nlisten {name}");
     for number in 1..=setup.daemon_cpus.len() {
         let socket = setup.layout.socket(number, &service.settings.name, port.virtual_first);
-        let owner = match setup.layout.debian {
-            true => format!(" user _tor-{}", Layout::daemon_name(number)),
-            false => String::new(),
+        let owner = if setup.layout.debian {
+            format!(" user _tor-{}", Layout::daemon_name(number))
+        } else {
+            String::new()
         };
         let _ = writeln!(text, "  bind {} mode 600{owner} accept-proxy", unix_address(&socket));
     }

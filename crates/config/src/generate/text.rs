@@ -56,9 +56,10 @@ fn shell_quoted(word: &str) -> String {
 /// letters, digits and characters of `safe_chars` is returned without quotes.
 pub(super) fn quoted(word: &str, safe_chars: &str) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || safe_chars.contains(c);
-    match !word.is_empty() && word.chars().all(is_safe) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
+    if !word.is_empty() && word.chars().all(is_safe) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', "'\\''"))
     }
 }
 
@@ -74,10 +75,11 @@ pub(super) fn readme(setup: &ClassicSetup<'_>, masters: &[MasterKey]) -> String 
         let _ = writeln!(text, "| {} | {} |", service.settings.name, master.onion_address());
     }
     text.push('\n');
-    text.push_str(&match setup.layout.debian {
-        true => debian_instructions(setup),
-        false => manual_instructions(setup),
-    });
+    if setup.layout.debian {
+        text.push_str(&debian_instructions(setup));
+    } else {
+        text.push_str(&manual_instructions(setup));
+    }
     let _ = write!(
         text,
         "\n## To know\n\n\

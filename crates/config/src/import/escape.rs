@@ -25,9 +25,10 @@ pub(crate) fn printable(text: &str) -> String {
     let mut out = String::new();
     let mut characters = text.chars();
     for character in characters.by_ref().take(TORRC_SHOWN_CHARS_MAX) {
-        match is_printable(character) {
-            true => out.push(character),
-            false => out.extend(character.escape_default()),
+        if is_printable(character) {
+            out.push(character)
+        } else {
+            out.extend(character.escape_default())
         }
     }
     if characters.next().is_some() {
@@ -44,8 +45,9 @@ pub fn printable_path(path: &Path) -> String {
 /// Quotes `text` if necessary, so that a shell reads it as one word. It does not escape unprintable
 /// characters, so the caller must have refused or escaped them.
 pub fn shell_word(text: &str) -> String {
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

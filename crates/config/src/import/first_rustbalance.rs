@@ -174,9 +174,10 @@ impl FirstRustBalance {
             writeln!(out, "address = {}", quoted(&remote.address.to_string()))?;
             writeln!(out, "name = {}", quoted(&remote.name))?;
         }
-        match self.target.is_some() {
-            true => writeln!(out, "\n[turbo]\ninstances = \"auto\"  # one for each core"),
-            false => writeln!(out, "\n[turbo]\ninstances = 0  # the remote instances serve"),
+        if self.target.is_some() {
+            writeln!(out, "\n[turbo]\ninstances = \"auto\"  # one for each core")
+        } else {
+            writeln!(out, "\n[turbo]\ninstances = 0  # the remote instances serve")
         }
     }
 

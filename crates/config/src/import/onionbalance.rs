@@ -112,9 +112,10 @@ impl OnionBalance {
             status_socket = location.map(|(_, path)| resolve_path(Path::new(""), path));
         }
         let Reader { problems, warnings, .. } = reader;
-        match problems.is_empty() {
-            true => Ok(OnionBalance { file: file.to_owned(), services, status_socket, warnings }),
-            false => Err(ConfigError::wrong(file, problems)),
+        if problems.is_empty() {
+            Ok(OnionBalance { file: file.to_owned(), services, status_socket, warnings })
+        } else {
+            Err(ConfigError::wrong(file, problems))
         }
     }
 

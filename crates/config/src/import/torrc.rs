@@ -153,9 +153,10 @@ fn report_unknown(line: &TorrcLine, report: &mut TorrcReport) {
 fn omission_note(line: &TorrcLine) -> &'static str {
     let intended_option =
         line.option.or_else(|| names::misspelled(&line.name, process::is_critical));
-    match intended_option == Some(DIRECTORY) {
-        true => ", so that the ports below it join the service above",
-        false => "",
+    if intended_option == Some(DIRECTORY) {
+        ", so that the ports below it join the service above"
+    } else {
+        ""
     }
 }
 
@@ -186,9 +187,10 @@ fn convert_services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<Torrc
             report.refuse(first, format_args!("{reason}; split them over several processes"));
             break;
         }
-        match first.is(DIRECTORY) {
-            true => services.extend(TorrcService::new(lines, &services, report)),
-            false => report.refuse(first, "no HiddenServiceDir stands above it; write one first"),
+        if first.is(DIRECTORY) {
+            services.extend(TorrcService::new(lines, &services, report))
+        } else {
+            report.refuse(first, "no HiddenServiceDir stands above it; write one first")
         }
     }
     services

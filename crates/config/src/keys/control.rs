@@ -74,9 +74,10 @@ table! {
         ///
         /// `[service.pow] queue_rate`, unless the command has `PoWQueueRate`.
         default_pow_queue_rate: NumberOrAuto = unset("as in a service", "\"auto\""), Restart,
-            |config| match config.extension.control.defaults.is_queue_rate_auto {
-                true => Shown::from("auto"),
-                false => Shown::from(config.extension.control.defaults.pow_queue_rate),
+            |config| if config.extension.control.defaults.is_queue_rate_auto {
+                Shown::from("auto")
+            } else {
+                Shown::from(config.extension.control.defaults.pow_queue_rate)
             };
 
         ///

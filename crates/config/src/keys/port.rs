@@ -33,9 +33,10 @@ table! {
     RawPort [place] "[[service.port]]", Uncommented, of FullPort {
         /// A port, `80`, or a range, `"8000-8010"`, which all goes to the same backends.
         virtual_ports as "virtual": PortOrRange = needed("needed", "80"), Reload,
-            |port| match port.virtual_first == port.virtual_last {
-                true => Shown::from(port.virtual_first),
-                false => Shown::from(format!("{}-{}", port.virtual_first, port.virtual_last)),
+            |port| if port.virtual_first == port.virtual_last {
+                Shown::from(port.virtual_first)
+            } else {
+                Shown::from(format!("{}-{}", port.virtual_first, port.virtual_last))
             };
 
         /// Which backend a new stream goes to, of those that are up: `"round_robin"` (each in turn,
@@ -119,9 +120,10 @@ table! {
         ///
         /// A backend gets it before the client's first byte, see below.
         proxy_protocol: Text = text(""), Reload,
-            |port| match port.has_tor_header {
-                true => PROXY_PROTOCOL_TOR,
-                false => word(&PROXY_PROTOCOLS, &port.proxy_protocol),
+            |port| if port.has_tor_header {
+                PROXY_PROTOCOL_TOR
+            } else {
+                word(&PROXY_PROTOCOLS, &port.proxy_protocol)
             };
 
         ///
@@ -267,10 +269,7 @@ fn show_host_names(port: &PortConfig) -> Shown {
         _ => None,
     };
     let names: Vec<String> = backends.iter().filter_map(|backend| name(&backend.address)).collect();
-    match names.is_empty() {
-        true => Shown::Nothing,
-        false => Shown::Value(format!("[{}]", names.join(", "))),
-    }
+    if names.is_empty() { Shown::Nothing } else { Shown::Value(format!("[{}]", names.join(", "))) }
 }
 
 /// The values of a backend's key `lane`, each with the class of circuits that the backend serves.

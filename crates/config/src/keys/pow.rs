@@ -26,9 +26,10 @@ table! {
         /// guards and cores complete, from 250 up to 1000 for each guard set, or in single onion
         /// mode for each instance, with at most 250 that have not paid.
         queue_rate: NumberOrAuto = number(POW_QUEUE_RATE_DEFAULT as u64), Reload,
-            |service| match service.extension.is_queue_rate_auto {
-                true => Shown::from("auto"),
-                false => Shown::from(service.settings.pow.queue_rate),
+            |service| if service.extension.is_queue_rate_auto {
+                Shown::from("auto")
+            } else {
+                Shown::from(service.settings.pow.queue_rate)
             };
 
         /// Introductions that leave the queue at once after a quiet time, at least the rate.

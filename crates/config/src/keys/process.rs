@@ -123,9 +123,10 @@ table! {
         /// `"auto"`: a master key is kept in memory that no other process can read, or that is not
         /// swapped, if the kernel allows it. `"require"`: without such memory the service does not
         /// start.
-        memory: Text = text("auto"), Restart, |config| match config.vault.requires_memory {
-            true => "require",
-            false => "auto",
+        memory: Text = text("auto"), Restart, |config| if config.vault.requires_memory {
+            "require"
+        } else {
+            "auto"
         };
 
         /// Time periods, 0 to 30, for which `state_dir` keeps credentials of services with sealed
@@ -136,9 +137,10 @@ table! {
         /// How a node of a cluster gets its keys from an unlocked node after a restart. `"auto"`:
         /// at once, if it is at the address where it last had them. `"approve"`: only after
         /// `rustbalance cluster approve`. If one node has `"approve"`, that holds for all.
-        rejoin: Text = text("auto"), Reload, |config| match config.vault.requires_approval {
-            true => "approve",
-            false => "auto",
+        rejoin: Text = text("auto"), Reload, |config| if config.vault.requires_approval {
+            "approve"
+        } else {
+            "auto"
         };
     }
 }

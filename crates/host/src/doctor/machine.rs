@@ -183,15 +183,16 @@ fn quota(cpus: usize, quota: Option<f64>) -> Finding {
 /// Warns if the machine has several NUMA nodes. `online` is the kernel's list of nodes, such as
 /// `0`, `0-1` or `0,2-3`.
 fn numa(online: &str) -> Finding {
-    match online.contains(['-', ',']) {
-        true => finding(
+    if online.contains(['-', ',']) {
+        finding(
             Grade::Warn,
             "numa",
             format!(
                 "nodes {online}: memory of another node is slower -> keep [turbo] cores on one"
             ),
-        ),
-        false => finding(Grade::Ok, "numa", "one node"),
+        )
+    } else {
+        finding(Grade::Ok, "numa", "one node")
     }
 }
 
@@ -270,9 +271,10 @@ fn memory(available: Option<u64>, cpus: usize) -> Finding {
 /// Reports on core dumps, given the sysctl `kernel.core_pattern`. This never warns, because `run`
 /// disables core dumps for its own process.
 fn core_dumps(pattern: &str) -> Finding {
-    let text = match pattern.starts_with('|') {
-        true => "a handler collects them, but `run` switches them off for itself",
-        false => "`run` switches them off for itself",
+    let text = if pattern.starts_with('|') {
+        "a handler collects them, but `run` switches them off for itself"
+    } else {
+        "`run` switches them off for itself"
     };
     finding(Grade::Ok, "core dumps", text)
 }
@@ -280,15 +282,16 @@ fn core_dumps(pattern: &str) -> Finding {
 /// Checks the hard limit on open files. The soft limit does not matter, because `run` raises it to
 /// the hard limit.
 fn open_files(hard: u64) -> Finding {
-    match hard < tune::wanted_number("LimitNOFILE") {
-        true => finding(
+    if hard < tune::wanted_number("LimitNOFILE") {
+        finding(
             Grade::Warn,
             "open files",
             format!(
                 "at most {hard}, one for each stream -> raise it (systemd: LimitNOFILE=1048576)"
             ),
-        ),
-        false => finding(Grade::Ok, "open files", format!("up to {hard}")),
+        )
+    } else {
+        finding(Grade::Ok, "open files", format!("up to {hard}"))
     }
 }
 

@@ -157,12 +157,10 @@ fn unknown_attribute_line(original: &Original, machine: &Machine) -> PlanLine {
     // The name of a network card's parameter is an ethtool command, and no path.
     let is_file = original.attribute.starts_with('/');
     let is_gone = is_file && !machine.path(&original.attribute).exists();
-    let (step, note) = match is_gone {
-        true => (TuneStep::Skipped, "the setting no longer exists"),
-        false => (
-            TuneStep::Left,
-            "this profile does not have the setting; give the --profile of `apply`",
-        ),
+    let (step, note) = if is_gone {
+        (TuneStep::Skipped, "the setting no longer exists")
+    } else {
+        (TuneStep::Left, "this profile does not have the setting; give the --profile of `apply`")
     };
     PlanLine::unknown(original, step, note)
 }

@@ -127,9 +127,8 @@ pub(super) fn list_text(set: &BTreeSet<u16>) -> String {
             _ => runs.push((number, number)),
         }
     }
-    let run = |(first, last): &(u16, u16)| match first == last {
-        true => first.to_string(),
-        false => format!("{first}-{last}"),
+    let run = |(first, last): &(u16, u16)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
     };
     runs.iter().map(run).collect::<Vec<_>>().join(",")
 }

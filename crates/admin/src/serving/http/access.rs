@@ -63,9 +63,10 @@ impl FromRequestParts<Arc<Site>> for Operator {
             return Ok(Operator { login: None });
         }
         if let Some(presented) = bearer_token(&parts.headers) {
-            return match Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
-                true => Ok(Operator { login: None }),
-                false => Err(site.guesses.refuse_after_delay().await),
+            return if Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
+                Ok(Operator { login: None })
+            } else {
+                Err(site.guesses.refuse_after_delay().await)
             };
         }
         let now = clock::now();
@@ -107,9 +108,10 @@ impl FromRequest<Arc<Site>> for FormFields {
         let fields = parse_form(Request::from_parts(parts, body)).await;
         let fields = fields.map_err(|refusal| refusal.into_response())?;
         let sent = sent.as_ref().or_else(|| fields.get(CSRF_FIELD)).map_or("", String::as_str);
-        match site.logins.is_valid_csrf(&browser.key, sent, clock::now()) {
-            true => Ok(FormFields { browser, fields }),
-            false => Err(csrf_refusal().into_response()),
+        if site.logins.is_valid_csrf(&browser.key, sent, clock::now()) {
+            Ok(FormFields { browser, fields })
+        } else {
+            Err(csrf_refusal().into_response())
         }
     }
 }
@@ -151,10 +153,7 @@ impl Site {
             let login = key.and_then(|key| self.logins.touch(&key, clock::now()));
             return login.map(drop).ok_or_else(Refusal::unauthorized);
         }
-        match self.has_token(headers) {
-            true => Ok(()),
-            false => Err(self.guesses.refuse_after_delay().await),
-        }
+        if self.has_token(headers) { Ok(()) } else { Err(self.guesses.refuse_after_delay().await) }
     }
 
     /// Whether a request carries the admin token or a metrics token.

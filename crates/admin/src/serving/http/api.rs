@@ -337,11 +337,10 @@ async fn judge_circuit(
     let verdict = body.verdict;
     let lifetime = Duration::from_secs(body.seconds);
     let request = VerdictRequest { circuit, verdict, lifetime };
-    match revocations::set_verdict(&*site.source, &request).await.map_err(unreached_refusal)? {
-        false => {
-            Err(not_found("no such circuit is open, or the table of circuit verdicts is full"))
-        }
-        true => Ok(Json(Done { done: true })),
+    if revocations::set_verdict(&*site.source, &request).await.map_err(unreached_refusal)? {
+        Ok(Json(Done { done: true }))
+    } else {
+        Err(not_found("no such circuit is open, or the table of circuit verdicts is full"))
     }
 }
 
@@ -360,8 +359,9 @@ async fn close_circuit(
     JsonBody(body): JsonBody<CircuitBody>,
 ) -> JsonResult<Done> {
     let closed = revocations::close_circuit(&*site.source, parse_circuit(&body.circuit)?).await;
-    match closed.map_err(unreached_refusal)? {
-        true => Ok(Json(Done { done: true })),
-        false => Err(not_found(format!("there is no open circuit {}", body.circuit))),
+    if closed.map_err(unreached_refusal)? {
+        Ok(Json(Done { done: true }))
+    } else {
+        Err(not_found(format!("there is no open circuit {}", body.circuit)))
     }
 }

@@ -124,9 +124,10 @@ async fn logout(State(site): State<Arc<Site>>, fields: FormFields) -> impl IntoR
 
 /// `GET /readyz`: whether a new client gets through to every service. The answer names no cause.
 async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
-    match site.is_ready(clock::now()) {
-        true => (StatusCode::OK, "ready\n"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+    if site.is_ready(clock::now()) {
+        (StatusCode::OK, "ready\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
     }
 }
 

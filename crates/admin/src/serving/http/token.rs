@@ -153,9 +153,10 @@ pub const LOCAL_NAME: &str = "rustbalance.localhost";
 /// Returns the login URL for a browser on this machine. `address` is the listening address.
 pub fn local_url(address: SocketAddr, token: &Token) -> Zeroizing<String> {
     let ip = address.ip();
-    match ip.is_loopback() || ip.is_unspecified() {
-        true => login_url(&format!("{LOCAL_NAME}:{}", address.port()), token),
-        false => login_url(&address.to_string(), token),
+    if ip.is_loopback() || ip.is_unspecified() {
+        login_url(&format!("{LOCAL_NAME}:{}", address.port()), token)
+    } else {
+        login_url(&address.to_string(), token)
     }
 }
 

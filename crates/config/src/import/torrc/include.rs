@@ -104,10 +104,7 @@ impl TorrcFiles {
                 return Err(too_many(TORRC_OPTIONS_MAX, "options"));
             }
             let line = to_line(entry, &file_label);
-            match line.is("%include") {
-                true => self.include(line, depth + 1)?,
-                false => self.lines.push(line),
-            }
+            if line.is("%include") { self.include(line, depth + 1)? } else { self.lines.push(line) }
         }
         Ok(())
     }

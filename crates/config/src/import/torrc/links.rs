@@ -68,10 +68,12 @@ pub(super) fn tables(
     let source = usable.min_by_key(|(address, _)| address.is_ipv6());
     for &line in sources.iter().copied().flatten() {
         let is_source = source.is_some_and(|(_, source)| std::ptr::eq(*source, line));
-        comments.push_str(&line.comment(match is_source {
-            true => "[turbo] source_addresses",
-            false => "nothing: no link is bound to this address",
-        }));
+        let outcome = if is_source {
+            "[turbo] source_addresses"
+        } else {
+            "nothing: no link is bound to this address"
+        };
+        comments.push_str(&line.comment(outcome));
     }
     let mut tables = String::new();
     match source {

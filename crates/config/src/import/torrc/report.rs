@@ -76,11 +76,10 @@ impl TorrcReport {
     /// Records a problem with `line`, so that the import fails. `problem` has the form
     /// `reason; fix`.
     pub(super) fn refuse(&mut self, line: &TorrcLine, problem: impl Display) {
-        match self.problems.len() < TORRC_PROBLEMS_MAX {
-            true => {
-                self.problems.push(format!("{}: {}: {problem}", line.place, printable(&line.name)))
-            }
-            false => self.further_problems += 1,
+        if self.problems.len() < TORRC_PROBLEMS_MAX {
+            self.problems.push(format!("{}: {}: {problem}", line.place, printable(&line.name)))
+        } else {
+            self.further_problems += 1
         }
     }
 

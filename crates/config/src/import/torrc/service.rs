@@ -142,9 +142,10 @@ impl<'lines> TorrcSettings<'lines> {
         for (index, &line) in lines.iter().enumerate().filter(|(_, line)| !line.is(PORT)) {
             let Some((option, range, default)) = SETTINGS.iter().find(|(name, ..)| line.is(name))
             else {
-                let reason = match line.is("HiddenServiceAuthorizeClient") {
-                    true => "it authorizes clients of version 2 services, which Tor has no more",
-                    false => "this is not an option of a service in tor 0.4.9",
+                let reason = if line.is("HiddenServiceAuthorizeClient") {
+                    "it authorizes clients of version 2 services, which Tor has no more"
+                } else {
+                    "this is not an option of a service in tor 0.4.9"
                 };
                 report.refuse_protection(line, reason);
                 continue;
