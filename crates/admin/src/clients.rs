@@ -21,7 +21,7 @@ pub enum ClientsCommand {
         service: Option<String>,
         /// The client's name.
         name: String,
-        /// Its public key, as in a file `.auth`.
+        /// The client's public key, as in a file `.auth`.
         key: String,
     },
     /// Revoke a client's authorization.
@@ -41,18 +41,18 @@ pub enum ClientsCommand {
 pub struct ClientsAnswer {
     /// The service's address.
     pub onion: String,
-    /// Its clients, by name.
+    /// The service's clients, by name.
     pub clients: Vec<AuthorizedClient>,
-    /// What the command could not do, a sentence each.
+    /// One sentence for each part of the command that has failed.
     pub warnings: Vec<String>,
 }
 
 /// One client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct AuthorizedClient {
-    /// Its name.
+    /// The client's name.
     pub name: String,
-    /// Its public key, as in a file `.auth`.
+    /// The client's public key, as in a file `.auth`.
     pub key: String,
 }
 

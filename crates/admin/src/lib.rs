@@ -145,7 +145,7 @@ pub enum ClusterCommand {
         holder: Option<String>,
         /// The ticket's lifetime.
         seconds: u64,
-        /// What the node gets of the services' keys.
+        /// The kind of keys that the node gets for the services.
         #[serde(default)]
         grant: ClusterGrant,
     },
@@ -174,7 +174,7 @@ pub enum ClusterCommand {
     },
 }
 
-/// What a node that joins a cluster gets of the services' keys.
+/// The kind of keys that a node gets for the services when it joins a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
@@ -192,7 +192,7 @@ pub enum ClusterGrant {
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 pub struct ClusterAnswer {
-    /// What was asked for: an identity or a ticket.
+    /// The identity or the ticket, if the command asks for one.
     pub text: Option<String>,
 }
 

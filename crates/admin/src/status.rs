@@ -147,11 +147,11 @@ pub enum ChosenBy {
     Operator,
 }
 
-/// One line of the event log: what the log says from `info` up, without identifying values.
+/// One event: a line of the log at `info` or above, without identifying values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 pub struct EventStatus {
-    /// Its number in the life of the process, from 1.
+    /// The event's number in the life of the process, from 1.
     pub number: u64,
     /// When it happened (RFC 3339, UTC).
     pub at: String,
@@ -159,7 +159,7 @@ pub struct EventStatus {
     pub level: String,
     /// The service that it is about, if it is about one.
     pub service: Option<String>,
-    /// What happened, in a sentence.
+    /// The event, in a sentence.
     pub text: String,
 }
 
@@ -415,7 +415,8 @@ impl ServiceStatus {
     pub fn is_ready(&self) -> bool {
         let serves = matches!(self.state, ServiceState::Ready | ServiceState::Degraded);
         let published = self.descriptors.iter().all(|descriptor| descriptor.hsdirs_ok > 0);
-        serves && (published && !self.descriptors.is_empty() || self.published_by.is_some())
+        let is_published_here = published && !self.descriptors.is_empty();
+        serves && (is_published_here || self.published_by.is_some())
     }
 }
 

@@ -33,7 +33,7 @@ pub use self::haproxy::HaproxyError;
 use self::layout::Layout;
 use crate::{Config, Service, limits};
 
-/// What to generate.
+/// The options of `rustbalance ctor generate`.
 #[derive(Clone, Debug)]
 pub struct GenerateRequest {
     /// The directory to make; it may exist if it is empty.
@@ -169,7 +169,8 @@ pub fn generate(
         .iter()
         .map(|_| setup.daemon_cpus.iter().map(|_| MasterKey::generate()).collect())
         .collect();
-    let (yaml, readme) = (setup.layout.onionbalance(), setup.layout.readme());
+    let yaml = setup.layout.onionbalance();
+    let readme = setup.layout.readme();
     pending.push(PendingFile { path: yaml, text: setup.onionbalance_config(&instance_keys)? });
     pending.push(PendingFile { path: readme.clone(), text: text::readme(&setup, &masters) });
 

@@ -58,6 +58,11 @@ const _: () = assert!(DRAIN_SECONDS_DEFAULT <= DRAIN_SECONDS_MAX);
 /// The maximum length of a service's name, which is part of file names in the state directory.
 pub const SERVICE_NAME_CHARS_MAX: usize = 64;
 
+/// The default of `added_services_max`: the number of services that may be added at run time.
+pub(crate) const ADDED_SERVICES_DEFAULT: usize = 256;
+/// The largest `added_services_max`.
+pub(crate) const ADDED_SERVICES_MAX: usize = 1024;
+
 /// The maximum number of `[[service.port]]` tables of one service.
 pub const PORTS_PER_SERVICE_MAX: usize = 256;
 
@@ -290,8 +295,3 @@ const _: () = assert!(
     HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / ROULETTE_EPOCH_SECONDS_MIN
         <= 3600 / PUBLISH_ROUND_INTERVAL_SECONDS
 );
-
-/// The default of `added_services_max`: the number of services that may be added at run time.
-pub(crate) const ADDED_SERVICES_DEFAULT: usize = 256;
-/// The largest `added_services_max`.
-pub(crate) const ADDED_SERVICES_MAX: usize = 1024;

@@ -128,10 +128,9 @@ pub(crate) fn plan_for_topology(
             data_cpus.len()
         ));
     }
-    let cpus = data_cpus;
-    let data = (0..core_count).map(|index| cpus[index % cpus.len()]).collect();
+    let data = (0..core_count).map(|index| data_cpus[index % data_cpus.len()]).collect();
     let shares_cpus = quota.is_some_and(|cpus| cpus < allowed.len() as f64);
-    let plan = Plan { control: (!shares_cpus).then_some(control), data, cpus, warnings };
+    let plan = Plan { control: (!shares_cpus).then_some(control), data, cpus: data_cpus, warnings };
     if shares_cpus && explicit.is_none() { plan.unpinned() } else { plan }
 }
 

@@ -86,7 +86,7 @@ pub struct ServiceStatusExtension {
 #[serde(default)]
 #[non_exhaustive]
 pub struct LinkStatusExtension {
-    /// Links are numbered as they open.
+    /// The link's serial number. Links are numbered in the order in which they open.
     pub number: Option<u64>,
     /// `guard` once the relay was asked for a circuit of several hops, `directory` if it was asked
     /// only for the directory, and `None` before either.
@@ -103,7 +103,7 @@ pub struct LinkStatusExtension {
 #[serde(default)]
 #[non_exhaustive]
 pub struct RecentStatus {
-    /// The length of that time; shorter after a start.
+    /// The time that the counts below cover, in seconds; less than five minutes after a start.
     pub seconds: u64,
     /// When a stream last got its first byte (RFC 3339, UTC), also if that is longer ago.
     pub last_served_at: Option<String>,

@@ -2,7 +2,8 @@
 //! and what limits it? The dashboard, `rustbalance top` and `rustbalance status` show the same
 //! replies, and name backends' states and instances' engines with the same words.
 //!
-//! The replies are only shown. No decision reads them, because clients can cause most of them.
+//! The replies are for display only. No decision of the process depends on them, because a hostile
+//! client could influence most of the figures.
 
 use std::sync::LazyLock;
 use std::time::SystemTime;
@@ -55,7 +56,7 @@ pub struct QuestionReply {
     pub grade: ReplyGrade,
     /// The reply in a few words.
     pub headline: String,
-    /// The figures behind it, each with its label.
+    /// The figures behind the headline, each with its label.
     pub facts: Vec<(String, String)>,
 }
 
@@ -64,7 +65,7 @@ pub struct QuestionReply {
 pub enum ShownBackendState {
     /// A stream or a health check has reached the backend.
     Up,
-    /// Neither has tried it yet.
+    /// No stream and no health check has tried the backend yet.
     Untried,
     /// The backend accepts connections and does not answer.
     Silent,
@@ -76,7 +77,7 @@ pub enum ShownBackendState {
     Maintenance,
 }
 
-/// A backend with its further fields.
+/// A backend with its *extension fields*: those that were added after the type's release.
 pub type FullBackend<'a> = (&'a BackendStatus, &'a BackendStatusExtension);
 
 impl QuestionReply {
@@ -138,7 +139,7 @@ pub fn replies(
     ]
 }
 
-/// Returns each service with its further fields, which are empty if `extension` lacks them.
+/// Returns each service with its extension fields, which are empty if `extension` lacks them.
 pub fn services_of<'a>(
     status: &'a ProcessStatus,
     extension: &'a StatusExtension,
@@ -148,7 +149,7 @@ pub fn services_of<'a>(
     status.services.iter().zip(extension.services.iter().chain(std::iter::repeat(empty)))
 }
 
-/// Returns each backend of a service with its further fields, as [`services_of`] does.
+/// Returns each backend of a service with its extension fields, as [`services_of`] does.
 pub fn backends_of<'a>(
     service: &'a ServiceStatus,
     extension: &'a ServiceStatusExtension,

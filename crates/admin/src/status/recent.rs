@@ -1,7 +1,7 @@
-//! Defines which counters of the status are failures of clients. The dashboard's chart and
-//! [`RecentStatus::failed`](super::RecentStatus::failed) add up the same ones.
+//! Adds up the counters of the status that stand for clients who were not served. The dashboard's
+//! chart and [`RecentStatus::failed`](super::RecentStatus::failed) both use these sums.
 //!
-//! Besides these two functions' counters, `memory.refused_total` counts for the whole process.
+//! Both also add `memory.refused_total`, which belongs to no service or instance.
 
 use super::{Engine, InstanceStatus, ProcessStatus, ServiceStatus, ServiceStatusExtension};
 

@@ -15,8 +15,8 @@ use crate::settings::{ADMIN_SOCKET_DEFAULT, Admin, DASHBOARD_SERVICE, DASHBOARD_
 
 /// Check `[admin]`, and return its settings.
 pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checker<'_>) -> Admin {
-    if let (None, Err(error)) =
-        (&raw.socket, address::check_unix_path(&state_dir.join(ADMIN_SOCKET_DEFAULT)))
+    if raw.socket.is_none()
+        && let Err(error) = address::check_unix_path(&state_dir.join(ADMIN_SOCKET_DEFAULT))
         && !checker.has_problem_at("state_dir")
     {
         let fix = "use a shorter state_dir, or write a path for the socket";
@@ -158,9 +158,9 @@ pub(super) fn check_backends(admin: &Admin, services: &[Service], checker: &mut 
         }
         _ => false,
     };
-    for service in
-        services.iter().filter(|site| site.ports.iter().any(|port| port.target.any(is_dashboard)))
-    {
+    let leads_there =
+        |service: &&Service| service.ports.iter().any(|port| port.target.any(is_dashboard));
+    for service in services.iter().filter(leads_there) {
         let reason = format!("service \"{}\" leads to the dashboard", service.settings.name);
         let fix = "write `onion = true` below [admin]: the dashboard gets an address of its own";
         checker.problems.push(Problem::nowhere("admin.listen", reason, fix));

@@ -89,9 +89,9 @@ pub(super) fn check(
     let vault = check_vault(&raw.vault, &mut checker);
     let cluster = check_cluster(&raw.cluster, &mut checker);
     if cluster.enabled {
-        refuse_reserved_names(&raw, &mut checker)
+        refuse_reserved_names(&raw, &mut checker);
     } else {
-        refuse_cluster_keys(&raw, &mut checker)
+        refuse_cluster_keys(&raw, &mut checker);
     }
     let log = check_log(&raw.log, &mut checker);
     let single_onion = check_single_onion(&raw, turbo.as_ref(), &mut checker);

@@ -73,13 +73,13 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         over: check_choice(&raw.over_limit().at, &OVER_LIMIT, checker).unwrap_or_default(),
         allow_unknown_ports: raw.allow_unknown_ports().value(),
     };
-    let per_instance = intro_points_per_instance;
-    let total = intro_points_max;
-    if per_instance > total {
+    if intro_points_per_instance > intro_points_max {
         let entry = raw.intro_points_per_instance.as_ref().or(raw.intro_points_max.as_ref());
         let place = entry.map_or(raw.place.clone(), |entry| entry.with(()));
-        let reason =
-            format!("one instance would keep {per_instance} introduction points of {total} in all");
+        let reason = format!(
+            "one instance would keep {intro_points_per_instance} introduction points of \
+             {intro_points_max} in all"
+        );
         let fix = "write at most intro_points_max for intro_points_per_instance";
         checker.problems.push(place.problem(reason, fix));
     }

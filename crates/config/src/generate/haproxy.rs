@@ -165,11 +165,9 @@ fn write_listen(
         Balance::Circuit => "source",
     };
     let idle = port.idle_timeout.map_or_else(|| NEVER.to_owned(), milliseconds);
-    let (connect, queue, fin) = (
-        milliseconds(port.connect_timeout),
-        milliseconds(port.queue_timeout),
-        milliseconds(port.half_close_timeout),
-    );
+    let connect = milliseconds(port.connect_timeout);
+    let queue = milliseconds(port.queue_timeout);
+    let fin = milliseconds(port.half_close_timeout);
     let _ = write!(
         text,
         "  balance {balance}\n  option redispatch\n  retries 3\n  timeout connect {connect}\n  \
@@ -188,7 +186,8 @@ fn write_listen(
 fn write_check(text: &mut String, check: &CheckConfig) {
     let _ = writeln!(text, "  timeout check {}", milliseconds(check.timeout));
     if let CheckRequest::Http { path, host } = &check.request {
-        let (path, host) = (quoted(path), quoted(host));
+        let path = quoted(path);
+        let host = quoted(host);
         let _ = write!(
             text,
             "  option httpchk\n  \

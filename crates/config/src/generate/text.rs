@@ -153,7 +153,8 @@ fn debian_instructions(setup: &ClassicSetup<'_>) -> String {
     let root = shell_quoted(&setup.layout.root.to_string_lossy());
     let names: Vec<String> = (1..=setup.daemon_cpus.len()).map(Layout::daemon_name).collect();
     let units: Vec<String> = names.iter().map(|name| format!("tor@{name}")).collect();
-    let (names, units) = (names.join(" "), units.join(" "));
+    let names = names.join(" ");
+    let units = units.join(" ");
     let mut text = String::from(
         "The directories here are those of a Debian system with `apt-get install tor onionbalance \
          haproxy`. `tor@default`, which that starts, is the tor that OnionBalance works \
@@ -188,7 +189,6 @@ fn debian_instructions(setup: &ClassicSetup<'_>) -> String {
          OnionBalance ends at once where `tor@default` has no consensus yet: start it again then. \
          Afterwards remove this directory, or keep it where keys are kept.\n\n\
          ## Stop\n\n```sh\nsystemctl disable --now {units}\nsystemctl stop onionbalance\n```\n",
-        units = units,
     );
     text
 }

@@ -26,9 +26,9 @@ pub(crate) fn printable(text: &str) -> String {
     let mut characters = text.chars();
     for character in characters.by_ref().take(TORRC_SHOWN_CHARS_MAX) {
         if is_printable(character) {
-            out.push(character)
+            out.push(character);
         } else {
-            out.extend(character.escape_default())
+            out.extend(character.escape_default());
         }
     }
     if characters.next().is_some() {

@@ -339,8 +339,7 @@ impl Reader {
             Ok(address @ BackendAddress::Onion { .. }) => Some(OldBackend::Onion(address)),
             _ => {
                 let text = "target: onion_address and port are not an onion address with a port; \
-                            name \
-                            the server itself in `backends`";
+                            name the server itself in `backends`";
                 warnings.push(text.to_owned());
                 Some(OldBackend::Unknown)
             }

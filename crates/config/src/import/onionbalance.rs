@@ -58,7 +58,7 @@ pub struct Frontend {
     pub instances: Vec<RemoteConfig>,
 }
 
-/// What serves virtual port 80 for the clients of the in-process instances.
+/// The target of virtual port 80, for the clients of the in-process instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalPorts {
     /// Backend servers.
@@ -73,7 +73,7 @@ pub enum LocalPorts {
 pub struct InProcess {
     /// The number of instances; `None` means one for each core.
     pub instances: Option<u16>,
-    /// What serves the clients of these instances.
+    /// The target that serves the clients of these instances.
     pub target: LocalPorts,
 }
 

@@ -188,9 +188,9 @@ fn convert_services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<Torrc
             break;
         }
         if first.is(DIRECTORY) {
-            services.extend(TorrcService::new(lines, &services, report))
+            services.extend(TorrcService::new(lines, &services, report));
         } else {
-            report.refuse(first, "no HiddenServiceDir stands above it; write one first")
+            report.refuse(first, "no HiddenServiceDir stands above it; write one first");
         }
     }
     services

@@ -78,9 +78,9 @@ pub(super) fn read(text: &str) -> Result<YamlNode, Problem> {
     for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let line = line.split_once('#').map_or(line, |(before, _)| before);
         let value = line.split_once(':').map_or("", |(_, value)| value.trim_start_matches(' '));
-        let unchecked =
-            value.get(value.chars().next().map_or(0, char::len_utf8)..).unwrap_or_default();
-        if let Some((reason, fix)) = lookalike(&line[..line.len() - unchecked.len()]) {
+        let value_start = line.len() - value.len();
+        let checked_end = value_start + value.chars().next().map_or(0, char::len_utf8);
+        if let Some((reason, fix)) = lookalike(&line[..checked_end]) {
             return Err(Problem::at(index + 1, "", reason, fix));
         }
     }

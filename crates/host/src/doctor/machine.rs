@@ -55,12 +55,17 @@ pub fn findings() -> Vec<Finding> {
         randomness(&read("/proc/sys/kernel/random/entropy_avail")),
         core_dumps(&read("/proc/sys/kernel/core_pattern")),
     ];
-    let check_limit = |what, resource, judge: fn(u64) -> Finding| match getrlimit(resource) {
-        Ok((soft, hard)) => judge(if what == "open files" { hard } else { soft }),
-        Err(error) => finding(Grade::Warn, what, format!("cannot tell: {error}")),
+    let unknown = |what: &'static str, error: nix::Error| {
+        finding(Grade::Warn, what, format!("cannot tell: {error}"))
     };
-    findings.push(check_limit("open files", Resource::RLIMIT_NOFILE, open_files));
-    findings.push(check_limit("locked memory", Resource::RLIMIT_MEMLOCK, locked_memory));
+    findings.push(match getrlimit(Resource::RLIMIT_NOFILE) {
+        Ok((_, hard)) => open_files(hard),
+        Err(error) => unknown("open files", error),
+    });
+    findings.push(match getrlimit(Resource::RLIMIT_MEMLOCK) {
+        Ok((soft, _)) => locked_memory(soft),
+        Err(error) => unknown("locked memory", error),
+    });
     findings
 }
 
@@ -249,7 +254,8 @@ fn memory(available: Option<u64>, cpus: usize) -> Finding {
         let text = "cannot tell how much there is -> write memory_max as an amount";
         return finding(Grade::Warn, "memory", text);
     };
-    let (megabytes, percent) = (available / 1_000_000, limits::MEMORY_PERCENT_DEFAULT);
+    let megabytes = available / 1_000_000;
+    let percent = limits::MEMORY_PERCENT_DEFAULT;
     let usable_mb = megabytes / 100 * u64::from(percent);
     match megabytes / cpus.max(1) as u64 {
         0..MEGABYTES_PER_CORE_WANTED => finding(

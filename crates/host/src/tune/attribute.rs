@@ -36,9 +36,9 @@ pub enum Attribute {
     File(String),
     /// The list of CPUs to which irqbalance must not assign interrupts.
     Irqbalance,
-    /// The numeric parameter `name` of a network card. `letters` are the options of ethtool(8) that
-    /// show and set it, such as `g` and `G`.
-    Card { card: String, letters: (char, char), name: String },
+    /// The numeric parameter `name` of a network card. `show` and `set` are the options of
+    /// ethtool(8) that show and set it, such as `g` and `G`.
+    Card { card: String, show: char, set: char, name: String },
     /// A parameter of the kernel's command line.
     Boot(String),
     /// A resource limit of this process, by its name in /proc/PID/limits.
@@ -56,10 +56,12 @@ pub(super) struct WantedValue {
 /// is wanted.
 pub(super) fn all_attributes(setting: &Setting, machine: &Machine) -> Vec<Attribute> {
     let files = |card: &Card| files_of(card, setting.kind).into_iter().map(Attribute::File);
-    let parameter = |letters: (char, char)| {
+    let parameter = |show: char, set: char| {
         let cards = machine.cards().into_iter();
         let name = &setting.name;
-        cards.map(|card| Attribute::Card { card: card.name, letters, name: name.clone() }).collect()
+        cards
+            .map(|card| Attribute::Card { card: card.name, show, set, name: name.clone() })
+            .collect()
     };
     match setting.kind {
         SettingKind::Sysctl | SettingKind::Listeners => {
@@ -72,8 +74,8 @@ pub(super) fn all_attributes(setting: &Setting, machine: &Machine) -> Vec<Attrib
         SettingKind::Limit => vec![Attribute::Limit("Max open files")],
         SettingKind::Boot => vec![Attribute::Boot(setting.name.clone())],
         SettingKind::Irqbalance => vec![Attribute::Irqbalance],
-        SettingKind::Ring => parameter(('g', 'G')),
-        SettingKind::Channels => parameter(('l', 'L')),
+        SettingKind::Ring => parameter('g', 'G'),
+        SettingKind::Channels => parameter('l', 'L'),
         SettingKind::Interrupts
         | SettingKind::Receive
         | SettingKind::Transmit
@@ -198,7 +200,7 @@ impl Attribute {
         match self {
             Attribute::File(path) => path.clone(),
             Attribute::Irqbalance => IRQBALANCE_DROP_IN.to_owned(),
-            Attribute::Card { card, letters: (_, set), name } => {
+            Attribute::Card { card, set, name, .. } => {
                 format!("ethtool -{set} {card} {name}")
             }
             Attribute::Boot(name) => format!("/proc/cmdline {name}"),
@@ -238,7 +240,7 @@ impl Attribute {
                 let text = machine.try_read(IRQBALANCE_DROP_IN).unwrap_or_default();
                 text.strip_prefix(DROP_IN_PREFIX).unwrap_or_default().to_owned()
             }
-            Attribute::Card { card, letters: (show, _), name } => {
+            Attribute::Card { card, show, name, .. } => {
                 return card_parameter(machine, card, *show, name);
             }
             Attribute::Boot(name) => {
@@ -272,7 +274,7 @@ impl Attribute {
                 file.write_all(format!("{text}\n").as_bytes())
             }
             Attribute::Irqbalance => ban_irqbalance_cpus(machine, text),
-            Attribute::Card { card, letters: (_, set), name } => {
+            Attribute::Card { card, set, name, .. } => {
                 let arguments = [&format!("-{set}"), card, name, text];
                 machine.programs.as_ref().map_or_else(
                     || Err(io::ErrorKind::Unsupported.into()),
@@ -315,7 +317,8 @@ fn card_parameter(
     let lines = text.lines().filter_map(|line| line.split_once(':'));
     let mut found = lines.filter(|(key, _)| key.trim().eq_ignore_ascii_case(name));
     let mut next = || found.next().map(|(_, value)| value.trim().to_owned()).ok_or_else(missing);
-    let (maximum, current) = (next()?, next()?);
+    let maximum = next()?;
+    let current = next()?;
     Ok((current, Some(maximum.parse().map_err(|_| missing())?)))
 }
 

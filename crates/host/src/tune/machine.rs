@@ -151,28 +151,8 @@ impl Machine {
 
     /// Returns the network cards. Virtual interfaces, which have no device, are left out.
     pub(crate) fn cards(&self) -> Vec<Card> {
-        let names = self.list_directory("/sys/class/net").into_iter();
-        let card = |name: String| {
-            let dir = format!("/sys/class/net/{name}");
-            if !self.path(&format!("{dir}/device")).exists() {
-                return None;
-            }
-            // With virtio, the interrupts belong to the parent device.
-            let subpaths = ["device/msi_irqs", "device/../msi_irqs"];
-            let interrupts =
-                subpaths.map(|subpath| self.list_directory(&format!("{dir}/{subpath}")));
-            let interrupts = interrupts.into_iter().find(|names| !names.is_empty());
-            let queues = self.list_directory(&format!("{dir}/queues")).into_iter();
-            let (receive_queues, transmit_queues) =
-                queues.partition(|queue| queue.starts_with("rx-"));
-            let numbers = interrupts.unwrap_or_default();
-            let interrupts = numbers.iter().filter_map(|number| number.parse().ok()).collect();
-            let mut card =
-                Card { name, interrupts, receive_queues, transmit_queues, cpus: Vec::new() };
-            card.cpus = self.interrupt_cpus(&card);
-            Some(card)
-        };
-        names.filter_map(card).collect()
+        let names = self.list_directory("/sys/class/net");
+        names.into_iter().filter_map(|name| self.card(name)).collect()
     }
 
     /// Returns the NUMA nodes of RustBalance's CPUs; `None` if the machine has only one node.
@@ -195,6 +175,25 @@ impl Machine {
         let is_initial = !self.is_live() || self.path(INITIAL_NETNS_SYSCTL).exists();
         let number = || std::fs::metadata("/proc/self/ns/net").map_or(0, |metadata| metadata.ino());
         (!is_initial).then(number)
+    }
+
+    /// Reads the network card of the interface `name`; `None` if the interface has no device.
+    fn card(&self, name: String) -> Option<Card> {
+        let dir = format!("/sys/class/net/{name}");
+        if !self.path(&format!("{dir}/device")).exists() {
+            return None;
+        }
+        let mut numbers = self.list_directory(&format!("{dir}/device/msi_irqs"));
+        if numbers.is_empty() {
+            // With virtio, the interrupts belong to the parent device.
+            numbers = self.list_directory(&format!("{dir}/device/../msi_irqs"));
+        }
+        let interrupts = numbers.iter().filter_map(|number| number.parse().ok()).collect();
+        let queues = self.list_directory(&format!("{dir}/queues")).into_iter();
+        let (receive_queues, transmit_queues) = queues.partition(|queue| queue.starts_with("rx-"));
+        let mut card = Card { name, interrupts, receive_queues, transmit_queues, cpus: Vec::new() };
+        card.cpus = self.interrupt_cpus(&card);
+        Some(card)
     }
 
     fn cpus_of_node(&self, node: u16) -> BTreeSet<u16> {

@@ -62,13 +62,13 @@ pub struct PlanLine {
     pub set_by: Option<String>,
     /// The reason for `step`; empty if it needs no explanation.
     pub note: String,
-    /// What the setting is good for.
+    /// The purpose of the setting.
     pub why: String,
-    /// What may go wrong with the wanted value.
+    /// The risk that comes with the wanted value.
     pub(crate) danger: String,
     /// Where the setting is documented.
     pub source: String,
-    /// What a measurement of the setting's effect found; may be empty.
+    /// The result of a measurement of the setting's effect; may be empty.
     pub(crate) measured: String,
     /// The write that `apply` has to make; set only if `step` is [`TuneStep::Change`].
     #[serde(skip)]
@@ -160,7 +160,8 @@ type Decision = (TuneStep, String);
 impl LineBuilder<'_> {
     /// Reads one attribute, compares it with the wanted value, and returns its line.
     fn line(&self, setting: &Setting, wanted: &WantedValue) -> PlanLine {
-        let (notation, attribute) = (setting.notation(), &wanted.attribute);
+        let notation = setting.notation();
+        let attribute = &wanted.attribute;
         let boot_line = self.machine.sysctl_lines.line_for(&setting.name);
         let wanted_text = display_text(notation, &wanted.value);
         let mut line =

@@ -94,13 +94,13 @@ pub struct Setting {
     pub(crate) direction: AllowedChange,
     /// The purpose of the setting.
     pub why: String,
-    /// What may go wrong with the wanted value.
+    /// The risk that comes with the wanted value.
     pub(crate) danger: String,
     /// Where the setting is documented.
     pub source: String,
     /// The first Linux version that has the setting.
     pub since: String,
-    /// What a measurement of the setting's effect found; may be empty.
+    /// The result of a measurement of the setting's effect; may be empty.
     pub(crate) measured: String,
 }
 
@@ -286,16 +286,17 @@ impl RawSetting {
 
     /// Parses and checks the wanted value. Returns `None` for a kind whose value is computed.
     fn value(&self) -> Result<Option<Value>, Mistake> {
-        let (at, unit) = (self.value.span().start, *self.unit.get_ref());
+        let at = self.value.span().start;
+        let unit = *self.unit.get_ref();
         if let Some((placeholder, required_unit)) = self.kind.placeholder() {
-            return match self.value.get_ref().as_str() == Some(placeholder) {
-                _ if unit != required_unit => Err(self.wrong_unit()),
-                true => Ok(None),
-                false => {
-                    let fix = format!("write {placeholder:?}");
-                    Err((at, "this follows from the machine".into(), fix))
-                }
-            };
+            if unit != required_unit {
+                return Err(self.wrong_unit());
+            }
+            if self.value.get_ref().as_str() != Some(placeholder) {
+                let fix = format!("write {placeholder:?}");
+                return Err((at, "this follows from the machine".into(), fix));
+            }
+            return Ok(None);
         }
         let numbers = match self.value.get_ref() {
             toml::Value::String(word) if unit == Unit::Word => {

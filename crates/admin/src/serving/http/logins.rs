@@ -57,7 +57,9 @@ impl Logins {
         logins.retain(|login| !login.has_expired(now));
         if logins.len() >= limits::HTTP_LOGINS_MAX {
             let least_recent = (0..logins.len()).min_by_key(|index| logins[*index].last_used_at);
-            least_recent.map(|index| logins.swap_remove(index));
+            if let Some(index) = least_recent {
+                logins.swap_remove(index);
+            }
         }
         logins.push(login);
         key_text

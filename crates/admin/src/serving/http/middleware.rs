@@ -173,7 +173,7 @@ impl Site {
         let is_local = |ip: IpAddr| ip.is_loopback() || ip == bound_ip || bound_ip.is_unspecified();
         let is_localhost = ["localhost", LOCAL_NAME].contains(&name.as_str());
         let is_our_port = host.port_u16().unwrap_or(80) == self.address.port();
-        is_our_port && (is_localhost || name.parse().is_ok_and(is_local))
-            || self.hosts.contains(&name)
+        let is_our_address = is_localhost || name.parse().is_ok_and(is_local);
+        (is_our_port && is_our_address) || self.hosts.contains(&name)
     }
 }

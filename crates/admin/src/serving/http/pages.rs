@@ -73,7 +73,7 @@ pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>)
     full_dashboard(view, &StatusExtension::default(), csrf, notice)
 }
 
-/// As [`dashboard`], with the parts that need the further fields of the status.
+/// As [`dashboard`], with the parts that need the status fields in `extension`.
 pub(super) fn full_dashboard(
     view: &PageView<'_>,
     extension: &StatusExtension,
@@ -140,7 +140,7 @@ pub fn live(view: &PageView<'_>) -> String {
     full_live(view, &StatusExtension::default())
 }
 
-/// As [`live`], with the parts that need the further fields of the status.
+/// As [`live`], with the parts that need the status fields in `extension`.
 pub(super) fn full_live(view: &PageView<'_>, extension: &StatusExtension) -> String {
     content(view, extension, "", clock::wall()).into_string()
 }

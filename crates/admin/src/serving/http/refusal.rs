@@ -12,10 +12,10 @@ pub(super) struct Refusal {
     /// The status code of HTTP.
     #[schema(example = 404)]
     pub(super) status: u16,
-    /// What the code means.
+    /// The reason phrase of that code.
     #[schema(example = "Not Found")]
     pub(super) title: String,
-    /// What is wrong, and what to do.
+    /// The cause of the refusal, with advice.
     #[schema(example = "there is no such backend as 127.0.0.1:8080")]
     pub(super) detail: String,
 }

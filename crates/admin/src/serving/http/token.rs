@@ -57,7 +57,7 @@ pub enum TokenError {
     Open {
         /// The file.
         path: PathBuf,
-        /// Its permission bits.
+        /// The file's permission bits.
         mode: u32,
     },
     /// The file holds no token.

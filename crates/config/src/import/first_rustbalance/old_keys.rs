@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
-/// What the import does with a key.
+/// The import's treatment of a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum KeyOutcome {
     /// The parent module converts the key, and itself warns if the value cannot be converted.

@@ -1,8 +1,8 @@
 //! Converts the torrc options of the control port to `[control]`. Called by `process`.
 //!
-//! RustBalance has one listener and one password, and no port without a login. What does not fit
-//! is left out with a warning, and never makes the import fail. A password's hash is copied only if
-//! it is one, so a password in its place is not printed.
+//! RustBalance has one listener and one password, and no port without a login. An option that does
+//! not fit is left out with a warning, and never makes the import fail. `HashedControlPassword` is
+//! copied only if its value is a valid hash, so a plain password in its place is never printed.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -139,16 +139,18 @@ impl<'lines> ControlTable<'_, 'lines> {
             if line.value.parse::<HashedPassword>().is_err() {
                 let warning = "this is not what `tor --hash-password` prints; it is left out";
                 self.report.warn(line, warning);
-            } else if std::mem::replace(&mut is_written, true) {
+            } else if is_written {
                 self.report.warn(line, "RustBalance has one password; this one is left out");
             } else {
                 self.write(line, "hashed_password", &quoted(&line.value));
+                is_written = true;
             }
         }
         is_written
     }
 
-    /// Writes the cookie's path. It stays where the torrc has it, since some programs do not ask.
+    /// Writes the cookie's path. The cookie stays where the torrc has it, because some programs
+    /// have that path in their own settings, and do not ask the control port for it.
     fn write_cookie(&mut self, data_directory: Option<&TorrcLine>) {
         let named = self.lines(COOKIE_FILE).pop().and_then(|line| Some((line, path_of(line)?)));
         let in_data_directory =
@@ -165,12 +167,14 @@ impl<'lines> ControlTable<'_, 'lines> {
     /// Writes the group, if tor lets its own group use the socket or the cookie.
     fn write_group(&mut self, listener: &TorrcListener<'lines>, has_cookie: bool) {
         let has_socket = matches!(listener.address, ControlAddress::Unix(_));
-        let by_flag = Some(listener.line).filter(|_| listener.is_for_group);
+        // The lines that give tor's group the socket and the cookie, if there are such lines.
+        let by_flag = listener.is_for_group.then_some(listener.line);
         let of_socket = by_flag.or(self.switched_on(SOCKET_GROUP)).filter(|_| has_socket);
         let of_cookie = self.switched_on(COOKIE_GROUP).filter(|_| has_cookie);
         let Some(line) = of_cookie.or(of_socket) else { return };
         self.write(line, "group", "\"auto\"");
-        let extent = if has_socket && has_cookie && of_cookie.and(of_socket).is_none() {
+        let had_only_one = of_cookie.is_none() || of_socket.is_none();
+        let extent = if has_socket && has_cookie && had_only_one {
             ", which gets both the socket and the cookie"
         } else {
             ""
@@ -179,6 +183,7 @@ impl<'lines> ControlTable<'_, 'lines> {
         self.report.warn(line, warning);
     }
 
+    /// Writes `key = value`, below a comment that names the torrc's `line`.
     fn write(&mut self, line: &TorrcLine, key: &str, value: &str) {
         self.text.push_str(&format!("{}{key} = {value}\n", line.comment(key)));
     }
@@ -195,6 +200,7 @@ impl<'lines> ControlTable<'_, 'lines> {
         }
     }
 
+    /// Returns the lines of `option` that take effect.
     fn lines(&self, option: &str) -> Vec<&'lines TorrcLine> {
         self.effective.get(option).cloned().unwrap_or_default()
     }

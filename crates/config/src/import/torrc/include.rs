@@ -104,7 +104,11 @@ impl TorrcFiles {
                 return Err(too_many(TORRC_OPTIONS_MAX, "options"));
             }
             let line = to_line(entry, &file_label);
-            if line.is("%include") { self.include(line, depth + 1)? } else { self.lines.push(line) }
+            if line.is("%include") {
+                self.include(line, depth + 1)?;
+            } else {
+                self.lines.push(line);
+            }
         }
         Ok(())
     }

@@ -267,13 +267,16 @@ pub(super) fn convert(
             Noted(_) | Control(_) | Source => {}
         }
     }
-    let sources =
-        [SOURCE_OF_LINKS, SOURCE].map(|name| effective.get(name).map_or(&[][..], |list| list));
-    let tables = links::tables(proxy, sources, &mut comments, report);
+    let lines_of = |option: &str| effective.get(option).map(Vec::as_slice).unwrap_or_default();
+    let sources = [lines_of(SOURCE_OF_LINKS), lines_of(SOURCE)];
+    let link_tables = links::tables(proxy, sources, &mut comments, report);
     let omitted = lines.iter().filter(|line| line.option.and_then(rule).is_none());
-    comments.push_str(&omitted_comment(&omitted.map(|line| printable(&line.name)).collect()));
-    let text = comments + &single_onion_table(&single_onion, report) + &tables;
-    TorrcProcess { has_control_port: control.is_some(), text: text + &control.unwrap_or_default() }
+    let omitted_names = omitted.map(|line| printable(&line.name)).collect();
+    let mut text = comments + &omitted_comment(&omitted_names);
+    text.push_str(&single_onion_table(&single_onion, report));
+    text.push_str(&link_tables);
+    text.push_str(control.as_deref().unwrap_or_default());
+    TorrcProcess { text, has_control_port: control.is_some() }
 }
 
 /// For each option that is converted or refused, returns the lines that take effect in tor: those

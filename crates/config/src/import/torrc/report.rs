@@ -77,9 +77,9 @@ impl TorrcReport {
     /// `reason; fix`.
     pub(super) fn refuse(&mut self, line: &TorrcLine, problem: impl Display) {
         if self.problems.len() < TORRC_PROBLEMS_MAX {
-            self.problems.push(format!("{}: {}: {problem}", line.place, printable(&line.name)))
+            self.problems.push(format!("{}: {}: {problem}", line.place, printable(&line.name)));
         } else {
-            self.further_problems += 1
+            self.further_problems += 1;
         }
     }
 

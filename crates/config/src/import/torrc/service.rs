@@ -163,17 +163,13 @@ impl<'lines> TorrcSettings<'lines> {
             // tor checks the syntax of all lines of an option, but the range of only the last one.
             // `value` is `None` for a syntax error. An unknown word for `EXPORT_CIRCUIT_ID` is
             // treated like a number out of range.
-            match (value, *option, range.start(), range.end()) {
-                (Some(value), ..) if range.contains(&value) => {
-                    settings.0.insert(option, (value, line));
-                }
-                (Some(_), ..) | (_, EXPORT_CIRCUIT_ID, ..) if is_replaced() => {}
-                (_, EXPORT_CIRCUIT_ID, ..) => report.refuse(line, "write haproxy or none"),
-                (_, VERSION, ..) => report.refuse(line, "Tor has version 3 alone; remove the line"),
-                (_, _, 0, 1) => report.refuse(line, "write 0 or 1"),
-                (_, _, min, max) => {
-                    report.refuse(line, format_args!("write a number from {min} to {max}"));
-                }
+            if let Some(value) = value.filter(|value| range.contains(value)) {
+                settings.0.insert(option, (value, line));
+                continue;
+            }
+            let is_out_of_range = value.is_some() || *option == EXPORT_CIRCUIT_ID;
+            if !(is_out_of_range && is_replaced()) {
+                report.refuse(line, advice_for_value(option, range));
             }
         }
         // `Some((1, line))` below matches a boolean option that `line` switches on.
@@ -195,8 +191,10 @@ impl<'lines> TorrcSettings<'lines> {
 
     /// Returns the option's value, or tor's default.
     fn get(&self, option: &str) -> u32 {
-        let default = || SETTINGS.iter().find(|row| row.0 == option).map_or(0, |row| row.2);
-        self.0.get(option).map_or_else(default, |(value, _)| *value)
+        if let Some((value, _)) = self.0.get(option) {
+            return *value;
+        }
+        SETTINGS.iter().find(|(name, ..)| *name == option).map_or(0, |(_, _, default)| *default)
     }
 
     /// Returns the values for `queue_rate` and `queue_burst` of `[service.pow]`.
@@ -252,6 +250,16 @@ impl<'lines> TorrcSettings<'lines> {
             (POW_BURST, _) => format!("[service.pow] queue_burst = {}", self.pow_queue().1),
             _ => "nothing: this is the default".to_owned(),
         })
+    }
+}
+
+/// Returns the advice for an invalid value of `option`, whose valid numbers are in `range`.
+fn advice_for_value(option: &str, range: &RangeInclusive<u32>) -> String {
+    match option {
+        EXPORT_CIRCUIT_ID => "write haproxy or none".to_owned(),
+        VERSION => "Tor has version 3 alone; remove the line".to_owned(),
+        _ if *range == (0..=1) => "write 0 or 1".to_owned(),
+        _ => format!("write a number from {} to {}", range.start(), range.end()),
     }
 }
 

@@ -209,7 +209,8 @@ impl History {
             .with(SeriesKind::GuardSignals, findings("dropped_cell") + findings("hsdir_bytes"))
             .with(SeriesKind::Outages, findings("no_link") + findings("circuits_failing"));
         // The first sample is compared with itself, so it adds nothing.
-        let mut increase = current.since(&self.counters.replace(current).unwrap_or(current));
+        let before = self.counters.replace(current).unwrap_or(current);
+        let mut increase = current.since(&before);
         let mut previous = std::mem::take(&mut self.services);
         for (service, extension) in services_of(status, extension) {
             if self.services.contains_key(&service.name) {
@@ -275,7 +276,8 @@ impl ServiceHistory {
         let current = SeriesCounts::default()
             .with(SeriesKind::RefusedStreams, refused.iter().sum())
             .with(SeriesKind::Failures, failures);
-        let mut increase = current.since(&self.counters.replace(current).unwrap_or(current));
+        let before = self.counters.replace(current).unwrap_or(current);
+        let mut increase = current.since(&before);
         let mut previous = std::mem::take(&mut self.instances);
         for instance in &service.instances {
             let before = previous.remove(&instance.id);
@@ -310,9 +312,9 @@ impl InstanceSample {
         let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         // Converts `number`, counted during `elapsed`, to a rate per `unit_ms` milliseconds.
         let rate = |unit_ms: u64, number: u64| {
-            (u128::from(number) * u128::from(unit_ms)).checked_div(u128::from(elapsed_ms))
+            let scaled = u128::from(number) * u128::from(unit_ms);
+            u64::try_from(scaled.checked_div(u128::from(elapsed_ms))?).ok()
         };
-        let rate = |unit_ms, number| rate(unit_ms, number).and_then(|big| u64::try_from(big).ok());
         let bytes = |total: Option<u64>, kind| total.and_then(|_| rate(1000, delta.get(kind)));
         let busy_ms = cpu_ms.zip(before.cpu_ms).map(|(now, before)| now.saturating_sub(before));
         let rates = InstanceRates {

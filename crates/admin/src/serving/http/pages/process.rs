@@ -29,7 +29,7 @@ const NORMAL_MAX: u64 = 100;
 
 /// Renders the process's health in one line. The line shows a problem of the cluster if there is
 /// one, and otherwise the state of the service that is worst off, with the reason.
-/// `is_down` says that no new client is served; the reply below this line then has the reason.
+/// `is_down` says that no new client is served; the section below this line then shows the reason.
 pub(super) fn health(status: &ProcessStatus, is_down: bool) -> Markup {
     let cluster_problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
     let unready = status.services.iter().filter(|service| service.state != ServiceState::Ready);

@@ -57,7 +57,9 @@ pub(super) fn byte_rate(number: Option<u64>) -> String {
 /// Formats a duration with at most two units: `3 h 12 min`.
 pub(super) fn duration(time: Duration) -> String {
     let seconds = time.as_secs();
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = minutes / 60;
+    let days = hours / 24;
     let two_units = |large, large_unit, small, small_unit| match small {
         0 => format!("{large}{NBSP}{large_unit}"),
         _ => format!("{large}{NBSP}{large_unit} {small}{NBSP}{small_unit}"),
