@@ -15,13 +15,12 @@
 //! each of them.
 
 mod authorities;
-mod permissions;
 pub(crate) mod queues;
 
 use std::path::{Path, PathBuf};
 
 use arti_client::TorClientConfig;
-use rustbalance_types::trusted_group;
+use rustbalance_types::{permissions, trusted_group};
 use tor_basic_utils::ByteQty;
 use tor_chanmgr::{ChannelConfig, ChannelConfigBuilder, ProxyProtocol};
 use tor_config::load::ResolutionResults;
@@ -69,7 +68,7 @@ pub enum ArtiSettingsError {
          correct the permissions, or choose another directory with --state-dir or state_dir{}",
         .path.display(),
         permissions::describe(.source),
-        permissions::advice(.source)
+        .source.path().map(trusted_group::advice).unwrap_or_default()
     )]
     Exposed {
         /// The state directory.
@@ -255,7 +254,7 @@ impl ArtiSettings {
     /// [`ArtiSettingsError::Exposed`].
     pub fn check_state_dir(&self, state_dir: &Path) -> Result<(), ArtiSettingsError> {
         let checked = match trusted_group::get() {
-            Some(group) => permissions::check_path(state_dir, group),
+            Some(group) => check_with_group(state_dir, group),
             None => self.config.fs_mistrust().verifier().require_directory().check(state_dir),
         };
         match checked {
@@ -291,6 +290,13 @@ pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
         .chain(unknown.map(|name| format!("override_net_params has {name:?}, which arti ignores")))
 }
 
+/// Checks that only root, this user and `group` can change `state_dir` or a directory above it.
+fn check_with_group(state_dir: &Path, group: u32) -> Result<(), fs_mistrust::Error> {
+    let mistrust =
+        fs_mistrust::Mistrust::builder().ignore_environment().trust_group(group).build()?;
+    permissions::verify(mistrust.verifier().require_directory(), state_dir)
+}
+
 /// Returns the value of a dotted key, if it is set.
 fn value_at<'table>(table: &'table toml::Table, key: &str) -> Option<&'table toml::Value> {
     let mut steps = key.split('.');
@@ -322,7 +328,13 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     };
     put_default(table, &["storage", "state_dir"], literal(&arti_dir.join("state")));
     put_default(table, &["storage", "cache_dir"], literal(&arti_dir.join("cache")));
-    permissions::put_defaults(table);
+    // arti can trust a group, but neither a directory of an earlier user nor a volume that
+    // everybody may write to. So with a trusted group arti checks only the files that it opens, and
+    // `check_with_group` checks the way to them.
+    if let Some(group) = trusted_group::get() {
+        put_default(table, &["storage", "permissions", "trust_group"], i64::from(group).into());
+        put_default(table, &["storage", "permissions", "dangerously_trust_everyone"], true.into());
+    }
     put_default(table, &["vanguards", "mode"], "full".into());
     // While the network is down the process should wait, so allow practically unlimited attempts.
     let attempts = i64::from(limits::DIRECTORY_ATTEMPTS_MAX).into();

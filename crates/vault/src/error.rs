@@ -9,7 +9,7 @@ mod advice;
 
 use std::path::{Path, PathBuf};
 
-use fs_mistrust::anon_home::PathExt as _;
+use rustbalance_types::permissions::describe;
 
 use self::advice::advice;
 
@@ -192,7 +192,7 @@ pub enum KeyError {
     /// Other users could read or replace the file.
     #[error(
         "key {path}: {reason}; {fix}",
-        path = .path.display(), reason = with_causes(.source)
+        path = .path.display(), reason = describe(.source)
     )]
     Exposed {
         /// The key file.
@@ -301,20 +301,4 @@ fn new_key_command(path: &Path, nearest: &Path) -> String {
         }
         _ => new,
     }
-}
-
-/// Returns the message of `error`, followed by the messages of its causes. It has the real path,
-/// of which `error` would write a part as `${HOME}`.
-fn with_causes(error: &fs_mistrust::Error) -> String {
-    let mut text = error.to_string();
-    if let Some(path) = error.path() {
-        text = text.replace(&path.anonymize_home().to_string(), &path.display().to_string());
-    }
-    let mut cause = std::error::Error::source(error);
-    while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        cause = error.source();
-    }
-    text
 }

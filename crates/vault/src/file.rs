@@ -10,8 +10,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use fs_mistrust::Error::{BadOwner, BadPermission};
-use fs_mistrust::{Mistrust, TrustedGroup, Verifier};
+use fs_mistrust::{Mistrust, TrustedGroup};
+use rustbalance_types::permissions::verify;
 use rustbalance_types::{no_follow, secret, trusted_group, whole_file};
 use zeroize::Zeroizing;
 
@@ -212,17 +212,6 @@ fn mistrust() -> Result<Mistrust, fs_mistrust::Error> {
     let us = nix::unistd::geteuid().as_raw();
     let group = trusted_group::get().map_or(TrustedGroup::None, TrustedGroup::Id);
     Mistrust::builder().ignore_environment().trust_user(us).trust_group(group).build()
-}
-
-/// Returns the first objection of `verifier` to `path` that the trusted group does not explain.
-fn verify(verifier: Verifier<'_>, path: &Path) -> Result<(), fs_mistrust::Error> {
-    let Err(all) = verifier.all_errors().check(path) else { return Ok(()) };
-    let refusal = all.errors().find(|error| match error {
-        BadOwner(step, _) => !trusted_group::allows_owner(step, path),
-        BadPermission(step, ..) => !trusted_group::allows_volume(step, path),
-        _ => true,
-    });
-    refusal.cloned().map_or(Ok(()), Err)
 }
 
 /// Returns what protects the file at `path`, which is open as `file`, or an error if nothing does.
