@@ -37,6 +37,7 @@ use tor_netdoc::doc::netstatus::ProtoStatuses;
 
 use self::cache::{Cache, CacheKind};
 use self::completed_directory::CompletedDirectory;
+use crate::config::report;
 use crate::error::{StackError, cannot};
 use crate::limits;
 use crate::state::StateFiles;
@@ -138,14 +139,15 @@ impl Directory {
         Ok(())
     }
 
-    /// Discard the permanent cache, if the manager uses it and no other process does. The manager
-    /// could not load it for this `reason`. Returns whether it was discarded.
-    pub(crate) fn discard_permanent_cache(&self, reason: &str) -> bool {
+    /// Discard the permanent cache if it may be the cause of the manager's `error`, and no other
+    /// process uses it. Returns whether it was discarded.
+    pub(crate) fn discard_permanent_cache(&self, error: &tor_dirmgr::Error) -> bool {
         let is_ours = self.cache().kind == CacheKind::Permanent && self.state.holds_own_lock();
-        if is_ours {
-            self.permanent_cache.discard(reason);
+        let must_discard = is_ours && cache::may_be_damage(error);
+        if must_discard {
+            self.permanent_cache.discard(&report(error));
         }
-        is_ours
+        must_discard
     }
 
     /// Replace the manager by one with an empty cache, in memory if the disk has no room. The

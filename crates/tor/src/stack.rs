@@ -288,9 +288,8 @@ impl TorStack {
                     runtime::sleep(NETWORK_RETRY).await;
                 }
                 Err(error) => {
-                    let problem = report(&error);
-                    if !fetcher.discard_permanent_cache(&problem) {
-                        return Err(StackError::Bootstrap { problem });
+                    if !fetcher.discard_permanent_cache(&error) {
+                        return Err(StackError::Bootstrap { problem: report(&error) });
                     }
                     fetcher.use_empty_cache()?;
                 }

@@ -190,6 +190,18 @@ impl Cache {
     }
 }
 
+/// Whether a damaged cache may be the cause of a manager's `error`. Damage takes many forms, even
+/// that of a bug or of a bad document, so only the errors that never involve the cache are listed.
+pub(super) fn may_be_damage(error: &tor_dirmgr::Error) -> bool {
+    use tor_dirmgr::Error::{
+        DirClientError, ManagerDropped, NoDownloadSupport, OfflineMode, Spawn,
+    };
+    !matches!(
+        error,
+        DirClientError(_) | ManagerDropped | NoDownloadSupport | OfflineMode | Spawn { .. }
+    )
+}
+
 /// Returns the free space, in bytes, that a cache needs for a network of `relays` relays.
 fn cache_bytes(relays: usize) -> i64 {
     let relays = i64::try_from(relays).unwrap_or(i64::MAX);
@@ -238,7 +250,17 @@ fn remove_temp_dirs(parent: &Path, has_ended: impl Fn(&str) -> bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::cache_bytes;
+    use tor_dirmgr::Error;
+
+    use super::{cache_bytes, may_be_damage};
+
+    #[test]
+    fn a_manager_that_cannot_run_is_no_reason_to_discard_the_cache() {
+        assert!(may_be_damage(&Error::CacheCorruption("a consensus is missing")));
+        assert!(may_be_damage(&Error::UnrecognizedSchema { schema: 9, supported: 2 }));
+        assert!(!may_be_damage(&Error::ManagerDropped));
+        assert!(!may_be_damage(&Error::NoDownloadSupport));
+    }
 
     #[test]
     fn a_disk_needs_room_for_the_directory_that_the_network_has() {
