@@ -85,7 +85,7 @@ impl TlsConnector<LinkStream> for Connector {
         mut stream: LinkStream,
         sni_hostname: &str,
     ) -> io::Result<LinkTls> {
-        // In an upgrade, arti may be adopting a link that the old process opened. Such a link needs
+        // arti may be adopting a link that another process has opened. Such a link needs
         // no TLS handshake.
         if let Some((stream, certificate)) = replay::take_stream() {
             return Ok(LinkTls { stream, certificate: Some(certificate) });

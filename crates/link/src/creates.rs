@@ -80,13 +80,13 @@ impl FirstHopObserver {
         }
     }
 
-    /// Records that the old process of an upgrade used the relay as a guard.
+    /// Records that the process which offered the link used the relay as a guard.
     pub(crate) fn note_guard(&mut self) {
         self.first_hop.is_guard = true;
     }
 
-    /// Forgets the unanswered CREATEs. Called in an upgrade, where old and new process share the
-    /// link, and the answers may reach the other process.
+    /// Forgets the unanswered CREATEs. Called when another process has taken over the socket,
+    /// because the answers may now reach that process.
     pub(crate) fn forget_unanswered(&mut self) {
         self.unanswered = UnansweredCreates::default();
         self.first_hop.silent_since = None;

@@ -1,20 +1,19 @@
-//! In an upgrade, passes the old process's open links (TLS connections to relays) to the new
-//! process. Opening a second link to a guard instead could trigger the guard's denial-of-service
-//! defence.
+//! Passes the open links of one process, the *exporter*, to another process, the *importer*.
+//! Opening a second link to a guard instead could trigger the guard's denial-of-service defence.
 //!
 //! For a while both processes use each link. One of them has the socket. The other is a *guest*: it
 //! sends and receives its cells through the first, as `shared::connection::forwarding` describes.
 //!
-//! 1. The old process [offers](offer_all) each link, and the new one
+//! 1. The exporter [offers](offer_all) each link. The importer
 //!    [becomes a guest](InheritedLinks::receive) on it, if it would have opened the link
-//!    [in the same way](LinkTerms).
-//! 2. The new process's arti [verifies](verify_inherited) each link by its recorded handshake.
-//! 3. Once it is ready, the new process [takes over](InheritedLinks::take_over) the sockets and the
-//!    TLS states. The old process is then the guest until it exits.
+//!    [in the same way](LinkTerms). Such a link is *inherited*.
+//! 2. The importer's arti [verifies](verify_inherited) each link by its recorded handshake.
+//! 3. Once it is ready, the importer [takes over](InheritedLinks::take_over) the sockets and the
+//!    TLS states. The exporter is then the guest until it exits.
 //!
-//! The functions here act on the links of the whole process. They must be called on a *core*, one
-//! of RustBalance's executor threads. A *stack* is one set of arti's link, guard and circuit
-//! managers; a process may have several, and each link belongs to one.
+//! `rustbalance_node` calls these steps. They act on the links of the whole process, and must be
+//! called on a *core*, one of RustBalance's executor threads. A *stack* is one set of arti's link,
+//! guard and circuit managers; a process may have several, and each link belongs to one.
 
 #[cfg(test)]
 mod tests;
@@ -43,7 +42,7 @@ use crate::stream::{LinkStream, is_dialling};
 /// The version of the hand-over protocol. Links pass only between processes with the same version.
 pub const VERSION: u32 = 1;
 
-/// How this process opens links. The new process compares each offered link with its own terms, and
+/// How this process opens links. The importer compares each offered link with its own terms, and
 /// also the link's socket with one of its own (see [`socket_origin`]).
 #[derive(Clone, Debug, Default)]
 pub struct LinkTerms {
@@ -53,7 +52,7 @@ pub struct LinkTerms {
     pub sources: Vec<Ipv4Addr>,
 }
 
-/// The links that the new process has inherited from the old process.
+/// The links that the importer has inherited from the exporter.
 #[derive(Default)]
 pub struct InheritedLinks {
     links: Vec<Arc<SharedLink>>,
@@ -73,7 +72,7 @@ pub struct InheritedLink {
 }
 
 impl LinkTerms {
-    /// Called in the new process. Reads the old process's offers from `stream` without accepting
+    /// Called in the importer. Reads the exporter's offers from `stream` without accepting
     /// any, and returns why a link to a guard cannot pass, if there is such a link. Blocks.
     pub fn check_offers(&self, stream: &UnixStream) -> io::Result<Option<&'static str>> {
         set_timeouts(stream)?;
@@ -102,13 +101,13 @@ pub fn can_pass_guards() -> bool {
     all_guard_links(LinkConnection::can_hand_over)
 }
 
-/// Whether every link to a guard is shared with the other process of the upgrade. Returns false if
+/// Whether every link to a guard is shared with another process. Returns false if
 /// a link to a guard has opened after [`offer_all`], or if a connection to a relay is being opened.
 pub fn shares_all_guards() -> bool {
     !is_dialling() && all_guard_links(|connection| connection.is_guest() || connection.has_guest())
 }
 
-/// Called in the old process. Sends an offer on `stream` for each link that arti has verified and
+/// Called in the exporter. Sends an offer on `stream` for each link that arti has verified and
 /// that can be handed over. An empty message ends the list.
 pub async fn offer_all(stream: UnixStream, terms: LinkTerms) -> io::Result<()> {
     let deadline = time::cached_now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
@@ -131,7 +130,7 @@ pub async fn offer_all(stream: UnixStream, terms: LinkTerms) -> io::Result<()> {
     .await
 }
 
-/// Called in the old process after a failed upgrade. Closes the new process's circuits, and keeps
+/// Called in the exporter to cancel a hand-over. Closes the importer's circuits, and keeps
 /// that process from taking over any link.
 pub fn remove_guests() {
     for (_, link) in shared_links() {
@@ -140,7 +139,7 @@ pub fn remove_guests() {
 }
 
 impl InheritedLinks {
-    /// Called in the new process. Reads the old process's offers from `stream`, and becomes a guest
+    /// Called in the importer. Reads the exporter's offers from `stream`, and becomes a guest
     /// on each offered link that fits its `terms`.
     pub async fn receive(stream: UnixStream, terms: &LinkTerms) -> io::Result<InheritedLinks> {
         let mut offers = transfer_blocking(stream, receive_offers).await?;
@@ -162,15 +161,15 @@ impl InheritedLinks {
         Ok(inherited)
     }
 
-    /// Whether a link to a guard has closed before this process took it over. The old process then
+    /// Whether a link to a guard has closed before this process took it over. The exporter then
     /// dials that guard again. To avoid a second link, this process opens no link to a guard until
     /// `self` is dropped.
     pub fn has_lost_guard(&self) -> bool {
         self.lost_guard.get().is_some()
     }
 
-    /// Asks the old process for the socket and the TLS state of each link, and returns without
-    /// waiting; poll [`InheritedLinks::are_taken_over`] for the result. The old process hands a
+    /// Asks the exporter for the socket and the TLS state of each link, and returns without
+    /// waiting; poll [`InheritedLinks::are_taken_over`] for the result. The exporter hands a
     /// link over only after it has flushed the link's pending writes.
     pub fn take_over(&self) {
         for link in &self.links {

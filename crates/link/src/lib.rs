@@ -12,8 +12,9 @@
 //!   engine, core 1 <--> LinkPort <--'
 //! ```
 //!
-//! [`multiplexer`] and [`tls::RecordLayer`] do no I/O; [`shared`] connects them to the socket. In
-//! an upgrade, [`handover`] passes open links to the new process.
+//! [`multiplexer`] and [`tls::RecordLayer`] do no I/O; [`shared`] connects them to the socket.
+//! [`handover`] passes open links to another process. [`stream`] opens the sockets, and
+//! [`registry`] and [`group`] have the state of all links of the process.
 
 mod attempts;
 mod connector;

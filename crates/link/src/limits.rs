@@ -1,8 +1,9 @@
 //! Size limits and timeouts for links, the TLS connections to relays.
 //!
 //! arti shares a link with RustBalance's circuit *engines*, one on each core (a pinned thread). An
-//! engine gives the link its outgoing cells in *batches*. In an upgrade, the old process *offers*
-//! its links to the new process, and for a while both use them.
+//! engine gives the link its outgoing cells in *batches*. In a [hand-over](crate::handover), one
+//! process (the *exporter*) offers its links to another (the *importer*), and for a while both use
+//! them.
 
 use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_types::limits::INSTANCES_MAX;
@@ -84,23 +85,23 @@ pub(crate) const ID_HELD_SECONDS: u64 = 60;
 /// A NAT or firewall then keeps its entry. This is C tor's `KeepalivePeriod`.
 pub(crate) const KEEPALIVE_SECONDS: u64 = 300;
 
-/// In an upgrade, the process that has a link's socket forwards cells to the other process, the
+/// In a hand-over, the process that has a link's socket forwards cells to the other process, the
 /// *guest*. Reading from the link pauses while the guest accepts no more cells. If such a pause
 /// lasts this long, the guest loses its circuits on the link.
 pub(crate) const GUEST_STALL_MS_MAX: u64 = 3_000;
 
-/// The timeout of each read and write while the links are offered. A timeout fails the upgrade.
+/// The timeout of each read and write while the links are offered. A timeout fails the hand-over.
 pub(crate) const OFFER_SECONDS_MAX: u64 = 10;
 
-/// Before it offers its links, the old process waits at most this long for links that are still
+/// Before it offers its links, the exporter waits at most this long for links that are still
 /// being opened. A link that opens later is not offered.
 pub(crate) const OFFER_DIAL_SECONDS_MAX: u64 = 3;
 
-/// The new process waits at most this long for a link's state after it has asked for the state. It
+/// The importer waits at most this long for a link's state after it has asked for the state. It
 /// then ends the link, and dials the relay again.
 pub(crate) const LINK_STATE_SECONDS_MAX: u64 = 10;
 
-/// The maximum size of the state that is passed to the new process with a link. The state has four
+/// The maximum size of the state that is passed to the importer with a link. The state has four
 /// bytes for each circuit ID. If it is larger, the link is closed.
 pub(crate) const LINK_STATE_BYTES_MAX: usize = 64 << 20;
 

@@ -59,7 +59,7 @@ pub struct Multiplexer {
     ids: Ids,
     /// The padding timer.
     padding: Padding,
-    /// Whether the link was inherited from the old process of an upgrade. That process has done the
+    /// Whether the link was inherited from another process. That process has done the
     /// handshake, so arti's handshake cells are not sent to the relay.
     is_inherited: bool,
 }
@@ -240,7 +240,7 @@ impl Ids {
         while let Some(&(until, id)) = self.held.front()
             && until <= now
         {
-            // In an upgrade, this process imports the IDs of the other process. That can give a
+            // In a hand-over, this process imports the IDs of the other process. That can give a
             // held ID an owner again, and such an ID must stay in `owners`.
             if self.owners.get(&id) == Some(&None) {
                 self.owners.remove(&id);

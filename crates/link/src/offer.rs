@@ -1,5 +1,5 @@
-//! In an upgrade, the old process offers its open links to the new process. This module encodes and
-//! decodes the message that describes one link, a [`LinkOffer`]:
+//! Encodes and decodes a [`LinkOffer`]: the message with which one process (the *exporter*) offers
+//! an open link to another (the *importer*). [`crate::handover`] sends and receives it.
 //!
 //! ```text
 //!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8
@@ -16,14 +16,14 @@ use tor_bytes::Reader;
 
 use crate::first_hop::RelayIdentity;
 
-/// The description of an open link. The new process replays the recorded handshake to arti, so that
+/// The description of an open link. The importer replays the recorded handshake to arti, so that
 /// arti verifies and adopts the link.
 pub(crate) struct LinkOffer {
     /// The number of the Tor stack (one set of arti's managers) that uses the link.
     pub(crate) stack: u16,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
-    /// Whether the old process uses the relay as a guard.
+    /// Whether the exporter uses the relay as a guard.
     pub(crate) is_guard: bool,
     pub(crate) relay: RelayIdentity,
     /// The time since the handshake.
@@ -34,7 +34,7 @@ pub(crate) struct LinkOffer {
     pub(crate) certificate: Vec<u8>,
     /// The cells that the relay sent in the handshake.
     pub(crate) cells: Vec<u8>,
-    /// The old process's setting for padding; empty if it is not known.
+    /// The exporter's setting for padding; empty if it is not known.
     pub(crate) padding: Vec<u8>,
 }
 

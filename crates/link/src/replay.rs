@@ -1,4 +1,4 @@
-//! Makes arti adopt an open link that this process has inherited in an upgrade. arti dials the
+//! Makes arti adopt an open link that this process has inherited from another one. arti dials the
 //! relay as usual, but inside [`replaying`] the link's original handshake is replayed: no socket is
 //! opened, the TLS connector returns the inherited link, and arti reads the cells that the relay
 //! sent in that handshake.

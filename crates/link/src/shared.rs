@@ -14,8 +14,8 @@
 //! | an engine on another core | a lock-free queue, which the link's task reads |
 //! | arti's reactor | a buffer under a lock (the *pipe*), which the link's task reads |
 //!
-//! In an upgrade, the new process *inherits* the old process's links. It first sends its cells
-//! through the old process, and later takes over each link's socket and TLS state.
+//! In a [hand-over](crate::handover), a process *inherits* the links of another one. It first sends
+//! its cells through that process, and later takes over each link's socket and TLS state.
 
 mod budget;
 mod connection;
@@ -45,9 +45,9 @@ use crate::registry::links_to;
 use crate::stream::{DialHold, LinkStream};
 use crate::tls::TlsSession;
 
-/// Set when an inherited link to a guard closes while the old process still has the link's socket.
-/// The old process then dials the guard again, so this process must not. As long as the stored
-/// `DialHold` exists, this process opens no connection to a guard.
+/// Set when an inherited link to a guard closes while the other process still has the link's
+/// socket. The other process then dials the guard again, so this process must not. As long as the
+/// stored `DialHold` exists, this process opens no connection to a guard.
 pub(crate) type LostGuardLink = OnceLock<Option<DialHold>>;
 
 /// The state that a link's task shares with arti and the engines.
@@ -81,8 +81,8 @@ pub struct SharedLink {
 
 /// A message from a port to the task.
 enum PortMessage {
-    /// A batch to send. A port on the link's core uses this message only while an upgrade is
-    /// handing the TLS state over. The number is the bytes that it counts towards the budget.
+    /// A batch to send. A port on the link's core uses this message only while the TLS state is
+    /// being handed over. The number is the bytes that it counts towards the budget.
     Cells(Vec<u8>, usize),
     /// A port on the link's core has sent a batch directly. The port may send its next batch once
     /// the task has handled this message and returned the port's credit.
@@ -103,7 +103,7 @@ impl SharedLink {
 
     /// Creates a link from a new or inherited connection, and spawns its task. arti can read the
     /// cells already queued for it before the task first runs. The task sets `lost_guard_link` if
-    /// the link closes while the old process still has its socket.
+    /// the link closes while the other process still has its socket.
     pub(crate) fn spawn(
         mut connection: LinkConnection,
         lost_guard_link: Weak<LostGuardLink>,

@@ -117,7 +117,7 @@ impl LinkStream {
         // Check first: an excluded address does not count as a failed attempt.
         reachable.filter(|_| !is_proxy).map_or(Ok(()), |reachable| reachable.check(peer))?;
         if let Some(group) = group.as_ref().filter(|_| !opens_direct()) {
-            // During an upgrade, wait until this process may connect to guards: see `DialHold`.
+            // Wait until this process may connect to guards: see `DialHold`.
             group.dial_holds.closed().await;
         }
         let attempt = Attempt::begin(group, peer);
@@ -235,7 +235,7 @@ impl LinkStream {
             socket.set_outgoing_bytes_max(bytes);
         }
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(limits::LINK_UNSENT_BYTES_MAX);
-        // Fails only in an upgrade, while the link leads through a unix socket.
+        // Fails only while the link leads through a unix socket to another process.
         let _ = self.socket.options().set_tcp_notsent_lowat(bytes);
     }
 

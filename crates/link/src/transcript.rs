@@ -1,6 +1,6 @@
 //! Records the cells that the relay sent in a link's handshake. The transcript is kept while the
-//! link is open. In an upgrade, the new process replays it to arti, which thereby verifies the
-//! inherited link.
+//! link is open. A process that inherits the link replays the transcript to arti, which thereby
+//! verifies the link.
 
 use std::time::Instant;
 

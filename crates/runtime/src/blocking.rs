@@ -1,7 +1,7 @@
 //! Threads for blocking jobs, which must not stall the threads that carry clients.
 //!
 //! * [`spawn`] uses a small pool. `rustbalance_link` runs arti's rare blocking calls there, and the
-//!   passing of links to the new process in an upgrade.
+//!   passing of links to another process.
 //! * [`on_disk`] uses the one thread `disk`, which runs its jobs in order. It does the file
 //!   operations of the data cores, and those that arti would do under a lock that data cores take.
 //!   A disk that stalls holds up only this thread. Each caller bounds the jobs that it queues.

@@ -1,5 +1,5 @@
 //! Sends and receives messages with file descriptors on a blocking unix stream (unix(7),
-//! `SCM_RIGHTS`). In an upgrade, `rustbalance_link` passes sockets to the new process this way.
+//! `SCM_RIGHTS`). `rustbalance_link` passes sockets to another process this way.
 //!
 //! A message is a four-byte length followed by the payload. The descriptors are attached to the
 //! length.

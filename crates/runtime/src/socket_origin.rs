@@ -1,5 +1,5 @@
 //! Checks whether this process would have opened a TCP socket in the same way as the process that
-//! has passed the socket. `rustbalance_link` asks before it inherits a link in an upgrade.
+//! has passed the socket. `rustbalance_link` asks before it inherits a link.
 //!
 //! A passed socket keeps its network namespace, its owner and its source address. These decide the
 //! route of its packets, and which rules of a packet filter apply. The check sends no packet.

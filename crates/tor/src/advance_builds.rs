@@ -2,7 +2,7 @@
 //! circuit pool, and the test circuits with which arti measures build times.
 //!
 //! A guard limits the rate of new circuits from one address. So `TorStack` suspends these tasks
-//! while another process has links to the same guards, as in an upgrade. Spare circuits that are
+//! while another process has links to the same guards. Spare circuits that are
 //! already built stay open, because using one saves the guard a CREATE.
 
 use std::sync::{Arc, Weak};

@@ -162,8 +162,8 @@ impl ArtiSettings {
         self.allows_local_addrs
     }
 
-    /// Returns the settings for the new process of an upgrade. The old process locks arti's state
-    /// until it exits; until then the new one only reads the state.
+    /// Lets another process hold the lock on arti's state. This process only reads the state until
+    /// the other one has exited.
     #[must_use]
     pub fn sharing_state(self) -> ArtiSettings {
         ArtiSettings { shares_state: true, ..self }

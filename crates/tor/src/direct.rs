@@ -70,7 +70,7 @@ impl DirectLinks {
         }
     }
 
-    /// Count towards `links_max` the direct links that the old process handed over in an upgrade.
+    /// Count towards `links_max` the direct links that another process has handed over.
     pub(crate) fn count_inherited(&self, links: &[Weak<Channel>]) {
         self.open.lock().extend_from_slice(links);
     }

@@ -7,8 +7,8 @@
 //!   wait in queues for their turns.
 //! * A *poll* downloads a descriptor from an HSDir, or checks another instance's introduction
 //!   point.
-//! * In an *upgrade* a new process takes over from the old one. For a while both use the same
-//!   guards, and so must share the guards' rate limit.
+//! * Two processes that have links to the same guards each get a *share* of the guards' rate limit.
+//!   [`crate::GuardShare`] names the four shares.
 
 pub(crate) use rustbalance_link::limits::{GUARD_ANSWER_MS_MAX, REFUSED_SLOW_SECONDS};
 pub(crate) use rustbalance_types::limits::*;
@@ -98,9 +98,9 @@ pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 /// priority, and could otherwise starve.
 pub const TURNS_PER_POLL: u32 = 8;
 
-/// In an upgrade, clients and descriptor uploads get turns alternately, but only while at most this
-/// many uploads wait. While more uploads wait, the uploads go first. So clients delay the upgrade
-/// by at most this many turns.
+/// While the guards are shared, clients and descriptor uploads get turns alternately, but only
+/// while at most this many uploads wait. While more uploads wait, the uploads go first. So clients
+/// delay the uploads by at most this many turns.
 pub(crate) const UPLOADS_YIELDING_TO_CLIENTS_MAX: usize = 64;
 
 /// The most rendezvous requests that may wait for a turn; at the limit the oldest is dropped.
@@ -114,22 +114,20 @@ pub const GUARD_CREATES_PER_SECOND: u64 = 2;
 /// Circuits that a guard accepts in a burst (`DoSCircuitCreationBurst` of the public network).
 pub const GUARD_CREATES_BURST: u64 = 60;
 
-/// The part of [`GUARD_CREATES_BURST`] that both processes of an upgrade leave unused. It covers
-/// circuits that were already being built, and circuits that arti builds on its own.
+/// The part of [`GUARD_CREATES_BURST`] that two processes with the same guards leave unused. It
+/// covers circuits that were already being built, and circuits that arti builds on its own.
 pub const GUARD_CREATES_RESERVE: u64 = 10;
 
-/// Pause between two circuits of the old process of an upgrade, while it still gets new clients.
+/// Pause between two circuits with the share `Old`.
 pub const SHARE_PAUSE_MS_OLD: u64 = 850;
 
-/// Pause between two circuits of the new process of an upgrade, while it builds circuits for its
-/// introduction points, its uploads and its first clients.
+/// Pause between two circuits with the share `New`, which the other process has meanwhile.
 pub const SHARE_PAUSE_MS_NEW: u64 = 1_400;
 
-/// Pause between two circuits of the process that gets all new clients at the end of an upgrade,
-/// while the other process drains.
+/// Pause between two circuits with the share `Serving`.
 pub const SHARE_PAUSE_MS_SERVING: u64 = 700;
 
-/// Pause between two circuits of the process that drains at the end of an upgrade.
+/// Pause between two circuits with the share `Leaving`, which the other process has meanwhile.
 pub const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
 
 /// While there is no directory, a download is retried at least this often. On its own arti waits
@@ -166,17 +164,18 @@ pub(crate) const DIRECTORY_ROWS_PER_COMMIT_MAX: usize = 1_000;
 /// The largest consensus that is copied from one cache to another. A larger one is downloaded.
 pub(crate) const CONSENSUS_BYTES_MAX: usize = 32 << 20;
 
-/// An upgrade fails if its download of the directory takes longer than this.
-pub const UPGRADE_DIRECTORY_SECONDS_MAX: u64 = 300;
-/// An upgrade fails if its download brings less than [`UPGRADE_DIRECTORY_PROGRESS_BYTES_MIN`] in
+/// While another process locks the directory cache, a download of the missing documents fails after
 /// this time.
-pub(crate) const UPGRADE_DIRECTORY_STALL_SECONDS_MAX: u64 = 15;
+pub const LOCKED_CACHE_SECONDS_MAX: u64 = 300;
+/// That download also fails if it brings less than [`LOCKED_CACHE_PROGRESS_BYTES_MIN`] in
+/// this time.
+pub(crate) const LOCKED_CACHE_STALL_SECONDS_MAX: u64 = 15;
 /// The bytes that count as progress of a download: far more than padding and handshakes.
-pub(crate) const UPGRADE_DIRECTORY_PROGRESS_BYTES_MIN: u64 = 64 << 10;
-/// How often the new process of an upgrade checks its download.
-pub(crate) const UPGRADE_DIRECTORY_POLL_MS: u64 = 100;
+pub(crate) const LOCKED_CACHE_PROGRESS_BYTES_MIN: u64 = 64 << 10;
+/// How often the progress of that download is checked.
+pub(crate) const LOCKED_CACHE_POLL_MS: u64 = 100;
 
-/// How often the new process of an upgrade tries to get the lock on arti's state.
+/// How often a process tries to get the lock on arti's state while another process holds it.
 pub(crate) const STATE_LOCK_POLL_MS: u64 = 500;
 
 /// How often a new consensus is requested while the last one has expired but is still usable (arti
@@ -252,7 +251,7 @@ pub const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
 const _: () = assert!(POINT_BUILD_MS_MAX < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(RENDEZVOUS_TURNS_MAX as u64 * REFUSED_PAUSE_MS_MIN >= REFUSED_WAIT_MS_MAX);
 const _: () = assert!(2 * GUARD_CREATES_RESERVE <= GUARD_CREATES_BURST);
-// The two processes of an upgrade together start fewer circuits per second than a guard allows.
+// Two processes with the same guards together start fewer circuits per second than a guard allows.
 const _: () = assert!(
     1_000 * (SHARE_PAUSE_MS_OLD + SHARE_PAUSE_MS_NEW)
         < GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD * SHARE_PAUSE_MS_NEW

@@ -2,11 +2,10 @@
 //! are rate-limited. The stack's circuit pools and circuit engines all share one `Load`.
 //!
 //! Circuits are rate-limited while [no guard takes them at any rate](crate::health), or while
-//! another process (in an upgrade) has a link to the same guard. Each request then waits for a
-//! *turn*, the permission to
-//! start one circuit; [`crate::turns`] decides the order. Even without a rate limit, descriptor
-//! uploads and polls of HSDirs start one after another, because all services may want them at the
-//! same moment.
+//! another process has a link to the same guard. Each request then waits for a *turn*, the
+//! permission to start one circuit; [`crate::turns`] decides the order. Even without a rate limit,
+//! descriptor uploads and polls of HSDirs start one after another, because all services may want
+//! them at the same moment.
 //!
 //! A circuit that arti builds in advance is counted only once we use it, and takes no turn. arti
 //! limits those builds itself: it runs one at a time, and pauses for half a minute when several

@@ -16,9 +16,9 @@
 //! Each pool's tasks run on the core that made the pool.
 
 mod inherited_links;
+mod locked_cache;
 mod managers;
 pub mod native;
-mod upgrade_directory;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -39,8 +39,8 @@ use tor_netdoc::types::policy::AddrPortPattern;
 use tor_rtcompat::scheduler::TaskHandle;
 
 pub use self::inherited_links::link_settings;
+use self::locked_cache::LockedCacheDownload;
 use self::managers::Managers;
-use self::upgrade_directory::UpgradeDownload;
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
@@ -62,8 +62,8 @@ pub struct TorStack {
     managers: Managers,
     /// Fetches the directory. Only the first stack has it.
     fetcher: Option<Arc<Directory>>,
-    /// Set in the first stack of the new process of an upgrade.
-    upgrade_download: Option<UpgradeDownload>,
+    /// Set in the first stack if another process may hold the lock on the directory cache.
+    locked_cache_download: Option<LockedCacheDownload>,
     /// The directory, the same for all stacks.
     directory: Arc<dyn NetDirProvider>,
     /// How the guards are divided among the stacks of the process.
@@ -131,9 +131,9 @@ impl TorStack {
         let managers = Managers::new(settings, plan, 0, &queue_quota)?;
         let fetcher =
             Directory::new(directory, Arc::clone(&managers.circmgr), managers.state.clone())?;
-        let upgrade_download = settings
+        let locked_cache_download = settings
             .shares_state()
-            .then(|| UpgradeDownload::new(settings, &managers.inherited.relays));
+            .then(|| LockedCacheDownload::new(settings, &managers.inherited.relays));
         let provider = plan.directory(Arc::clone(&fetcher) as _);
         protocols::check(provider.as_ref())?;
         let (advance_builds, tasks) = managers.launch(&provider, share)?;
@@ -142,7 +142,7 @@ impl TorStack {
             paths: managers.paths(settings, 0, &load, &provider)?,
             managers,
             fetcher: Some(fetcher),
-            upgrade_download,
+            locked_cache_download,
             directory: provider,
             plan,
             number: 0,
@@ -214,7 +214,7 @@ impl TorStack {
             paths: managers.paths(settings, number, &load, &directory)?,
             managers,
             fetcher,
-            upgrade_download: None,
+            locked_cache_download: None,
             directory,
             plan,
             number,
@@ -268,11 +268,12 @@ impl TorStack {
     /// dropping.
     ///
     /// # Errors
-    /// When a local problem prevents the download. In an upgrade, also when the download stalls.
+    /// When a local problem prevents the download. While another process locks the cache, also when
+    /// the download stalls.
     pub async fn bootstrap(&self) -> Result<(), StackError> {
         let Some(fetcher) = &self.fetcher else { return Ok(()) };
-        if let Some(download) = &self.upgrade_download
-            && self.bootstrap_in_upgrade(fetcher, download).await?
+        if let Some(download) = &self.locked_cache_download
+            && self.bootstrap_from_locked_cache(fetcher, download).await?
         {
             return Ok(());
         }
@@ -468,7 +469,7 @@ impl TorStack {
     }
 
     /// Returns an estimate of how many circuits a guard would still accept in a burst. A guard
-    /// enforces that limit only while our address has two or more links to it, as in an upgrade.
+    /// enforces that limit only while our address has two or more links to it.
     pub fn creates_left(&self) -> u64 {
         self.load.update_allowance(circuits_started(self.number))
     }
@@ -498,8 +499,9 @@ impl TorStack {
         self.load.retain_links(&numbers);
         let Ok(netdir) = self.directory.netdir(Timeliness::Unchecked) else { return };
         self.managers.guards.close_silent_links(&netdir).await;
-        // After an upgrade, arti gets the lock on its state files and starts to learn a circuit
-        // timeout. We use a fixed timeout, and setting the parameters again stops the learning.
+        // When arti gets the lock on its state files from another process, it starts to learn a
+        // circuit timeout. We use a fixed timeout, and setting the parameters again stops the
+        // learning.
         self.managers.circmgr.builder().update_network_parameters(netdir.params());
         for link in links.into_iter().filter(|link| !self.skews.has_link(link.number)) {
             let Some(identity) = link.first_hop().relay else { continue };

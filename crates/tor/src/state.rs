@@ -5,7 +5,7 @@
 //!   on a data core. So arti gets a copy in memory, and the thread `disk` handles the files.
 //! * A failed write is only logged. If arti's managers saw the error they would end their tasks,
 //!   and vanguards would no longer rotate.
-//! * During an upgrade the old process holds the lock on the files. The new process reads the same
+//! * While another process holds the lock on the files, this process reads the same
 //!   guards and vanguards, and its writes are skipped until it gets the lock. It then writes its
 //!   vanguards at once: arti would write them only with the next consensus.
 //! * A stack may use the guards of another stack, its *leader*. Such a *follower* reads the guards
@@ -100,7 +100,7 @@ impl StateFiles {
         self.holds_own_lock()
     }
 
-    /// Takes the lock as soon as the old process of an upgrade has ended; arti tries only once a
+    /// Takes the lock as soon as the process that holds it has ended; arti tries only once a
     /// minute. Never returns if this process holds the lock already.
     pub(crate) async fn wait_for_new_lock(&self) {
         if self.holds_own_lock() {

@@ -1,7 +1,6 @@
 //! Decides in which order, and how fast, requests for circuits may start while circuits are
-//! rate-limited. They are rate-limited while no guard takes circuits at any rate, and during an
-//! upgrade, when the old and the new process have links to the same guards. A *turn* is the
-//! permission to start one circuit.
+//! rate-limited. They are rate-limited while no guard takes circuits at any rate, and while another
+//! process has links to the same guards. A *turn* is the permission to start one circuit.
 //!
 //! Each [`Purpose`] has a queue. In order of priority, the queues hold introduction points,
 //! descriptor uploads, clients' rendezvous, and polls ([`Purpose::Look`]). A turn goes to the head
@@ -12,9 +11,9 @@
 //! it is full. A client waits only a few seconds. If the oldest were served first, every client
 //! would have left before its turn.
 //!
-//! During an upgrade, clients and uploads may get turns alternately, although uploads have the
-//! higher priority. An HSDir sends clients to the new process as soon as it has accepted one
-//! upload, and those clients cannot wait for the remaining uploads.
+//! While the guards are shared with another process, clients and uploads may get turns alternately,
+//! although uploads have the higher priority. An HSDir sends clients to this process as soon as it
+//! has accepted one upload, and those clients cannot wait for the remaining uploads.
 //!
 //! [`crate::load`] uses this module, and does the waiting. Nothing here waits or reads a clock.
 
@@ -62,14 +61,15 @@ impl Purpose {
 /// process's share of that rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardShare {
-    /// The old process of an upgrade, which still gets new clients. The number is its burst: the
+    /// This process gets the new clients, while the other one starts. The number is its burst: the
     /// circuits that it may start without a pause.
     Old(u64),
-    /// The new process of an upgrade, with its burst.
+    /// This process starts, and builds circuits for its introduction points, its uploads and its
+    /// first clients. The number is its burst.
     New(u64),
-    /// The end of an upgrade: this process gets all new clients, and the other one drains.
+    /// This process gets all new clients, and the other one drains.
     Serving,
-    /// The end of an upgrade: this process gets no new clients, and exits soon.
+    /// This process gets no new clients, and exits soon.
     Leaving,
 }
 
@@ -163,8 +163,8 @@ impl Turns {
     }
 
     /// Remove and return the request with the next turn. The order of priority has two exceptions.
-    /// During an upgrade a client may go ahead of the uploads, if the last turn was not a client's.
-    /// And a poll is served after [`limits::TURNS_PER_POLL`] other requests.
+    /// While the guards are shared a client may go ahead of the uploads, if the last turn was not a
+    /// client's. And a poll is served after [`limits::TURNS_PER_POLL`] other requests.
     fn pop_next(&mut self) -> Option<TurnRequest> {
         use Purpose::{Look, Point, Rendezvous, Upload};
         let is_poll_due = self.turns_since_poll >= limits::TURNS_PER_POLL;

@@ -1,5 +1,5 @@
-//! Exports and imports the state of a [`Multiplexer`]. In an upgrade, the old process sends this
-//! state to the new process when it hands a link's socket over. The format is:
+//! Exports and imports the state of a [`Multiplexer`]. A process sends this state to another one
+//! when it hands a link's socket over. The format is:
 //!
 //! ```text
 //!   count | circuit IDs in use | count | circuit IDs held back from reuse | partial cell
@@ -23,8 +23,8 @@ impl Multiplexer {
         Multiplexer { is_inherited: true, ..Multiplexer::default() }
     }
 
-    /// Exports the state in the old process. The IDs of `guest`, the new process, are left out,
-    /// since that process knows them. The partial cell moves out too: from now on the new process
+    /// Exports the state. The IDs of `guest`, the other process, are left out,
+    /// since that process knows them. The partial cell moves out too: from now on the other process
     /// reads from the relay, and forwards only whole cells to this process.
     pub(crate) fn export(&mut self, guest: LinkParty) -> Vec<u8> {
         self.ids.owners.retain(|_, owner| *owner != Some(guest));
@@ -38,7 +38,7 @@ impl Multiplexer {
         state
     }
 
-    /// Imports the state in the new process. The old process's circuits are assigned to `guest`.
+    /// Imports the state. The other process's circuits are assigned to `guest`.
     pub(crate) fn import(
         &mut self,
         mut state: Reader<'_>,

@@ -28,10 +28,10 @@ use crate::transcript::Transcript;
 /// The state of an open link.
 pub(crate) struct LinkConnection {
     pub(super) stream: LinkStream,
-    /// `None` while the other process of an upgrade has the TLS state. `stream` is then the unix
+    /// `None` while another process has the TLS state. `stream` is then the unix
     /// socket to that process.
     session: Option<TlsSession>,
-    /// The state for sharing the link with the other process of an upgrade.
+    /// The state for sharing the link with another process.
     forwarding: Forwarding,
     multiplexer: Multiplexer,
     pub(super) parties: LinkParties,
@@ -64,7 +64,7 @@ impl LinkConnection {
         }
     }
 
-    /// Returns the recording of the link's handshake, which is needed for an upgrade.
+    /// Returns the recording of the link's handshake, which is needed for a hand-over.
     pub(crate) fn transcript(&mut self) -> &mut Transcript {
         &mut self.parties.transcript
     }
@@ -148,7 +148,7 @@ impl LinkConnection {
     }
 
     /// Encrypts cells in place and sends them. `cells` is cut into parts of `write_bytes`, and each
-    /// part begins a new TLS record. While the other process of an upgrade has the TLS state, the
+    /// part begins a new TLS record. While another process has the TLS state, the
     /// cells go to that process without TLS.
     fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
         let length = cells.len();

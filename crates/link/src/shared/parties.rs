@@ -3,7 +3,7 @@
 //!
 //! * arti;
 //! * the circuit engines, each attached to the link through a numbered *port*;
-//! * in an upgrade, the *guest*: the other process, which uses the link through this process.
+//! * in a hand-over, the *guest*: another process, which uses the link through this process.
 //!
 //! An engine gets its cells in *runs*: cells for it that are adjacent in one receive buffer.
 
@@ -60,7 +60,7 @@ pub(super) struct LinkParties {
     pub(super) for_arti: Vec<u8>,
     /// Cells for the guest that have not yet been written to its socket.
     pub(super) for_guest: Vec<u8>,
-    /// The recording of the link's handshake, for an upgrade.
+    /// The recording of the link's handshake, for a hand-over.
     pub(super) transcript: Transcript,
     /// DESTROY cells for arti, which are delivered after a delay.
     pub(super) late_destroys: LateDestroys,

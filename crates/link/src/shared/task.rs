@@ -3,7 +3,7 @@
 //!
 //! * arti, which reads and writes a pair of buffers (the *pipe*);
 //! * the circuit engines, each attached through a *port*;
-//! * in an upgrade, the *guest*: the other process, which uses the link through this process.
+//! * in a hand-over, the *guest*: another process, which uses the link through this process.
 
 use std::io;
 use std::pin::Pin;
@@ -45,9 +45,9 @@ pub(super) struct LinkTask {
     rate_sample: Option<RateSample>,
     /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
-    /// For a link to a guard that was inherited in an upgrade. The task fills this cell if the link
-    /// closes while the old process still has the link's socket. This process then stops dialling
-    /// guards, and leaves that to the old process.
+    /// For an inherited link to a guard. The task fills this cell if the link closes while the
+    /// other process still has the link's socket. This process then stops dialling guards, and
+    /// leaves that to the other process.
     lost_guard_link: Weak<LostGuardLink>,
 }
 

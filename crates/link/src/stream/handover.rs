@@ -1,6 +1,6 @@
-//! The socket operations with which a link to a relay passes to a new process in an upgrade.
+//! The socket operations with which a link to a relay passes to another process.
 //!
-//! For a while the old and the new process share the link. One of them has the TCP socket; the
+//! For a while both processes share the link. One of them has the TCP socket; the
 //! other sends and receives its cells through the first, over a unix socket.
 //! [`crate::handover`] describes the steps, and calls this module.
 
@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use super::{LinkSocket, LinkStream, new_socket};
 use crate::group::current_group;
 
-/// While a `DialHold` exists, this process opens no connection to a guard. It leaves that to the
-/// other process of the upgrade.
+/// While a `DialHold` exists, this process opens no connection to a guard. It leaves that to
+/// another process with which it shares the guards.
 pub struct DialHold(#[expect(dead_code, reason = "kept for its Drop")] watch::Receiver<()>);
 
 impl DialHold {

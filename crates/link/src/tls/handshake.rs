@@ -2,7 +2,7 @@
 //! same as arti's.
 //!
 //! After a TLS 1.3 handshake, our own [`RecordLayer`] replaces rustls. It needs the sequence
-//! numbers and the traffic secrets. The secrets also let the new process of an upgrade derive the
+//! numbers and the traffic secrets. The secrets also let a process that imports the link derive the
 //! next keys after a KeyUpdate. rustls's interface for kernel TLS provides the numbers but not the
 //! secrets, so these are taken from rustls's key log.
 

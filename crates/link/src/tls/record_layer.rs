@@ -1,5 +1,5 @@
 //! The record layer of a TLS 1.3 client: it encrypts and decrypts a link's records after the
-//! handshake, and does no I/O. Its state can be exported to the new process of an upgrade.
+//! handshake, and does no I/O. Its state can be exported to another process.
 
 use std::ops::Range;
 

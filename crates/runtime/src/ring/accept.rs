@@ -36,8 +36,7 @@ impl Accept {
     /// Accept one connection without blocking (epoll only). `accept4(2)` has no flag like
     /// `MSG_DONTWAIT`, so the listening socket is put into non-blocking mode.
     pub(super) fn attempt(&self) -> OpAttempt {
-        // Repeated at each accept: another process that shares the listener, as in an upgrade, may
-        // change the mode.
+        // Repeated at each accept: another process that shares the listener may change the mode.
         if let Err(error) = SockRef::from(&self.listener.fd).set_nonblocking(true) {
             return OpAttempt::Ended(Err(error.raw_os_error().unwrap_or(libc::EIO)));
         }

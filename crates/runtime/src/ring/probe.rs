@@ -99,8 +99,7 @@ fn make_rings(wanted: usize) -> (usize, Option<io::Error>) {
 }
 
 /// Formats an error from creating a ring. For `ENOMEM`, adds how to raise `RLIMIT_MEMLOCK`: a
-/// kernel may count rings as locked memory. That limit covers all processes of the user together,
-/// so during an upgrade the old and the new process share it.
+/// kernel may count rings as locked memory. That limit covers all processes of the user together.
 pub fn explain(error: &io::Error) -> String {
     if error.raw_os_error() != Some(libc::ENOMEM) {
         return error.to_string();

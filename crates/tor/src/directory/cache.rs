@@ -4,7 +4,7 @@
 //! | [`CacheKind`] | where | used |
 //! |---|---|---|
 //! | `Permanent` | `arti/cache` | whenever possible: the next process starts from it |
-//! | `Temporary` | beside it | while an old process locks an incomplete cache, or after damage |
+//! | `Temporary` | beside it | if another process locks an incomplete cache; after damage |
 //! | `InMemory` | a memory file system | while the disk cannot be written |
 //!
 //! Everything here blocks, and runs on the control core.

@@ -7,7 +7,7 @@
 //!
 //! The choice is weighted by bandwidth, but deterministic (highest-random-weight hashing): it
 //! depends on a hash of each relay's identity and of the vanguard's expiry time, which is secret.
-//! So after a restart or an upgrade the same relay is chosen without any stored state, unless the
+//! So the next process chooses the same relay without any stored state, unless the
 //! weights have changed much. The substitute expires with its vanguard.
 
 use std::collections::BTreeMap;

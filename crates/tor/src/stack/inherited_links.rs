@@ -1,6 +1,6 @@
-//! In an upgrade the new process inherits the old process's open links to relays. This module gives
-//! those links to arti's link manager, and describes the settings that both processes must have in
-//! common.
+//! Gives arti's link manager the open links that this process has inherited from another process,
+//! and describes the settings that both processes must have in common. `Managers` calls this module
+//! when it makes a stack.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Weak};
@@ -13,12 +13,12 @@ use tor_proto::channel::Channel;
 
 use crate::config::{ArtiSettings, report};
 
-/// Returns the settings that decide how links are opened, as text. The old process hands its links
-/// to the new one only if both return the same text. Returns `None` if links go through a proxy:
-/// such links cannot be handed over, because the proxy's handshake is not recorded.
+/// Returns the settings that decide how links are opened, as text. A process hands its links to
+/// another only if both return the same text. Returns `None` if links go through a proxy: such
+/// links cannot be handed over, because the proxy's handshake is not recorded.
 ///
-/// Earlier releases compare the text too, so it cannot grow. The new process checks all else that
-/// has shaped a link on the link itself: see [`handover::LinkTerms`].
+/// Earlier releases compare the text too, so it cannot grow. The importing process checks every
+/// other property on the offered link itself: see [`handover::LinkTerms`].
 pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> Option<String> {
     let reachable: Vec<String> = arti.reachable().iter().map(ToString::to_string).collect();
     let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();

@@ -34,7 +34,7 @@ pub(super) struct Managers {
     pub(super) chanmgr: Arc<ChanMgr<CoreRuntime>>,
     /// Where guards and vanguards are kept.
     pub(super) state: StateFiles,
-    /// The links that this process has inherited in an upgrade.
+    /// The links that this process has inherited from another one.
     pub(super) inherited: VerifiedLinks,
 }
 
@@ -171,8 +171,8 @@ fn open_state(
     let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
     let leader = leader.map(files).transpose()?;
     let state = StateFiles::open(files(number)?, leader).map_err(|error| state_error(*error))?;
-    // In an upgrade (`shares_state`) the old process still holds the lock, which is no error. This
-    // process takes the lock once the old process has ended.
+    // With `shares_state` another process may hold the lock, which is no error. This process takes
+    // the lock once the other one has ended.
     if !state.holds_own_lock() && !settings.shares_state() {
         return Err(StackError::Locked { path: state_dir(number) });
     }

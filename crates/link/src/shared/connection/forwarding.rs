@@ -1,10 +1,11 @@
-//! Shares a link between the two processes of an upgrade. The *host* has the TCP socket and the TLS
-//! state. The *guest* exchanges cells with the host over a unix socket, without TLS, and the host
-//! treats it like one more circuit engine. The old process is the host at first. When the new
-//! process asks for the TLS state with TAKE, the two swap roles:
+//! Shares a link between the two processes of a [hand-over](crate::handover). The *host* has the
+//! TCP socket and the TLS state. The *guest* exchanges cells with the host over a unix socket,
+//! without TLS, and the host treats it like one more circuit engine. The *exporter*, which has
+//! offered the link, is the host at first. When the *importer* asks for the TLS state with TAKE,
+//! the two swap roles:
 //!
 //! ```text
-//!   old process                                          new process
+//!   exporter                                             importer
 //!   is the host               <------- cells ------->    is the guest
 //!   stops sending cells       <------- TAKE ---------    stops sending cells
 //!   flushes its TLS records to the kernel
@@ -14,7 +15,7 @@
 //! ```
 //!
 //! The export consumes the TLS state, so the two processes never both encrypt with it. If either
-//! process fails after the old one has stopped receiving, the link closes. It also closes if the
+//! process fails after the exporter has stopped receiving, the link closes. It also closes if the
 //! state does not arrive in time.
 //!
 //! TAKE, STATE and STATE_END are variable-length cells that exist only on the unix socket. A relay
@@ -63,30 +64,30 @@ pub(super) struct Forwarding {
     guest_socket: Option<Socket>,
     /// In the host: a timer that expires if the guest's socket stays full for too long.
     stall_timer: Option<Sleep>,
-    /// In the new process: a timer that expires if the state does not arrive.
+    /// In the importer: a timer that expires if the state does not arrive.
     state_timer: Option<Sleep>,
     /// Whether this process has sent a file descriptor of the TCP socket to another process.
     was_fd_shared: bool,
-    /// In the new process: the received file descriptor of the TCP socket, until it is adopted.
+    /// In the importer: the received file descriptor of the TCP socket, until it is adopted.
     tcp_fd: Option<OwnedFd>,
 }
 
-/// The progress of the TLS state's hand-over to the new process.
+/// The progress of the TLS state's hand-over to the importer.
 #[derive(Default)]
 enum HandoverStep {
     /// Cells flow both ways.
     #[default]
     Idle,
-    /// The old process waits until it has written all its records to the kernel.
+    /// The exporter waits until it has written all its records to the kernel.
     Flushing,
-    /// The old process has stopped receiving, and decrypts the records that io_uring still holds.
+    /// The exporter has stopped receiving, and decrypts the records that io_uring still holds.
     Stopped,
-    /// The new process has sent TAKE. The field collects the chunks of the state.
+    /// The importer has sent TAKE. The field collects the chunks of the state.
     AwaitingState(Zeroizing<Vec<u8>>),
 }
 
 impl LinkConnection {
-    /// Creates the new process's connection, as the guest, for a link that the old process offers.
+    /// Creates the importer's connection, as the guest, for a link that the exporter offers.
     /// The relay's recorded handshake cells are queued for arti.
     pub(crate) fn inherited(
         stream: LinkStream,
@@ -160,7 +161,7 @@ impl LinkConnection {
         }
     }
 
-    /// In the new process: asks the host for the TLS state, by sending TAKE.
+    /// In the importer: asks the host for the TLS state, by sending TAKE.
     pub(crate) fn ask_for_state(&mut self) {
         if self.forwarding.tcp_fd.is_some() && !self.is_handing_over() {
             self.send_message(TAKE, &[]);
@@ -168,7 +169,7 @@ impl LinkConnection {
         }
     }
 
-    /// In the new process: fails once the state is overdue. The TCP connection is shut down then,
+    /// In the importer: fails once the state is overdue. The TCP connection is shut down then,
     /// because a host that hangs would keep it open beside the next link to the relay.
     pub(crate) fn check_state_timer(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let Forwarding { step: HandoverStep::AwaitingState(_), state_timer, tcp_fd, .. } =
@@ -237,7 +238,7 @@ impl LinkConnection {
     }
 
     /// Called when the stream yields no more bytes. If receiving was stopped for a hand-over, sends
-    /// the TLS and multiplexer state to the new process, and continues as the guest. Returns `None`
+    /// the TLS and multiplexer state to the importer, and continues as the guest. Returns `None`
     /// if the link has ended instead.
     pub(crate) fn send_state(&mut self) -> Option<()> {
         let HandoverStep::Stopped = std::mem::take(&mut self.forwarding.step) else { return None };

@@ -1,13 +1,14 @@
-//! Gets the Tor directory for the new process of an upgrade. [`TorStack::bootstrap`] calls it.
+//! Gets the Tor directory while another process holds the lock on the directory cache.
+//! [`TorStack::bootstrap`] calls this module.
 //!
-//! The old process holds the lock on the directory cache, so the new one can only read that cache.
-//! Usually it has everything. If not, the new process copies it to a temporary cache, and fetches
-//! the rest while the old process serves. If that download stalls, the upgrade fails.
+//! This process can only read such a cache, which usually has all documents. If some are missing,
+//! the cache is copied to a temporary one, and the rest is downloaded. If that download stalls, the
+//! bootstrap fails.
 //!
-//! The download uses only the links that were inherited from the old process. Without a directory,
-//! the stack's own guard manager cannot tell which of its samples is in use, and could dial another
-//! relay, or a guard of another stack. So the download has a guard manager of its own, which has no
-//! guards, and the inherited links' relays as its fallback directories.
+//! The download uses only the links that were inherited from the other process. Without a
+//! directory, the stack's own guard manager cannot tell which of its samples is in use, and could
+//! dial another relay, or a guard of another stack. So the download has a guard manager of its own,
+//! which has no guards, and the inherited links' relays as its fallback directories.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,10 +38,10 @@ use crate::error::{StackError, cannot};
 use crate::{limits, network};
 
 /// How often the progress of the download is checked.
-const POLL_INTERVAL: Duration = Duration::from_millis(limits::UPGRADE_DIRECTORY_POLL_MS);
+const POLL_INTERVAL: Duration = Duration::from_millis(limits::LOCKED_CACHE_POLL_MS);
 
-/// What the new process of an upgrade needs for a download.
-pub(super) struct UpgradeDownload {
+/// The settings and relays with which the missing documents are downloaded.
+pub(super) struct LockedCacheDownload {
     settings: ArtiSettings,
     /// The relays of the inherited links; empty if the links could not be passed.
     relays: FallbackRelays,
@@ -63,10 +64,10 @@ enum DownloadError {
     #[error(
         "the relays have sent nothing usable for {} s; check the network, the clock and \
          [arti.tor_network]",
-        limits::UPGRADE_DIRECTORY_STALL_SECONDS_MAX
+        limits::LOCKED_CACHE_STALL_SECONDS_MAX
     )]
     Stalled,
-    #[error("the download has not ended within {} s", limits::UPGRADE_DIRECTORY_SECONDS_MAX)]
+    #[error("the download has not ended within {} s", limits::LOCKED_CACHE_SECONDS_MAX)]
     TooSlow,
 }
 
@@ -78,9 +79,12 @@ struct DownloadProgress {
     bytes: u64,
 }
 
-impl UpgradeDownload {
+impl LockedCacheDownload {
     /// `inherited` are the relays of the first stack's inherited links.
-    pub(super) fn new(settings: &ArtiSettings, inherited: &[OwnedChanTarget]) -> UpgradeDownload {
+    pub(super) fn new(
+        settings: &ArtiSettings,
+        inherited: &[OwnedChanTarget],
+    ) -> LockedCacheDownload {
         let fallback = |relay: &OwnedChanTarget| {
             let mut fallback = FallbackDir::builder();
             fallback.rsa_identity(*relay.rsa_identity()?).ed_identity(*relay.ed_identity()?);
@@ -88,7 +92,7 @@ impl UpgradeDownload {
             fallback.build().ok()
         };
         let relays = FallbackRelays(inherited.iter().filter_map(fallback).into());
-        UpgradeDownload { settings: settings.clone(), relays }
+        LockedCacheDownload { settings: settings.clone(), relays }
     }
 
     /// Returns a circuit manager that uses only the inherited links; `None` without such links.
@@ -109,16 +113,15 @@ impl UpgradeDownload {
 }
 
 impl TorStack {
-    /// Load the directory from the old process's cache, and fetch what is missing. Returns `false`
-    /// if that has failed and the old process has ended: the caller then bootstraps as in any
-    /// start.
+    /// Load the directory from the locked cache, and fetch what is missing. Returns `false` if that
+    /// has failed and the other process has ended: the caller then bootstraps as in any start.
     ///
     /// # Errors
-    /// When no usable directory can be had, and the old process still runs.
-    pub(super) async fn bootstrap_in_upgrade(
+    /// When no usable directory can be had, and the other process still runs.
+    pub(super) async fn bootstrap_from_locked_cache(
         &self,
         fetcher: &Directory,
-        download: &UpgradeDownload,
+        download: &LockedCacheDownload,
     ) -> Result<bool, StackError> {
         // The first poll loads the cache.
         if matches!(fetcher.manager().bootstrap().now_or_never(), Some(Ok(())))
@@ -187,12 +190,12 @@ impl DownloadProgress {
     fn check(&mut self, bytes: u64, now: Instant) -> Option<DownloadError> {
         // The sum falls when a link closes.
         self.bytes = self.bytes.min(bytes);
-        if bytes - self.bytes >= limits::UPGRADE_DIRECTORY_PROGRESS_BYTES_MIN {
+        if bytes - self.bytes >= limits::LOCKED_CACHE_PROGRESS_BYTES_MIN {
             self.advanced_at = now;
             self.bytes = bytes;
         }
-        let stall_max = limits::UPGRADE_DIRECTORY_STALL_SECONDS_MAX;
-        let total_max = limits::UPGRADE_DIRECTORY_SECONDS_MAX;
+        let stall_max = limits::LOCKED_CACHE_STALL_SECONDS_MAX;
+        let total_max = limits::LOCKED_CACHE_SECONDS_MAX;
         if now.duration_since(self.advanced_at).as_secs() >= stall_max {
             Some(DownloadError::Stalled)
         } else if now.duration_since(self.begun).as_secs() >= total_max {
