@@ -8,7 +8,7 @@ pub mod clock {
 
 pub mod command {
     pub use rustbalance_cluster::command::{
-        Away, Command, DocumentName, FencingToken, MemberId, Name32, NotHex32, Outcome, Rejection,
+        Command, DocumentName, FencingToken, MemberId, Name32, NamedMachine as Away, NotHex32, Outcome, Rejection,
         UsedTicket, Written,
     };
 }
@@ -22,11 +22,11 @@ pub mod files {
 }
 
 pub mod gathering {
-    pub use rustbalance_cluster::rediscovery::gather;
+    pub use rustbalance_cluster::rediscovery::rediscover as gather;
 }
 
 pub mod keys {
-    pub use rustbalance_cluster::keys::join::Keeper;
+    pub use rustbalance_cluster::keys::join::HostServices as Keeper;
     pub use rustbalance_cluster::keys::{Handed, NotGiven};
 }
 
@@ -89,7 +89,7 @@ pub mod raft {
 }
 
 pub mod rotation {
-    pub use rustbalance_cluster::rotation::{Rotation, Tenure, Times};
+    pub use rustbalance_cluster::rotation::{HeldLease as Tenure, Rotation, Times};
 }
 
 pub mod services {

@@ -26,9 +26,9 @@ pub type FencingToken = u64;
 /// Identifies a descriptor: 16 bytes of a digest of the descriptor's signed part.
 pub type DocumentName = u128;
 
-/// A machine's key with its name. Mostly used for machines that are currently not members.
+/// A machine's key with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Away {
+pub struct NamedMachine {
     /// The machine's public key.
     pub machine: Name32,
     /// The operator's name for the machine.
@@ -58,7 +58,7 @@ pub enum Command {
         /// After a refounding: the machines of the previous cluster that have not answered. They
         /// may still be running as a separate cluster.
         #[serde(default)]
-        lost: Vec<Away>,
+        lost: Vec<NamedMachine>,
     },
     /// A process of a machine joins.
     Admit {

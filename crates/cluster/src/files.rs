@@ -22,7 +22,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::command::{Away, Name32};
+use crate::command::{Name32, NamedMachine};
 use crate::link::{ClusterId, Identity, pkcs8};
 use crate::ticket::PeerEndpoint;
 
@@ -111,13 +111,13 @@ pub struct StoredMembership {
     pub known: Vec<Name32>,
     /// The keys of the machines that vote in Raft.
     pub voters: Vec<Name32>,
-    /// Each machine's key with its name. Despite the type's name, this includes current members.
+    /// The names of the cluster's machines, both of members and of absent machines.
     #[serde(default)]
-    pub names: Vec<Away>,
+    pub names: Vec<NamedMachine>,
     /// If the cluster has replaced an earlier cluster: the machines of that earlier cluster that
     /// did not answer then, and have not joined since.
     #[serde(default)]
-    pub lost: Vec<Away>,
+    pub lost: Vec<NamedMachine>,
 }
 
 impl StoredMembership {
@@ -177,7 +177,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::{FileError, StoredMembership, identity};
-    use crate::command::{Away, Name32};
+    use crate::command::{Name32, NamedMachine};
     use crate::ticket::PeerEndpoint;
 
     #[test]
@@ -205,7 +205,7 @@ mod tests {
         let addresses = vec!["192.0.2.1:7000".to_owned()];
         let doors = vec![PeerEndpoint { machine: Name32([1; 32]), addresses }];
         let voters = vec![Name32([1; 32])];
-        let names = vec![Away { machine: Name32([1; 32]), name: "node-a".to_owned() }];
+        let names = vec![NamedMachine { machine: Name32([1; 32]), name: "node-a".to_owned() }];
         let lost = Vec::new();
         let (cluster, changed, known) = ([7; 16], 3, vec![Name32([2; 32])]);
         let membership = StoredMembership { cluster, changed, doors, known, voters, names, lost };

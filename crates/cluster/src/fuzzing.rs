@@ -200,7 +200,7 @@ fn apply_commands(text: &str) -> bool {
         let mut unchanged = state.clone();
         unchanged.apply(index, &to_entry(""));
         // `without_leap` caps the revision counter, as the leader does for a member's command.
-        match state.apply(index, &state.without_leap(to_entry(line))) {
+        match state.apply(index, &state.with_capped_counter(to_entry(line))) {
             Outcome::Refused(_) | Outcome::Unknown => assert_eq!(state, unchanged),
             _ => is_changed = true,
         }

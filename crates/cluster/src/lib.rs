@@ -28,6 +28,7 @@
 mod access;
 mod candidates;
 pub mod command;
+mod compat;
 pub mod draw;
 pub mod files;
 #[cfg(any(test, fuzzing))]

@@ -25,8 +25,8 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use self::tokens::MemberToken;
-use crate::command::{Away, Command, MemberId, Name32, Outcome, Rejection, Written};
-use crate::keys::join::Keeper;
+use crate::command::{Command, MemberId, Name32, NamedMachine, Outcome, Rejection, Written};
+use crate::keys::join::HostServices;
 use crate::limits::{
     CLUSTER_GATHER_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX,
     CLUSTER_TICKET_BYTES_MAX,
@@ -129,7 +129,7 @@ pub struct Host {
     /// The factor by which all timeouts of the cluster are multiplied.
     pub pace: Pace,
     /// Access to the machine's services and their keys.
-    pub keeper: Arc<dyn Keeper>,
+    pub keeper: Arc<dyn HostServices>,
     /// Counts the invalid or misaddressed messages received. Each has closed its connection.
     pub wrong_frames: Arc<AtomicU64>,
 }
@@ -193,7 +193,7 @@ pub struct Founding {
     /// Nothing is published until the cluster has this many members.
     pub members_min: u16,
     /// Voters of the previous cluster that do not answer. They may still run as a separate cluster.
-    pub lost: Vec<Away>,
+    pub lost: Vec<NamedMachine>,
 }
 
 /// A handle to this process's member: its Raft log, and the other members' reports.
@@ -203,7 +203,7 @@ pub struct Member {
     /// This member's key, cluster ID and member ID, with which it sends requests.
     asker: Arc<Asker>,
     pace: Pace,
-    keeper: Arc<dyn Keeper>,
+    keeper: Arc<dyn HostServices>,
     /// The list of members that another member has sent, and the sender's ID (`None` for the list
     /// with which this member started). The list is used while it is newer than the local log.
     peer_list: Arc<Mutex<(MemberList, Option<MemberId>)>>,
@@ -421,7 +421,7 @@ impl Member {
     }
 
     /// Returns the other members' reports that have arrived within the last `max_age`.
-    pub fn heard(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
+    pub fn recent_reports(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
         let mut heard = self.last_reports.lock();
         let now = clock::boot_time();
         let state = self.log.current();
@@ -455,7 +455,7 @@ impl Member {
     pub fn has_quorum(&self) -> bool {
         let voters = self.log.voters();
         let max_age = self.pace.ms(CLUSTER_POINTS_SILENCE_MS);
-        let heard = self.heard(max_age);
+        let heard = self.recent_reports(max_age);
         let present = voters.iter().filter(|id| **id == self.id() || heard.contains_key(id));
         // A single voter needs no acknowledgement.
         let is_acknowledged = voters.len() < 2 || self.log.is_answered(max_age);
@@ -511,7 +511,7 @@ impl Member {
     }
 
     /// Returns each member's endpoint: its machine's key and its addresses.
-    pub fn doors(&self) -> Vec<PeerEndpoint> {
+    pub fn endpoints(&self) -> Vec<PeerEndpoint> {
         let state = self.log.current();
         let endpoint = |member: &MemberRecord| PeerEndpoint {
             machine: member.machine,
@@ -527,9 +527,14 @@ impl Member {
         ids.filter_map(|id| Some(state.members().get(&id)?.machine)).collect()
     }
 
-    /// Returns the cluster's ID and this machine's key.
-    pub fn whose(&self) -> (ClusterId, Name32) {
-        (self.asker.cluster, self.asker.identity.public())
+    /// Returns the cluster's ID.
+    pub fn cluster_id(&self) -> ClusterId {
+        self.asker.cluster
+    }
+
+    /// Returns this machine's public key.
+    pub(crate) fn machine(&self) -> Name32 {
+        self.asker.identity.public()
     }
 
     /// Commits a command through the leader, which may be another member.

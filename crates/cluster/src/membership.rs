@@ -34,7 +34,9 @@ use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY_PAUSE};
 use crate::node::{End, Node, Waits};
-use crate::rediscovery::{clone_listener, find_better_cluster, founding_without_absent, gather};
+use crate::rediscovery::{
+    clone_listener, find_better_cluster, founding_without_absent, rediscover,
+};
 use crate::state::State;
 use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
 
@@ -233,7 +235,7 @@ impl Membership {
                     self.stage.send_replace(MembershipStage::Gathering);
                     let listener_and_timeout = (listener, self.waits.refound);
                     tokio::select! {
-                        found = gather(&self.host, &membership, listener_and_timeout) => {
+                        found = rediscover(&self.host, &membership, listener_and_timeout) => {
                             self.finish_rediscovery(found)?
                         }
                         Some(command) = receiver.recv() => {
@@ -330,7 +332,6 @@ impl Membership {
         ticket: String,
         listener: &std::net::TcpListener,
     ) -> Result<Member, MemberError> {
-        // `doors` has the endpoints of the cluster's machines.
         let endpoints = Ticket::read(&ticket)?.doors;
         let mut host = self.host.clone();
         host.arrival.ticket = Some(ticket);
@@ -449,9 +450,9 @@ impl Membership {
     /// the ticket has been used for a join.
     pub fn check_ticket(&self, ticket: &Ticket) -> Result<bool, CommandError> {
         let node = self.node()?;
-        let (cluster, me) = node.member().whose();
         let state = node.member().current();
-        let checked = ticket.check(cluster, &state, me, clock::wall())?;
+        let checked =
+            ticket.check(node.member().cluster_id(), &state, self.identity(), clock::wall())?;
         Ok(state.was_used(checked.nonce))
     }
 
@@ -495,10 +496,10 @@ impl Membership {
     ) -> Result<String, CommandError> {
         let node = self.node()?;
         let member = node.member();
-        let endpoints = member.doors();
+        let endpoints = member.endpoints();
         let log_index = member.current().last();
         let now = clock::wall();
-        let issuer = member.whose();
+        let issuer = (member.cluster_id(), member.machine());
         let ticket = Ticket::new(issuer, lifetime, (grant, holder), (endpoints, log_index), now)?;
         let signed = ticket.sign(&self.host.identity);
         signed.map_err(|error| CommandError::Member(MemberError::Link(error.into())))

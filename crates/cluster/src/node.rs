@@ -1,7 +1,7 @@
 //! Runs the tasks of one member of a cluster. `Membership` starts a [`Node`] for each new member.
 //!
 //! Only the *publisher*, the member with the *publish permit*, uploads descriptors. Its permit
-//! expires by its own clock unless it is renewed: it is a *lease* ([`Tenure`]).
+//! expires by its own clock unless it is renewed: it is a *lease* ([`HeldLease`]).
 //!
 //! | member | task |
 //! |---|---|
@@ -35,7 +35,7 @@ use crate::limits::{
 };
 use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
 use crate::protocol::{Report, Served, Unable};
-use crate::rotation::{Rotation, Tenure, Times};
+use crate::rotation::{HeldLease, Rotation, Times};
 use crate::state::State;
 
 const POLL: Duration = Duration::from_millis(CLUSTER_POLL_MS);
@@ -106,7 +106,7 @@ pub struct Node {
     /// The services that this member serves.
     serves: watch::Sender<Serves>,
     /// This member's lease on the publish permit.
-    lease: watch::Sender<Tenure>,
+    lease: watch::Sender<HeldLease>,
     seen_publisher: Mutex<Option<SeenPublisher>>,
     seen_selection: Mutex<SeenSelection>,
     /// Decides whose introduction points are published, while this member is the leader.
@@ -166,7 +166,7 @@ impl Node {
             return self.report.borrow().clone();
         }
         let silence_max = self.member.pace().ms(CLUSTER_SILENCE_MS);
-        self.member.heard(silence_max).remove(&id).unwrap_or_default()
+        self.member.recent_reports(silence_max).remove(&id).unwrap_or_default()
     }
 
     /// Report whether this member's introduction points are flooded, so that a standby replaces it.
@@ -201,9 +201,9 @@ impl Node {
     }
 
     /// Returns the other members that have reported recently, each with its services.
-    pub fn sisters(&self) -> BTreeMap<MemberId, Serves> {
+    pub fn live_peers(&self) -> BTreeMap<MemberId, Serves> {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let heard = self.member.heard(silence_max);
+        let heard = self.member.recent_reports(silence_max);
         let served = self.member.served();
         let served = served.borrow();
         let live = served.iter().filter(|(id, _)| heard.contains_key(id));
@@ -216,11 +216,12 @@ impl Node {
     }
 
     /// Whether the log records every descriptor of the cluster. If so, any other descriptor was
-    /// made with a stolen key. The log is complete if no machine is lost ([`Self::has_lost_some`]),
-    /// and every member answers and has added its earlier descriptors ([`Self::note_handed_in`]).
+    /// made with a stolen key. The log is complete if no machine is lost
+    /// ([`Self::has_lost_machines`]), and every member answers and has added its earlier
+    /// descriptors ([`Self::note_handed_in`]).
     pub fn hears_all(&self) -> bool {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let heard = self.member.heard(silence_max);
+        let heard = self.member.recent_reports(silence_max);
         let state = self.member.current();
         let has_added_descriptors = |report: &Report| !report.hands_in;
         let is_up_to_date = |id: &MemberId| match *id == self.member.id() {
@@ -249,7 +250,7 @@ impl Node {
         voters.remove(&self.member.id());
         // A member that has left cleanly is about to lose its vote.
         voters.retain(|id| state.members().contains_key(id));
-        let heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
+        let heard = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
         voters.iter().filter(|id| heard.contains_key(id)).count() * 2 > voters.len()
     }
 
@@ -271,13 +272,13 @@ impl Node {
 
     /// Watch this member's lease on the publish permit. The receiver is notified when
     /// [`Node::is_publisher`] may have changed, but not when the lease expires.
-    pub fn tenure(&self) -> watch::Receiver<Tenure> {
+    pub fn watch_lease(&self) -> watch::Receiver<HeldLease> {
         self.lease.subscribe()
     }
 
     /// Whether any machine has been missing since the cluster was founded anew. Such a *lost*
     /// machine may be in another cluster, and may be publishing.
-    pub fn has_lost_some(&self) -> bool {
+    pub fn has_lost_machines(&self) -> bool {
         !self.member.current().lost().is_empty()
     }
 
@@ -322,7 +323,7 @@ impl Node {
             () = self.wait_for_isolation() => End::Alone,
             () = crate::ticks::wall_clock_jump() => End::Resumed,
         };
-        self.lease.send_modify(Tenure::lost);
+        self.lease.send_modify(HeldLease::lost);
         if end == End::Removed {
             self.be_voted_out().await;
         }
@@ -391,7 +392,7 @@ impl Node {
                 self.poll_failure_timers(&self.member.current());
                 continue;
             }
-            let mut heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
+            let mut heard = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
             heard.insert(me, self.report.borrow().clone());
             self.update_voters(&heard).await;
             self.remove_silent(&mut silent).await;
@@ -411,7 +412,7 @@ impl Node {
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
         let now = clock::boot_time();
         let me = self.member.id();
-        let heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
+        let heard = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
         let state = self.member.current();
         silent.retain(|id, _| state.members().contains_key(id) && !heard.contains_key(id));
         let unheard = state.members().keys().filter(|id| **id != me && !heard.contains_key(id));
@@ -428,7 +429,7 @@ impl Node {
     /// Make reachable members voters, if necessary in place of voters that have long been silent.
     async fn update_voters(&self, heard: &BTreeMap<MemberId, Report>) {
         let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
-        let alive = self.member.heard(silence);
+        let alive = self.member.recent_reports(silence);
         let is_silent = |id: &MemberId| !alive.contains_key(id) && !heard.contains_key(id);
         let state = self.member.current();
         let silent = state.members().keys().copied().filter(is_silent).collect();
@@ -474,7 +475,8 @@ impl Node {
                 Some((token, _)) if self.renew(token).await => self.times.lease / 3,
                 Some(_) => RETRY_PAUSE,
                 None => {
-                    self.lease.send_if_modified(|lease| std::mem::take(lease) != Tenure::default());
+                    self.lease
+                        .send_if_modified(|lease| std::mem::take(lease) != HeldLease::default());
                     self.times.lease
                 }
             };
@@ -528,7 +530,7 @@ impl Node {
         let can_serve = |served: &Served| {
             served.onion == onion && served.percent > 0 && !served.points.is_empty()
         };
-        let peers = self.sisters().into_iter();
+        let peers = self.live_peers().into_iter();
         let able = peers.filter(|(_, serves)| serves.iter().any(can_serve)).map(|(id, _)| id);
         self.member.refer(&able.collect(), onion, clients).await
     }
@@ -562,7 +564,7 @@ impl Node {
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, handed_over).await;
         if let Some(next) = self
             .member
-            .heard(self.member.pace().ms(CLUSTER_SILENCE_MS))
+            .recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS))
             .into_keys()
             .find(|id| log.votes(*id))
             && log.is_leader()

@@ -1,6 +1,6 @@
 //! Lets the former members of a cluster find each other again, after a restart or a network
-//! partition. `Membership` calls [`gather`] whenever this machine has a stored cluster but is not a
-//! member.
+//! partition. `Membership` calls [`rediscover`] whenever this machine has a stored cluster but is
+//! not a member.
 //!
 //! A machine in rediscovery is *waiting*. It polls the other machines, and acts on their answers.
 //! To *refound* the cluster is to found a new one, which the others can join without a ticket.
@@ -38,7 +38,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::access::{Access, Caller, access};
-use crate::command::{Away, Name32, Rejection};
+use crate::command::{Name32, NamedMachine, Rejection};
 use crate::files::StoredMembership;
 use crate::limits::{
     CLUSTER_ADDRESSES_MAX, CLUSTER_GATHER_MS, CLUSTER_LINK_IDLE_SECONDS_MAX,
@@ -115,7 +115,7 @@ enum Step {
 /// # Errors
 /// [`Rejection::Stranger`] if this machine was evicted and needs a ticket. An I/O error if the
 /// listener cannot be duplicated.
-pub async fn gather(
+pub async fn rediscover(
     host: &Host,
     membership: &StoredMembership,
     (listener, timeout): (&std::net::TcpListener, Duration),
@@ -243,15 +243,16 @@ fn decide(
         let members_min = u16::try_from(majority).unwrap_or(u16::MAX);
         return Some(Step::Found(Founding { known, members_min, lost: membership.lost.clone() }));
     }
-    let is_waiting = |entry: &Away| waiting.iter().any(|(_, machine)| machine.0 == entry.machine);
+    let is_waiting =
+        |entry: &NamedMachine| waiting.iter().any(|(_, machine)| machine.0 == entry.machine);
     is_timed_out.then(|| Step::Found(founding_without_absent(membership, is_waiting)))
 }
 
 /// Returns the terms for refounding the cluster without a majority. Every machine for which
-/// `is_waiting` returns `false` is recorded as lost. An [`Away`] is a machine's key with its name.
+/// `is_waiting` returns `false` is recorded as lost.
 pub(crate) fn founding_without_absent(
     membership: &StoredMembership,
-    is_waiting: impl Fn(&Away) -> bool,
+    is_waiting: impl Fn(&NamedMachine) -> bool,
 ) -> Founding {
     Founding {
         known: membership.known().into_iter().collect(),
@@ -262,7 +263,7 @@ pub(crate) fn founding_without_absent(
 
 /// Returns the machines that could form another cluster. These are all machines that may rejoin
 /// without a ticket, whether or not they were voters, and those lost at an earlier refounding.
-fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = Away> {
+fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = NamedMachine> {
     let StoredMembership { names, lost, .. } = membership;
     let machines = membership.known();
     let lost_earlier =
@@ -270,7 +271,7 @@ fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = Away> {
     let known = machines.into_iter().map(|machine| {
         let stored = names.iter().find(|entry| entry.machine == machine);
         // Earlier versions stored no names.
-        stored.cloned().unwrap_or_else(|| Away { machine, name: String::from(machine) })
+        stored.cloned().unwrap_or_else(|| NamedMachine { machine, name: String::from(machine) })
     });
     known.chain(lost_earlier)
 }
@@ -287,7 +288,7 @@ pub(crate) async fn find_better_cluster(
         tokio::time::sleep(Duration::from_secs(CLUSTER_OTHERS_SECONDS)).await;
         let machines: BTreeSet<Name32> =
             member.current().members().values().map(|record| record.machine).collect();
-        let (cluster, _) = member.whose();
+        let cluster = member.cluster_id();
         let ours = (cluster, machines.len() as u64);
         let absent: Vec<PeerEndpoint> = endpoints()
             .into_iter()

@@ -6,7 +6,7 @@
 //!   publisher has not renewed it in time, reports that it cannot publish, or has published for
 //!   [`Times::rotation`].
 //! * The publisher renews the permit through the Raft log, three times per [`Times::lease`].
-//!   [`Tenure`] is the publisher's own record of when the permit expires.
+//!   [`HeldLease`] is the publisher's own record of when the permit expires.
 //!
 //! Neither type reads a clock or proposes a command. `node` does that, and so do the simulations.
 
@@ -86,12 +86,12 @@ impl Rotation {
 /// A connected publisher may learn some milliseconds late that the permit was assigned anew. The
 /// log refuses the uploads that it announces meanwhile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tenure {
+pub struct HeldLease {
     /// The permit's token, and when the permit expires; `None` without a permit.
     permit: Option<(FencingToken, Duration)>,
 }
 
-impl Tenure {
+impl HeldLease {
     /// Records that a renewal, proposed at `asked_at`, was committed. The permit ends 1 % early, to
     /// allow for clock drift.
     pub fn renewed(&mut self, token: FencingToken, asked_at: Duration, lease: Duration) {

@@ -23,7 +23,7 @@ use rustbalance_policy::roulette::Selection;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{
-    Away, Command, FencingToken, MemberId, Name32, Outcome, Rejection, UsedTicket, Written,
+    Command, FencingToken, MemberId, Name32, NamedMachine, Outcome, Rejection, UsedTicket, Written,
 };
 use crate::ledger::Ledger;
 use crate::limits::{
@@ -54,7 +54,7 @@ pub struct State {
     members_min: u16,
     /// The machines of the previous cluster that have been silent since the refounding.
     #[serde(default)]
-    lost: Vec<Away>,
+    lost: Vec<NamedMachine>,
     /// The lease of the member that may publish.
     publisher: Option<Lease>,
     /// The machine to which the publish permit was last assigned.
@@ -138,7 +138,7 @@ impl State {
 
     /// The machines that were silent at the refounding, and have neither rejoined nor been evicted
     /// since. They may have formed a cluster of their own, and may be publishing.
-    pub fn lost(&self) -> &[Away] {
+    pub fn lost(&self) -> &[NamedMachine] {
         &self.lost
     }
 
@@ -149,7 +149,7 @@ impl State {
             let members = self.members.values().map(|member| &member.name);
             members.chain(self.lost.iter().map(|lost| &lost.name))
         };
-        let label = |lost: &Away| match names().filter(|name| **name == lost.name).count() {
+        let label = |lost: &NamedMachine| match names().filter(|name| **name == lost.name).count() {
             1 => lost.name.clone(),
             _ => String::from(lost.machine),
         };
@@ -209,7 +209,7 @@ impl State {
     }
 
     /// Returns the selection: the machines whose introduction points are published.
-    pub fn naming(&self) -> &Selection {
+    pub fn selection(&self) -> &Selection {
         &self.naming
     }
 
@@ -297,7 +297,7 @@ impl State {
 
     /// Caps the revision counter in a `Publish` command that another member has proposed, so that
     /// the counter cannot leap far ahead of the ledger. Returns other commands unchanged.
-    pub fn without_leap(&self, written: Written) -> Written {
+    pub fn with_capped_counter(&self, written: Written) -> Written {
         match written.read() {
             Some(Command::Publish { token, key, counter, documents })
                 if counter > self.counter_max(key) =>

@@ -22,7 +22,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_policy::roulette::{Level, Pool, Rules, Scheduler};
 
 use crate::command::{Command, FencingToken, MemberId, Name32, Outcome, Written};
-use crate::rotation::{Rotation, Tenure, Times};
+use crate::rotation::{HeldLease, Rotation, Times};
 use crate::state::State;
 use crate::state::tests::admit;
 
@@ -55,7 +55,7 @@ struct SimulatedMember {
     /// Decides the selection while this member leads.
     scheduler: Scheduler,
     /// The member's own record of when its publish permit expires.
-    permit: Tenure,
+    permit: HeldLease,
     /// When the member next renews its permit (index 0), and when it next publishes (index 1).
     next_at: [Duration; 2],
 }
@@ -134,7 +134,7 @@ impl World {
             cut_until: [Duration::ZERO; 2],
             rotation: Rotation::new(TIMES),
             scheduler: Scheduler::new(self.rules),
-            permit: Tenure::default(),
+            permit: HeldLease::default(),
             next_at: [Duration::ZERO; 2],
         };
         self.members.insert(id, member);
@@ -244,13 +244,13 @@ impl World {
             points: &points,
         };
         let member = self.members.get_mut(&id).expect("it lives");
-        let decided = member.scheduler.decide(clock, state.naming(), pool, &mut self.rng);
+        let decided = member.scheduler.decide(clock, state.selection(), pool, &mut self.rng);
         // `naming` is the new selection, and `named` lists its machines.
         let Some(naming) = decided else { return };
         let is_found =
             naming.named.is_empty() || naming.named.iter().any(|machine| able.contains(machine));
         assert!(is_found, "clients find no machine that lives: {naming:?} {able:?}");
-        let command = Command::Name { expect: state.naming().changed, naming };
+        let command = Command::Name { expect: state.selection().changed, naming };
         assert_eq!(self.commit(&command), Outcome::Done);
     }
 
@@ -360,7 +360,7 @@ fn simulate(seed: u64) -> usize {
         world.step();
     }
     assert!(world.accepted > accepted, "nobody publishes after the trouble");
-    let (named, members) = (&world.log.1.naming().named, world.log.1.members());
+    let (named, members) = (&world.log.1.selection().named, world.log.1.members());
     let is_member = |machine: &Name32| members.values().any(|member| member.machine == *machine);
     assert!(named.iter().all(is_member), "descriptors name a machine that is gone: {named:?}");
     world.accepted

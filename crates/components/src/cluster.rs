@@ -484,9 +484,9 @@ impl LocalNode {
                 grace.note_published();
             }
             let node = self.membership.node().ok();
-            let lease = node.as_ref().map(|node| node.tenure());
+            let lease = node.as_ref().map(|node| node.watch_lease());
             self.set_permit(service);
-            let is_cut_off = |node: &Arc<Node>| !node.has_quorum() || node.has_lost_some();
+            let is_cut_off = |node: &Arc<Node>| !node.has_quorum() || node.has_lost_machines();
             service.peer_state.note_cut_off(node.as_ref().is_some_and(is_cut_off));
             // `follow_peers` reads the replicated state too, and tells the service which nodes are
             // selected. Read `state` first, so that the service's view is never older than `state`.
@@ -549,7 +549,7 @@ impl LocalNode {
     /// cluster was founded again without some nodes, those may be publishing too. Then `node` may
     /// upload only if the HSDirs have no usable descriptor.
     fn may_publish(node: &Node, service: &Service) -> bool {
-        !node.has_lost_some() || service.publish_right.is_unpublished()
+        !node.has_lost_machines() || service.publish_right.is_unpublished()
     }
 }
 

@@ -23,7 +23,7 @@ use crate::member::{Founding, Host, Member};
 use crate::protocol::{Report, Request};
 use crate::raft::network::{Asker, MemberClient, RaftQuestion};
 use crate::raft::{Peer, Types};
-use crate::rediscovery::gather;
+use crate::rediscovery::rediscover;
 use crate::ticket::PeerEndpoint;
 
 /// Longest that anything takes here, on a machine that is busy with other tests.
@@ -63,7 +63,7 @@ impl Process {
         let (mut process, listener) = Process::new(key, master, is_open, directory()).await;
         let mut host = process.host.clone();
         host.arrival.ticket = Some(ticket(founder, 1));
-        let member = Member::join(host, &founder.doors(), listener).await;
+        let member = Member::join(host, &founder.endpoints(), listener).await;
         process.member = Some(member.expect("the ticket is valid"));
         process
     }
@@ -113,7 +113,7 @@ impl Process {
         };
         let (cluster, machine) = receiver.whose();
         let asker = Arc::new(Asker { identity: self.host.identity.clone(), cluster, id });
-        let peer = Peer { machine, addresses: receiver.doors().remove(0).addresses };
+        let peer = Peer { machine, addresses: receiver.endpoints().remove(0).addresses };
         let mut line = MemberClient::new(asker, receiver.id(), peer);
         let is_answered = line.ask::<IgnoredAny>(&request, LONGEST).await.is_ok();
         is_answered && (message != "Report" || receiver.traffic(id) == traffic)
@@ -126,7 +126,7 @@ impl Process {
             member.end().await;
         }
         let (host, listener) = machine(self.key).await;
-        Member::join(host, &receiver.doors()[..1], listener).await.is_ok()
+        Member::join(host, &receiver.endpoints()[..1], listener).await.is_ok()
     }
 }
 
@@ -179,12 +179,12 @@ async fn cluster() -> (Process, [Process; 5]) {
     for process in [&member, &keyless, &evicted, &unknown] {
         process.remember(vec![endpoint(&receiver.host), endpoint(&process.host)]);
     }
-    receiver.remember(founder.doors());
+    receiver.remember(founder.endpoints());
     let id = evicted.member.as_ref().expect("the node has joined").id();
     propose(&founder, &Command::Evict { member: id }).await;
     founder.state().wait_for(|state| state.has_removed(id)).await.expect("the log runs");
     // The receiver's vault has not polled since.
-    membership(founder.doors())
+    membership(founder.endpoints())
         .store(receiver.state_dir.path())
         .expect("the directory is writable");
 
@@ -277,7 +277,7 @@ fn a_copy_does_not_draw_a_node_in_rediscovery_away_from_the_original() {
         let stored = membership(vec![endpoint(&founders[0].0), endpoint(&waiting)]);
         let there = endpoint(&waiting);
         let (joined, ()) = tokio::join!(
-            gather(&waiting, &stored, (&listener, LONGEST)),
+            rediscover(&waiting, &stored, (&listener, LONGEST)),
             founders[1].0.send_addresses(&there)
         );
         assert_eq!(joined.expect("the machine is known").whose().0, founders[0].1.whose().0);

@@ -31,7 +31,7 @@ use crate::state::State;
 use crate::ticket::{Grant, Ticket, TicketError};
 
 /// The interface through which the cluster's code reaches this node's services and their keys.
-pub trait Keeper: fmt::Debug + Send + Sync {
+pub trait HostServices: fmt::Debug + Send + Sync {
     /// Returns the configured services, including services that still wait for keys.
     fn services(&self) -> Vec<Configured>;
 
@@ -149,7 +149,7 @@ impl PendingKeyRequest {
 /// # Errors
 /// [`HandOutError`] if the whole request is refused.
 pub(crate) fn hand_out(
-    keeper: &dyn Keeper,
+    keeper: &dyn HostServices,
     cluster: ClusterId,
     me: Name32,
     machine: Name32,
@@ -187,7 +187,7 @@ pub(crate) mod tests {
     use zeroize::Zeroizing;
 
     use super::{
-        Grant, HandOutError, Keeper, KeysKind, PendingKeyRequest, Sealed, Ticket, hand_out,
+        Grant, HandOutError, HostServices, KeysKind, PendingKeyRequest, Sealed, Ticket, hand_out,
     };
     use crate::keys::{Handed, NotGiven};
     use crate::link::tests::identity;
@@ -200,7 +200,7 @@ pub(crate) mod tests {
     #[derive(Debug)]
     pub(crate) struct Shop;
 
-    impl Keeper for Shop {
+    impl HostServices for Shop {
         fn services(&self) -> Vec<Configured> {
             vec![Configured { name: "shop".to_owned(), ..Configured::default() }]
         }

@@ -28,7 +28,7 @@ use super::{
 use crate::access::{Access, Caller, access};
 use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
 use crate::keys::NotGiven;
-use crate::keys::join::{Keeper, Sealed, hand_out};
+use crate::keys::join::{HostServices, Sealed, hand_out};
 use crate::limits::{
     CLUSTER_ACCEPTED_POINTS_MAX, CLUSTER_ADDRESSES_MAX, CLUSTER_COMMAND_BYTES_MAX,
     CLUSTER_FRAME_BYTES_MAX, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX,
@@ -168,7 +168,7 @@ where
 }
 
 /// Returns the size limit for messages from `machine`. The limit is low for unknown machines.
-pub(crate) fn frame_bytes_max(keeper: &dyn Keeper, machine: Name32, is_member: bool) -> u32 {
+pub(crate) fn frame_bytes_max(keeper: &dyn HostServices, machine: Name32, is_member: bool) -> u32 {
     match is_member || keeper.vault().is_some_and(|vault| vault.is_peer(machine)) {
         true => CLUSTER_FRAME_BYTES_MAX,
         false => NON_MEMBER_BYTES_MAX,
@@ -177,7 +177,7 @@ pub(crate) fn frame_bytes_max(keeper: &dyn Keeper, machine: Name32, is_member: b
 
 /// Passes a request to the vault, which holds the service keys, and writes the answer to `link`.
 pub(crate) async fn answer_vault(
-    keeper: &dyn Keeper,
+    keeper: &dyn HostServices,
     call: VaultCall,
     link: &mut Link,
     reply: Route,
@@ -314,7 +314,7 @@ impl Member {
             return Err(LinkError::TooLong(u32::try_from(length).unwrap_or(u32::MAX)));
         }
         // Cap the descriptors' revision counter, so that one member cannot use up all counters.
-        let command = self.log.current().without_leap(command);
+        let command = self.log.current().with_capped_counter(command);
         Ok(match self.commit_if_leader(command).await {
             Ok(Wrote::Committed(index, outcome)) => Some((index, outcome)),
             Ok(Wrote::Elsewhere(_)) | Err(_) => None,
@@ -335,7 +335,8 @@ impl Member {
         key_request: KeyRequest,
     ) -> Result<Vec<Result<Sealed, NotGiven>>, NotGiven> {
         let keeper = Arc::clone(&self.keeper);
-        let (cluster, me) = self.whose();
+        let cluster = self.cluster_id();
+        let me = self.machine();
         let state = self.log.current();
         // Deriving the keys is slow, and would delay the Raft heartbeats on this thread.
         let handed = tokio::task::spawn_blocking(move || {
@@ -506,7 +507,7 @@ impl Member {
         }
         // A member counts as ended if it has sent no recent status report, or does not answer now.
         let max_age = self.pace.ms(CLUSTER_SILENCE_MS);
-        let heard = self.heard(max_age);
+        let heard = self.recent_reports(max_age);
         for id in replaces {
             let Some(member) = state.members().get(id) else { continue };
             let is_alive = *id == self.asker.id

@@ -122,7 +122,8 @@ impl Member {
     /// Logs a warning for each member that has stopped reporting since the previous call. `before`
     /// has the members that were reporting at that call, and is updated for the next call.
     pub(crate) fn log_silence(&self, before: &mut BTreeSet<MemberId>) {
-        let reporting = self.heard(self.pace.ms(CLUSTER_POINTS_SILENCE_MS)).into_keys().collect();
+        let reporting =
+            self.recent_reports(self.pace.ms(CLUSTER_POINTS_SILENCE_MS)).into_keys().collect();
         let state = self.log.current();
         for member in before.difference(&reporting).filter_map(|id| state.members().get(id)) {
             let answering = reporting.len() + 1;

@@ -51,7 +51,7 @@ pub(crate) async fn founder() -> Member {
 /// A ticket of this member's.
 pub fn ticket(member: &Member, signer: u8) -> String {
     let (lifetime, now) = (Duration::from_secs(600), clock::wall());
-    let place = (member.doors(), member.current().last());
+    let place = (member.endpoints(), member.current().last());
     let ticket = Ticket::new(member.whose(), lifetime, (Grant::None, None), place, now);
     ticket.expect("it grants nothing").sign(&identity(signer)).expect("it can sign")
 }
@@ -103,7 +103,7 @@ fn a_stolen_ticket_lets_nobody_in_and_brings_no_keys() {
     run(async {
         let founder = founder().await;
         let (lifetime, now) = (Duration::from_secs(600), clock::wall());
-        let place = (founder.doors(), founder.current().last());
+        let place = (founder.endpoints(), founder.current().last());
         let grant = (Grant::Master, Some(identity(2).public()));
         let stolen = Ticket::new(founder.whose(), lifetime, grant, place, now);
         let stolen = stolen.expect("it names a machine").sign(&identity(1)).expect("it can sign");

@@ -4,7 +4,7 @@
 //! without a ticket. Or it may be *lost*: it was absent when the others founded the cluster anew.
 
 use super::{CommandError, Membership};
-use crate::command::{Away, Command, MemberId, Name32};
+use crate::command::{Command, MemberId, Name32, NamedMachine};
 use crate::files::StoredMembership;
 
 impl Membership {
@@ -19,12 +19,12 @@ impl Membership {
         let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
         let by_name = state.members().iter().filter(|(_, member)| member.name == name);
         let by_name: Vec<MemberId> = by_name.map(|(id, _)| *id).collect();
-        // Despite its name, an `Away` is only a machine's key with its name.
-        let is_match = |entry: &&Away| entry.name == name || String::from(entry.machine) == name;
+        let is_match =
+            |entry: &&NamedMachine| entry.name == name || String::from(entry.machine) == name;
         // The stored names include those of the members.
         let stored_names =
             StoredMembership::load(&self.state_dir)?.map(|stored| stored.names).unwrap_or_default();
-        let is_away = |entry: &&Away| {
+        let is_away = |entry: &&NamedMachine| {
             let mut members = state.members().values();
             state.is_known(entry.machine) && members.all(|member| member.machine != entry.machine)
         };

@@ -11,7 +11,7 @@ use rustbalance_types::repeats::Repeats;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
-use crate::command::{Away, Name32};
+use crate::command::{Name32, NamedMachine};
 use crate::files::{FileError, StoredMembership};
 use crate::ledger::Rounds;
 use crate::link::ClusterId;
@@ -23,8 +23,8 @@ use crate::ticket::PeerEndpoint;
 /// Writes the membership file from the current state of `member`.
 pub(super) fn store_membership(member: &Member, state_dir: &Path) -> Result<(), FileError> {
     let state = member.current();
-    let (cluster, _) = member.whose();
-    let endpoints = member.doors();
+    let cluster = member.cluster_id();
+    let endpoints = member.endpoints();
     write_membership(cluster, endpoints, member.voters(), &state, state_dir)
 }
 
@@ -48,8 +48,8 @@ fn write_membership(
             names.extend(old_names.iter().find(|old| old.machine == machine).cloned());
         }
     }
-    // Despite its name, `Away` is only a machine's key with its name, so it serves for members too.
-    let name = |record: &MemberRecord| Away { machine: record.machine, name: record.name.clone() };
+    let name =
+        |record: &MemberRecord| NamedMachine { machine: record.machine, name: record.name.clone() };
     names.extend(state.members().values().map(name));
     let known = state.known().collect();
     let lost = state.lost().to_vec();
@@ -61,7 +61,7 @@ fn write_membership(
 /// Caches the machine names from the membership file. The `u64` is the Raft log index of the last
 /// change of members before the file was read. The file is read again after the next such change.
 #[derive(Debug, Default)]
-pub(super) struct NameCache(Mutex<(u64, Vec<Away>)>);
+pub(super) struct NameCache(Mutex<(u64, Vec<NamedMachine>)>);
 
 impl NameCache {
     /// Returns the names of the machines that are away, except the *lost* ones, which were absent
@@ -135,8 +135,8 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
             continue;
         }
         // Write on a blocking thread, so that a slow disk does not delay heartbeats.
-        let (cluster, _) = member.whose();
-        let endpoints = member.doors();
+        let cluster = member.cluster_id();
+        let endpoints = member.endpoints();
         let voters = member.voters();
         let state = member.current();
         let state_dir = state_dir.to_owned();

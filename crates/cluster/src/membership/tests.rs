@@ -336,7 +336,7 @@ fn who_is_left_goes_on_without_the_others_and_does_not_forget_them() {
         machines[1].kill().await;
         machines[2].kill().await;
         let has_lost_some = |machines: &[Machine]| {
-            machines[0].membership().node().is_ok_and(|node| node.has_lost_some())
+            machines[0].membership().node().is_ok_and(|node| node.has_lost_machines())
         };
         until("it goes on alone", || machines[0].members() == 1 && has_lost_some(&machines)).await;
         machines[1].start();
@@ -374,7 +374,7 @@ fn who_is_left_goes_on_at_once_where_the_operator_says_so() {
         assert!(matches!(second, Err(CommandError::Lost)), "{second:?}");
         machines[0].membership().refound_cluster().await.expect("it has lost one");
         until("it goes on alone", || machines[0].members() == 1).await;
-        let lost = || machines[0].membership().node().map(|node| node.has_lost_some());
+        let lost = || machines[0].membership().node().map(|node| node.has_lost_machines());
         assert!(lost().expect("it is a member"), "the others may live elsewhere");
         machines[1].start();
         until("one is back", || machines[..2].iter().all(|one| one.members() == 2)).await;
@@ -386,12 +386,13 @@ fn a_copy_of_a_machine_is_not_let_in_while_the_machine_lives() {
     run(async {
         let mut machines = cluster(3).await;
         let node = machines[0].membership().node().expect("it is a member");
-        until("both are heard", || node.member().heard(Duration::from_secs(1)).len() == 2).await;
+        until("both are heard", || node.member().recent_reports(Duration::from_secs(1)).len() == 2)
+            .await;
         let socket = listener();
         let copy = host(2, &socket);
         let join = async |copy: Host| {
             let listener = clone_listener(&socket).expect("there are descriptors");
-            Member::join(copy, &node.member().doors(), listener).await
+            Member::join(copy, &node.member().endpoints(), listener).await
         };
         let refused = join(copy.clone()).await.map(|member| member.id());
         assert!(

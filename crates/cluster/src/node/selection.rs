@@ -1,6 +1,6 @@
 //! Changes the *selection*: the machines whose introduction points the descriptors list. These
-//! machines are *published*; the others are *standbys*. The cluster replicates the [`Selection`] as
-//! [`State::naming`].
+//! machines are *published*; the others are *standbys*. The [`Selection`] is part of the replicated
+//! [`State`].
 //!
 //! * *Roulette* draws other machines at random for each *epoch*. Its *level* sets the length of an
 //!   epoch, or turns Roulette off.
@@ -70,14 +70,14 @@ fn machines(state: &State) -> BTreeSet<Name32> {
 impl Node {
     /// Returns the services of this member, and of the others that have reported recently.
     pub(super) fn services_by_member(&self) -> BTreeMap<MemberId, Serves> {
-        let mut services = self.sisters();
+        let mut services = self.live_peers();
         services.insert(self.member.id(), self.serves());
         services
     }
 
     /// Returns the machines, sorted by their recent reports.
     fn machine_sets(&self, state: &State) -> MachineSets {
-        let mut reports = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
+        let mut reports = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
         reports.insert(self.member.id(), self.report.borrow().clone());
         MachineSets::new(state, &reports, &self.services_by_member())
     }
@@ -87,7 +87,7 @@ impl Node {
     pub(super) fn poll_failure_timers(&self, state: &State) -> MachineSets {
         let sets = self.machine_sets(state);
         let mut timers = self.failure_timers.lock();
-        let able = timers.poll(clock::boot_time(), state.naming(), sets.pool());
+        let able = timers.poll(clock::boot_time(), state.selection(), sets.pool());
         MachineSets { able, ..sets }
     }
 
@@ -99,7 +99,7 @@ impl Node {
     pub(super) fn note_epoch_start(&self) {
         let state = self.member.current();
         let members = machines(&state);
-        self.scheduler().look(clock::boot_time(), (state.naming(), &members), &mut rand::rng());
+        self.scheduler().look(clock::boot_time(), (state.selection(), &members), &mut rand::rng());
         self.observe_selection(&state);
     }
 
@@ -107,7 +107,7 @@ impl Node {
     fn observe_selection(&self, state: &State) -> SeenSelection {
         let mut seen = self.seen_selection.lock();
         if self.member.is_in(state) {
-            let selection = state.naming();
+            let selection = state.selection();
             if seen.epoch.is_some_and(|(before, _)| before != selection.epoch) {
                 let members = state.members().values();
                 let drawn = members.filter(|member| selection.names(member.machine));
@@ -129,7 +129,7 @@ impl Node {
     /// `index`, or for a later selection. The answer comes from the reports of the live members.
     pub fn is_accepted(&self, onion: &str, index: u64) -> bool {
         let confirms = |served: &Served| served.onion == onion && served.accepted >= Some(index);
-        self.sisters().into_values().chain([self.serves()]).any(|list| list.iter().any(confirms))
+        self.live_peers().into_values().chain([self.serves()]).any(|list| list.iter().any(confirms))
     }
 
     /// Report which introduction points are listed in the descriptors that HSDirs have accepted
@@ -179,7 +179,7 @@ impl Node {
             let mut scheduler = self.scheduler();
             let why_kept_before = scheduler.kept();
             let decided =
-                scheduler.decide(clock::boot_time(), state.naming(), pool, &mut rand::rng());
+                scheduler.decide(clock::boot_time(), state.selection(), pool, &mut rand::rng());
             (why_kept_before, decided, scheduler.kept(), scheduler.is_put_off())
         };
         if is_postponed && !self.report(self.member.id()).puts_off {
@@ -204,11 +204,11 @@ impl Node {
         let Some(selection) = decided else { return };
         // While the last selection is still being uploaded, leave the change to a later call,
         // unless a published machine is dead or has no points.
-        if self.awaits_uploads() && state.naming().named.iter().all(|node| able.contains(node)) {
+        if self.awaits_uploads() && state.selection().named.iter().all(|node| able.contains(node)) {
             return;
         }
         let has_failed = |machine: &Name32| {
-            state.naming().named.contains(machine)
+            state.selection().named.contains(machine)
                 && !selection.names(*machine)
                 && !able.contains(machine)
         };
@@ -229,7 +229,7 @@ impl Node {
         state: &State,
         selection: Selection,
     ) -> Result<u64, MemberError> {
-        let expect = state.naming().changed;
+        let expect = state.selection().changed;
         // The list of replaced machines keeps only the members that are not published again.
         let selection = selection.among(&machines(state));
         self.member
@@ -250,7 +250,7 @@ impl Node {
     /// [`MemberError`]; nothing has changed then.
     pub async fn set_level(&self, level: Level) -> Result<(), MemberError> {
         let state = self.member.current();
-        self.commit_selection(&state, state.naming().at(level, self.waits.naming.level))
+        self.commit_selection(&state, state.selection().at(level, self.waits.naming.level))
             .await
             .map(drop)
     }
@@ -279,7 +279,7 @@ impl Node {
     /// machine was replaced a short time ago, and is no longer flooded.
     fn expects_standby(&self, id: MemberId) -> bool {
         let state = self.member.current();
-        let selection = state.naming();
+        let selection = state.selection();
         let members = state.members();
         let wait_max = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
         let mut replaced =
@@ -298,7 +298,7 @@ impl Node {
         let MachineSets { mut able, flooded, points, .. } = self.machine_sets(&state);
         // A flooded machine is no standby. One that was just replaced may still be flooded.
         able.retain(|id| !flooded.contains(id));
-        let selection = state.naming().without(machine, (&able, &points), &mut rand::rng());
+        let selection = state.selection().without(machine, (&able, &points), &mut rand::rng());
         let selection = selection.ok_or(MemberError::NoStandby)?;
         self.note_epoch_start();
         if !self.scheduler().may_replace(clock::boot_time()) {
@@ -310,9 +310,9 @@ impl Node {
     /// Roulette's current level, and the time by which the next draw is due, if one is scheduled.
     pub fn level(&self) -> (Level, Option<SystemTime>) {
         let state = self.member.current();
-        let (level, length) = self.waits.naming.level(state.naming());
+        let (level, length) = self.waits.naming.level(state.selection());
         let epoch = self.observe_selection(&state).epoch;
-        let length = length.filter(|_| !state.naming().named.is_empty() && !self.is_put_off());
+        let length = length.filter(|_| !state.selection().named.is_empty() && !self.is_put_off());
         // The scheduler lengthens each epoch by a random part, of at most a tenth.
         (level, length.zip(epoch).map(|(length, (_, since))| since + length.mul_f64(1.1)))
     }

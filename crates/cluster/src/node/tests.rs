@@ -243,7 +243,7 @@ fn silent_strangers_keep_no_member_out() {
     run(async {
         let workers = cluster(3).await;
         let first = settled_publisher(&workers).await;
-        let doors = workers[first].node.member().doors();
+        let doors = workers[first].node.member().endpoints();
         let mut silent = Vec::new();
         for turn in 0..900_usize {
             // The bound for one address is no help against so many.
@@ -285,7 +285,7 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
             let state = one.node.member().current();
             state.members()[&one.node.member().id()].machine
         };
-        let naming = |one: &Worker| one.node.member().current().naming().clone();
+        let naming = |one: &Worker| one.node.member().current().selection().clone();
         until("one stands by", || workers.iter().all(|one| naming(one).named.len() == 2)).await;
         let named = |one: &&Worker| naming(one).names(machine(one));
         let flooded = workers.iter().find(named).expect("two are named");

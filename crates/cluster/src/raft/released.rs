@@ -26,7 +26,7 @@ use serde_json::{from_value, json};
 
 use super::network::RaftQuestion;
 use super::{Peer, Types};
-use crate::command::{Away, Command, Name32, Outcome, Rejection, UsedTicket, Written};
+use crate::command::{Command, Name32, NamedMachine, Outcome, Rejection, UsedTicket, Written};
 use crate::keys::NotGiven;
 use crate::keys::join::Sealed;
 use crate::link::{Route, frame, read_frame};
@@ -135,7 +135,7 @@ fn commands() -> Vec<Command> {
         ticket: Some(UsedTicket { nonce: machine(number + 16), until: 900, at: 300, after: 1 }),
         replaces: Vec::new(),
     };
-    let lost = [8, 9].map(|id| Away { machine: machine(id), name: format!("node-{id}") });
+    let lost = [8, 9].map(|id| NamedMachine { machine: machine(id), name: format!("node-{id}") });
     let naming = Selection {
         level: Some(Level::Calm),
         epoch: 4,

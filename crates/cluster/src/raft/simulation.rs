@@ -35,7 +35,7 @@ use super::log::MemoryLog;
 use super::machine::StateMachine;
 use crate::command::{Command, FencingToken, MemberId, Name32, Outcome, Written};
 use crate::pace::Pace;
-use crate::rotation::{Rotation, Tenure, Times};
+use crate::rotation::{HeldLease, Rotation, Times};
 use crate::state::State;
 use crate::state::tests::admit;
 
@@ -262,7 +262,7 @@ async fn lead(world: SharedWorld, id: MemberId, seed: u64) {
 /// may reach the HSDir after the permit has expired.
 async fn publish(world: SharedWorld, id: MemberId, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed ^ id << 32);
-    let mut lease = Tenure::default();
+    let mut lease = HeldLease::default();
     loop {
         SimRuntime::sleep(TIMES.lease / 3).await;
         let Some(state) = world.state(id) else { return };

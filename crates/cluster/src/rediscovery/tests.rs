@@ -191,7 +191,7 @@ impl World {
     }
 
     /// A second of a machine that looks for others.
-    fn gather(&mut self, machine: Name32) {
+    fn rediscover(&mut self, machine: Name32) {
         let one = &self.machines[&machine];
         let others = one.kept.doors.iter().filter(|endpoint| endpoint.machine != machine);
         let met: Vec<(&PeerEndpoint, MeetAnswer)> = others
@@ -354,7 +354,7 @@ impl World {
         for machine in all {
             match self.machines[&machine].stage {
                 Stage::Down => {}
-                Stage::Gathers => self.gather(machine),
+                Stage::Gathers => self.rediscover(machine),
                 Stage::Member(cluster, _) => self.be_member(machine, cluster),
             }
         }

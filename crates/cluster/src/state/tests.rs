@@ -8,7 +8,7 @@ use rustbalance_policy::roulette::Selection;
 
 use super::State;
 use crate::command::{
-    Away, Command, FencingToken, MemberId, Name32, Outcome, Rejection, UsedTicket, Written,
+    Command, FencingToken, MemberId, Name32, NamedMachine, Outcome, Rejection, UsedTicket, Written,
 };
 use crate::limits::{CLUSTER_COUNTER_LEAP_MAX, CLUSTER_KEYS_MAX, CLUSTER_MEMBERS_MAX};
 
@@ -102,8 +102,8 @@ fn only_who_has_the_permit_publishes_and_counters_rise() {
     assert!(known.contains(&9) && known.contains(&7));
     // Nor by saying that it publishes.
     let written = |counter| Written::new(&publish(8, 6, counter)).expect("it can be written");
-    assert_eq!(state.without_leap(written(u64::MAX)), written(CLUSTER_COUNTER_LEAP_MAX));
-    assert_eq!(state.without_leap(written(7)), written(7));
+    assert_eq!(state.with_capped_counter(written(u64::MAX)), written(CLUSTER_COUNTER_LEAP_MAX));
+    assert_eq!(state.with_capped_counter(written(7)), written(7));
 }
 
 /// Proves that two halves of a cluster that are founded anew apart from each other never both
@@ -118,7 +118,7 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
         weight: 1,
         known: vec![name(1), name(2), name(3)],
         members_min: 2,
-        lost: [2, 3].map(|one| Away { machine: name(one), name: one.to_string() }).into(),
+        lost: [2, 3].map(|one| NamedMachine { machine: name(one), name: one.to_string() }).into(),
     };
     assert_eq!(apply(&mut state, 1, &found), Outcome::Admitted(0));
     assert_eq!(apply(&mut state, 2, &assign(None, 0)), Outcome::Refused(Rejection::TooFew));
@@ -156,7 +156,10 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
 #[test]
 fn of_two_lost_machines_with_one_name_the_identities_are_told() {
     let mut state = State::default();
-    let away = |(machine, called): (u8, &str)| Away { machine: name(machine), name: called.into() };
+    let away = |(machine, called): (u8, &str)| NamedMachine {
+        machine: name(machine),
+        name: called.into(),
+    };
     let found = Command::Found {
         machine: name(1),
         name: "one".to_owned(),
@@ -244,7 +247,7 @@ fn any(random: &mut SmallRng, state: &State) -> Command {
         4 | 5 => assign(token(random), member(random)),
         6 => Command::Renew { token: token(random).unwrap_or_default() },
         8 if random.random_bool(0.1) => {
-            let (changed, named) = (state.naming().changed, vec![name(machine); key.into()]);
+            let (changed, named) = (state.selection().changed, vec![name(machine); key.into()]);
             let expect = if random.random_bool(0.8) { changed } else { random.random() };
             Command::Name { expect, naming: Selection { named, ..Selection::default() } }
         }
@@ -288,7 +291,7 @@ fn whatever_is_proposed_tokens_and_counters_rise_and_all_agree() {
                 assert!(state.members().contains_key(&grant.holder), "seed {seed}");
             }
             assert!(state.members().len() <= CLUSTER_MEMBERS_MAX);
-            assert!(state.published.len() <= CLUSTER_KEYS_MAX && state.naming().is_bounded());
+            assert!(state.published.len() <= CLUSTER_KEYS_MAX && state.selection().is_bounded());
             if index % 100 == 0 {
                 let snapshot = serde_json::to_vec(&state).expect("it can be written");
                 other = serde_json::from_slice(&snapshot).expect("it can be read");

@@ -218,7 +218,7 @@ impl ServingWorld {
     /// Every process polls its timers and its scheduler, and the leader commits its decision.
     fn select(&mut self, sets: &MachineSets) {
         let leader = self.leader.as_ref().map(|(leader, _)| *leader);
-        let selection = self.state.naming();
+        let selection = self.state.selection();
         let mut decided = None;
         for process in self.processes.values_mut() {
             if process.fault == Some(MachineFault::Dead) {
@@ -248,7 +248,7 @@ impl ServingWorld {
             return;
         }
         self.commit(&Command::Renew { token: lease.token });
-        let selection = self.state.naming();
+        let selection = self.state.selection();
         let listed = sets.able.iter().filter(|machine| selection.names(**machine));
         let mut listed: BTreeSet<Name32> = listed.copied().collect();
         if listed.is_empty() {
@@ -312,18 +312,18 @@ impl ServingWorld {
 
     /// Upgrades or restarts each machine that has no fault, one after the other.
     fn roll(&mut self, absent_seconds: u64) {
-        let before = self.state.naming().clone();
+        let before = self.state.selection().clone();
         for number in self.numbers(|process| process.fault.is_none()) {
             self.replace_process(number, absent_seconds);
         }
-        let after = self.state.naming();
+        let after = self.state.selection();
         assert!(after.epoch != before.epoch || after.named == before.named, "{before:?} {after:?}");
     }
 
     /// The backend of all machines fails and returns. The standbys have it two seconds longer, and
     /// get it back two seconds earlier.
     fn lose_shared_backend(&mut self) {
-        let before = self.state.naming().clone();
+        let before = self.state.selection().clone();
         let published = self.numbers(|process| before.names(process.machine));
         let standbys = self.numbers(|process| !before.names(process.machine));
         let down = Some(MachineFault::Backend);
@@ -338,7 +338,7 @@ impl ServingWorld {
             }
             self.pass(seconds);
         }
-        assert_eq!(self.state.naming().named, before.named);
+        assert_eq!(self.state.selection().named, before.named);
     }
 
     /// One event happens, together with a change of clients.

@@ -63,8 +63,7 @@ impl LocalNode {
     ) -> Option<String> {
         // Tell the service whether this node itself is selected.
         selection::apply(&service.service, node, None);
-        // `sisters` are the other nodes that have reported recently.
-        let peers = node.map(Node::sisters).unwrap_or_default();
+        let peers = node.map(Node::live_peers).unwrap_or_default();
         let state = node.map(|node| node.member().current());
         let blinded_keys = service.publisher.borrow().live_keys.clone();
         if let Some((node, state)) = node.zip(state.as_ref())

@@ -105,7 +105,7 @@ impl LocalNode {
     /// Store the protections of the live peers, so that they still count while a peer is away.
     pub(super) fn remember_protections(&self, node: &Node) {
         let state = node.member().current();
-        let peers = node.sisters();
+        let peers = node.live_peers();
         // Skip a peer that reports no service: its process has just started.
         for (id, _) in peers.iter().filter(|(_, serves)| !serves.is_empty()) {
             if let Some(member) = state.members().get(id) {
@@ -117,14 +117,14 @@ impl LocalNode {
     /// Returns a message if the nodes differ in the protections of a service.
     pub(super) fn protection_difference(&self, service: &ServiceShared) -> Option<String> {
         let node = self.membership.node().ok();
-        let peers = node.as_deref().map(Node::sisters).unwrap_or_default();
+        let peers = node.as_deref().map(Node::live_peers).unwrap_or_default();
         self.compare_protections(service, node.as_deref(), &peers).difference()
     }
 
     /// Returns a status sentence for each member that lacks, or may lack, a protection which
     /// another node has for some service.
     pub(super) fn missing_protections(&self, node: &Node) -> BTreeMap<MemberId, String> {
-        let mut peers = node.sisters();
+        let mut peers = node.live_peers();
         let mut sentences = BTreeMap::new();
         let services = self.keys.served();
         let services = services.iter().filter(|service| is_cluster_wide(service));

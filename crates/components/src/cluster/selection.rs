@@ -4,8 +4,7 @@
 //! Two policies change the selection. Roulette draws other nodes at regular intervals (*epochs*).
 //! Hydra *swaps* a flooded node for a *standby*: a node whose points are not published.
 //!
-//! Some names use older words: `naming` means the selection ([`State::naming`]), `named` means
-//! selected, and `names(x)` asks whether a selection or a descriptor includes `x`.
+//! A selection or a descriptor *names* the nodes whose points it lists.
 
 use std::time::Duration;
 
@@ -32,7 +31,7 @@ use crate::{hydra, limits};
 
 /// Whether a member is selected.
 pub(super) fn is_selected(state: &State, id: MemberId) -> bool {
-    state.members().get(&id).is_none_or(|member| state.naming().names(member.machine))
+    state.members().get(&id).is_none_or(|member| state.selection().names(member.machine))
 }
 
 /// The selection rules from `[cluster.roulette]` and `[cluster.hydra]`.
@@ -80,7 +79,7 @@ pub(super) fn apply(
         Some((id, external)) => {
             // This node's log may not have the member yet, or no longer. It may be a standby.
             let may_be_standby = state.as_ref().is_some_and(|state| {
-                !state.members().contains_key(&id) && !state.naming().named.is_empty()
+                !state.members().contains_key(&id) && !state.selection().named.is_empty()
             });
             service.set_external_named(external, selected(id) && !may_be_standby);
         }
@@ -93,7 +92,7 @@ pub(super) fn apply(
 pub(super) fn standing(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeStanding {
     let Some((node, state)) = cluster else { return NodeStanding::Independent };
     let member = state.members().get(&node.member().id());
-    let selection = state.naming();
+    let selection = state.selection();
     let is_auto = mode == HydraMode::Auto;
     match member.map(|member| member.machine) {
         None => NodeStanding::Independent,
@@ -121,7 +120,7 @@ pub(super) fn follow_hsdirs(
     grace: &mut Grace,
 ) {
     let Some((node, state)) = cluster else { return service.peer_state.note_hsdirs(None, false) };
-    let selection = state.naming();
+    let selection = state.selection();
     // `last_round` is the log index at which descriptors were last announced. `named_since` is the
     // log index at which the set of selected nodes last changed.
     let hsdirs_have_selection = || {
@@ -236,7 +235,7 @@ impl LocalNode {
         NodesHydraStatus {
             mode: hydra::mode(self.hydra_mode),
             state,
-            swaps_total: replicated.naming().swaps,
+            swaps_total: replicated.selection().swaps,
             last_swap_at: swap.map(|seen| rfc3339(seen.at)),
             out: names_where(|member| !member.named && member.flooded),
             standby,
@@ -247,7 +246,7 @@ impl LocalNode {
     pub(super) fn roulette(&self) -> RouletteStatus {
         let Ok(node) = self.membership.node() else { return RouletteStatus::default() };
         let state = node.member().current();
-        let selection = state.naming();
+        let selection = state.selection();
         let (level, next_draw) = node.level();
         let selected = state.members().values().filter(|member| selection.names(member.machine));
         RouletteStatus {

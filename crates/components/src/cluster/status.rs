@@ -54,7 +54,7 @@ pub(super) fn reported_instances(service: &ServiceShared, with_points: u16) -> u
 /// answer or offer no point.
 pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
     let state = node.member().current();
-    let live_peers = node.sisters();
+    let live_peers = node.live_peers();
     let reports = node.member().served().borrow().clone();
     let externals = service.service.external_instances();
     // A silent member remains one of the service's external instances until the next poll, and is
@@ -120,7 +120,7 @@ impl LocalNode {
         let state = node.member().current();
         let (next_draw, takeovers_total) = node.turns();
         let members = self.members(&node, &state);
-        let (cluster_id, _) = node.member().whose();
+        let cluster_id = node.member().cluster_id();
         ClusterStatus {
             hydra: self.hydra_status(&node, &members),
             id: Some(cluster_id.iter().map(|byte| format!("{byte:02x}")).collect()),
@@ -150,7 +150,7 @@ impl LocalNode {
     fn members(&self, node: &Node, state: &State) -> Vec<NodeStatus> {
         let member = node.member();
         // The services of the live peers, and of this node.
-        let mut serves = node.sisters();
+        let mut serves = node.live_peers();
         serves.insert(member.id(), node.serves());
         let clocks = member.clocks();
         let local_services = self.keys.local_services();

@@ -4,8 +4,8 @@
 //!
 //! A *ticket* admits a machine to the cluster, and may grant it keys. After `cluster join TICKET`,
 //! the new node requests the keys from the node that made the ticket. There the crate `cluster`
-//! gets them from this module, through the trait [`Keeper`]. The new node writes the keys to its
-//! state directory, and starts the services.
+//! gets them from this module, through the trait [`HostServices`]. The new node writes the keys to
+//! its state directory, and starts the services.
 //!
 //! Received keys are stored like keys that were copied by hand: a start, a reload and an upgrade
 //! read them from their files. If the sender's key file is sealed (encrypted), the receiver stores
@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use rustbalance_admin::ClusterGrant;
-use rustbalance_cluster::keys::join::Keeper;
+use rustbalance_cluster::keys::join::HostServices;
 use rustbalance_cluster::keys::vault::{ClusterVault, LocalKeys, LocalService, LockOrWipe};
 use rustbalance_cluster::keys::{Handed, NotGiven};
 use rustbalance_cluster::member::MemberError;
@@ -229,7 +229,7 @@ impl LocalKeys for Keys {
     }
 }
 
-impl Keeper for Keys {
+impl HostServices for Keys {
     fn vault(&self) -> Option<Arc<ClusterVault>> {
         self.cluster_vault.get()?.upgrade()
     }

@@ -16,7 +16,7 @@ use rustbalance_vault::{KeysKind, Locked, MasterKey, ServiceKeys};
 
 use super::{ClusterVault, LocalKeys, LocalService, LockOrWipe, VaultHost};
 use crate::command::Name32;
-use crate::keys::join::Keeper;
+use crate::keys::join::HostServices;
 use crate::keys::join::tests::Shop;
 use crate::keys::{Handed, NotGiven};
 use crate::protocol::Request;
@@ -89,7 +89,7 @@ impl LocalKeys for TestKeys {
     }
 }
 
-impl Keeper for TestKeys {
+impl HostServices for TestKeys {
     fn services(&self) -> Vec<Configured> {
         Shop.services()
     }
