@@ -48,8 +48,8 @@ pub(crate) fn publishers(
 }
 
 /// Removes from the candidates for the permit those that take no clients, unless none would remain.
-/// Such a member keeps a permit that it has: it can still upload, and clients can bring that state
-/// about by filling its memory.
+/// Such a member keeps a permit that it already has, because it can still upload. Otherwise clients
+/// could move the permit by filling the member's memory.
 pub(crate) fn prefer_serving(
     candidates: &mut BTreeSet<MemberId>,
     services: &BTreeMap<MemberId, Serves>,
@@ -66,7 +66,8 @@ fn is_serving(served: &Served) -> bool {
     served.percent > 0 && !served.points.is_empty()
 }
 
-/// The sets of a [`Pool`], which has their meanings.
+/// The cluster's machines, grouped by their state. Owns the sets that a [`Pool`] borrows, and
+/// [`Pool`] says what each set means.
 #[derive(Default)]
 pub(crate) struct MachineSets {
     pub(crate) members: BTreeSet<Name32>,
@@ -77,9 +78,9 @@ pub(crate) struct MachineSets {
 }
 
 impl MachineSets {
-    /// Sorts the machines by the recent `reports` and `services` of their members. A machine that
-    /// takes no clients for a service which another machine serves is able only if every machine
-    /// has such a service.
+    /// Groups the machines by the recent `reports` and `services` of their members. A machine is
+    /// not `able` if it takes no clients for a service that another machine serves. If that leaves
+    /// no machine, all machines with points are `able`.
     pub(crate) fn new(
         state: &State,
         reports: &BTreeMap<MemberId, Report>,

@@ -90,10 +90,7 @@ pub fn identity(state_dir: &Path) -> Result<Identity, FileError> {
 /// # Errors
 /// [`FileError`].
 pub fn check_identity(state_dir: &Path) -> Result<(), FileError> {
-    match state_dir.join(KEY_FILE).exists() {
-        true => identity(state_dir).map(drop),
-        false => Ok(()),
-    }
+    if state_dir.join(KEY_FILE).exists() { identity(state_dir).map(drop) } else { Ok(()) }
 }
 
 /// The contents of `cluster.json`: the cluster of which this machine was last a member.

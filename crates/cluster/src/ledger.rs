@@ -137,8 +137,11 @@ impl LedgerRound {
         let entry = ledger.of(*key);
         let is_known = |digest| entry.is_some_and(|entry| entry.documents.contains(digest));
         let has_all = documents.iter().all(is_known);
-        let (key, counter, documents) = (*key, *counter, documents.clone());
-        (!has_all).then_some(Command::Confess { key, counter, documents })
+        (!has_all).then(|| Command::Confess {
+            key: *key,
+            counter: *counter,
+            documents: documents.clone(),
+        })
     }
 }
 

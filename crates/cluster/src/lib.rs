@@ -49,6 +49,7 @@ pub mod rediscovery;
 mod released;
 pub mod rotation;
 pub mod services;
+mod slots;
 pub mod state;
 pub mod ticket;
 pub mod ticks;

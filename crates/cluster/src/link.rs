@@ -91,6 +91,12 @@ pub enum LinkError {
 }
 
 impl LinkError {
+    /// The error for a request that this process cannot answer now. It closes the link, but does
+    /// not count as an invalid frame.
+    pub(crate) fn not_connected() -> LinkError {
+        LinkError::Io(io::ErrorKind::NotConnected.into())
+    }
+
     /// Whether the cause of this error is an invalid or misaddressed frame.
     pub fn is_of_frame(&self) -> bool {
         use LinkError::{Astray, Text, TooLong, Version};
@@ -462,10 +468,10 @@ fn parse_header(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> 
     let cluster = rest.first_chunk().copied().unwrap_or_default();
     let length = rest.last_chunk().copied().unwrap_or_default();
     let length = u32::from_be_bytes(length);
-    match length > CLUSTER_FRAME_BYTES_MAX {
-        true => Err(LinkError::TooLong(length)),
-        false => Ok((Route { cluster, from: u64_at(16), to: u64_at(24) }, length)),
+    if length > CLUSTER_FRAME_BYTES_MAX {
+        return Err(LinkError::TooLong(length));
     }
+    Ok((Route { cluster, from: u64_at(16), to: u64_at(24) }, length))
 }
 
 /// Runs `work`, and fails with [`LinkError::Silent`] if it exceeds the time limit of a handshake.

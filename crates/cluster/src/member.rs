@@ -28,15 +28,14 @@ use self::tokens::MemberToken;
 use crate::command::{Command, MemberId, Name32, NamedMachine, Outcome, Rejection, Written};
 use crate::keys::join::HostServices;
 use crate::limits::{
-    CLUSTER_GATHER_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX,
-    CLUSTER_TICKET_BYTES_MAX,
+    CLUSTER_GATHER_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX, CLUSTER_TICKET_BYTES_MAX,
 };
 use crate::link::{ClusterId, Identity, LinkError};
 use crate::pace::Pace;
 use crate::protections::ServiceProtections;
-use crate::protocol::AcceptedPointNames;
 use crate::protocol::{
-    Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, Request, Served, Welcome,
+    AcceptedPointNames, Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, Request,
+    Served, Welcome,
 };
 use crate::raft::Peer;
 use crate::raft::engine::{EngineError, RaftLog, Wrote};
@@ -239,22 +238,18 @@ pub struct Member {
 
 impl Member {
     async fn start(asker: Asker, host: &Host, members: MemberList) -> Result<Member, MemberError> {
-        let Host { pace, keeper, wrong_frames, .. } = host;
         let asker = Arc::new(asker);
-        let peer_list = Arc::new(Mutex::new((members, None)));
-        let log = RaftLog::start(&asker, *pace).await?;
-        let served = Arc::new(watch::Sender::default());
         Ok(Member {
-            log,
+            log: RaftLog::start(&asker, host.pace).await?,
             asker,
-            pace: *pace,
-            keeper: Arc::clone(keeper),
-            wrong_frames: Arc::clone(wrong_frames),
-            peer_list,
+            pace: host.pace,
+            keeper: Arc::clone(&host.keeper),
+            wrong_frames: Arc::clone(&host.wrong_frames),
+            peer_list: Arc::new(Mutex::new((members, None))),
             last_reports: Arc::default(),
             ended_members: Arc::default(),
             answered_at: Arc::default(),
-            served,
+            served: Arc::default(),
             protections: Arc::default(),
             accepted_points: Arc::default(),
             tokens: Arc::default(),
@@ -420,43 +415,13 @@ impl Member {
         &self.log
     }
 
-    /// Returns the other members' reports that have arrived within the last `max_age`.
-    pub fn recent_reports(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
-        let mut heard = self.last_reports.lock();
-        let now = clock::boot_time();
-        let state = self.log.current();
-        heard.retain(|id, _| !state.has_removed(*id));
-        let recent = heard.iter().filter(|(_, received)| now.saturating_sub(received.at) < max_age);
-        recent.map(|(id, received)| (*id, received.report.clone())).collect()
-    }
-
-    /// Returns for each other member the age of its last report, and how many milliseconds its
-    /// clock is ahead of ours.
-    pub fn clocks(&self) -> BTreeMap<MemberId, (Duration, i64)> {
-        let heard = self.last_reports.lock();
-        let now = clock::boot_time();
-        heard.iter().map(|(id, last)| (*id, (now.saturating_sub(last.at), last.skew_ms))).collect()
-    }
-
-    /// Returns the members whose address refuses connections, which shows that they have ended.
-    pub(crate) fn ended_members(&self) -> BTreeSet<MemberId> {
-        self.ended_members.lock().clone()
-    }
-
-    /// Whether member `id` has recently answered a request of this member.
-    pub(crate) fn can_reach(&self, id: MemberId) -> bool {
-        let silence = self.pace.ms(CLUSTER_SILENCE_MS);
-        let last = self.answered_at.lock().get(&id).copied();
-        last.is_some_and(|at| clock::boot_time().saturating_sub(at) < silence)
-    }
-
     /// Whether a majority of the voters has reported recently. A leader also needs a recent Raft
     /// acknowledgement from a majority.
     pub fn has_quorum(&self) -> bool {
         let voters = self.log.voters();
         let max_age = self.pace.ms(CLUSTER_POINTS_SILENCE_MS);
-        let heard = self.recent_reports(max_age);
-        let present = voters.iter().filter(|id| **id == self.id() || heard.contains_key(id));
+        let reports = self.recent_reports(max_age);
+        let present = voters.iter().filter(|id| **id == self.id() || reports.contains_key(id));
         // A single voter needs no acknowledgement.
         let is_acknowledged = voters.len() < 2 || self.log.is_answered(max_age);
         present.count() * 2 > voters.len() && is_acknowledged

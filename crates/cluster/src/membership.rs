@@ -149,23 +149,17 @@ impl Membership {
     /// Creates the membership, which does nothing until [`Membership::run`] is polled.
     pub fn new(host: Host, waits: Waits, state_dir: PathBuf) -> Membership {
         let (commands, receiver) = mpsc::channel(1);
-        let stage = watch::Sender::default();
-        let isolations = AtomicU64::new(0);
-        let receiver = tokio::sync::Mutex::new(receiver);
-        let is_leaving = AtomicBool::new(false);
-        let rounds = watch::Sender::default();
-        let names = NameCache::default();
         Membership {
             host,
             waits,
             state_dir,
-            stage,
+            stage: watch::Sender::default(),
             commands,
-            receiver,
-            isolations,
-            is_leaving,
-            rounds,
-            names,
+            receiver: tokio::sync::Mutex::new(receiver),
+            isolations: AtomicU64::new(0),
+            is_leaving: AtomicBool::new(false),
+            rounds: watch::Sender::default(),
+            names: NameCache::default(),
         }
     }
 
@@ -390,11 +384,8 @@ impl Membership {
 
     /// Returns the stored endpoints of all machines of the cluster, including absent machines.
     fn endpoints(&self) -> Vec<PeerEndpoint> {
-        StoredMembership::load(&self.state_dir)
-            .ok()
-            .flatten()
-            .map(|stored| stored.doors)
-            .unwrap_or_default()
+        let stored = StoredMembership::load(&self.state_dir).ok().flatten();
+        stored.map(|stored| stored.doors).unwrap_or_default()
     }
 
     /// Whether the state directory names a cluster that this machine rejoins without a ticket.

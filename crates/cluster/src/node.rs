@@ -31,7 +31,7 @@ use crate::command::{Command, DocumentName, FencingToken, MemberId, Name32, Reje
 use crate::limits::{
     CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_LEAVE_SECONDS_MAX,
     CLUSTER_POINTS_SILENCE_MS, CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT,
-    CLUSTER_ROTATION_SECONDS_DEFAULT, CLUSTER_SILENCE_MS, CLUSTER_VOTER_SILENCE_SECONDS,
+    CLUSTER_ROTATION_SECONDS_DEFAULT, CLUSTER_VOTER_SILENCE_SECONDS,
 };
 use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
 use crate::protocol::{Report, Served, Unable};
@@ -165,8 +165,7 @@ impl Node {
         if id == self.member.id() {
             return self.report.borrow().clone();
         }
-        let silence_max = self.member.pace().ms(CLUSTER_SILENCE_MS);
-        self.member.recent_reports(silence_max).remove(&id).unwrap_or_default()
+        self.member.fresh_reports().remove(&id).unwrap_or_default()
     }
 
     /// Report whether this member's introduction points are flooded, so that a standby replaces it.
@@ -203,10 +202,10 @@ impl Node {
     /// Returns the other members that have reported recently, each with its services.
     pub fn live_peers(&self) -> BTreeMap<MemberId, Serves> {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let heard = self.member.recent_reports(silence_max);
+        let reports = self.member.recent_reports(silence_max);
         let served = self.member.served();
         let served = served.borrow();
-        let live = served.iter().filter(|(id, _)| heard.contains_key(id));
+        let live = served.iter().filter(|(id, _)| reports.contains_key(id));
         live.map(|(id, serves)| (*id, Arc::clone(serves))).collect()
     }
 
@@ -221,12 +220,14 @@ impl Node {
     /// descriptors ([`Self::note_handed_in`]).
     pub fn hears_all(&self) -> bool {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let heard = self.member.recent_reports(silence_max);
+        let reports = self.member.recent_reports(silence_max);
         let state = self.member.current();
-        let has_added_descriptors = |report: &Report| !report.hands_in;
-        let is_up_to_date = |id: &MemberId| match *id == self.member.id() {
-            true => has_added_descriptors(&self.report.borrow()),
-            false => heard.get(id).is_some_and(has_added_descriptors),
+        let is_up_to_date = |id: &MemberId| {
+            if *id == self.member.id() {
+                !self.report.borrow().hands_in
+            } else {
+                reports.get(id).is_some_and(|report| !report.hands_in)
+            }
         };
         state.lost().is_empty() && state.members().keys().all(is_up_to_date)
     }
@@ -250,8 +251,8 @@ impl Node {
         voters.remove(&self.member.id());
         // A member that has left cleanly is about to lose its vote.
         voters.retain(|id| state.members().contains_key(id));
-        let heard = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
-        voters.iter().filter(|id| heard.contains_key(id)).count() * 2 > voters.len()
+        let reports = self.member.fresh_reports();
+        voters.iter().filter(|id| reports.contains_key(id)).count() * 2 > voters.len()
     }
 
     /// Wait until the leader has withdrawn this member's vote, or until a timeout.
@@ -339,9 +340,10 @@ impl Node {
             let lacks_members = self.member.current().lacks_members();
             if self.has_quorum() && !lacks_members {
                 since = None;
-            } else if clock::boot_time().saturating_sub(*since.get_or_insert_with(clock::boot_time))
-                >= self.waits.island
-            {
+                continue;
+            }
+            let now = clock::boot_time();
+            if now.saturating_sub(*since.get_or_insert(now)) >= self.waits.island {
                 return;
             }
         }
@@ -380,11 +382,11 @@ impl Node {
         let mut rotation = Rotation::new(self.times);
         let me = self.member.id();
         let mut silent = BTreeMap::new();
-        let mut heard_before = BTreeSet::new();
+        let mut reporting_before = BTreeSet::new();
         loop {
             tokio::time::sleep(crate::ticks::until_next(POLL)).await;
             self.note_epoch_start();
-            self.member.log_silence(&mut heard_before);
+            self.member.log_silence(&mut reporting_before);
             if !self.member.log().is_leader() {
                 rotation = Rotation::new(self.times);
                 silent.clear();
@@ -392,12 +394,12 @@ impl Node {
                 self.poll_failure_timers(&self.member.current());
                 continue;
             }
-            let mut heard = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
-            heard.insert(me, self.report.borrow().clone());
-            self.update_voters(&heard).await;
+            let mut reports = self.member.fresh_reports();
+            reports.insert(me, self.report.borrow().clone());
+            self.update_voters(&reports).await;
             self.remove_silent(&mut silent).await;
             let state = self.member.current();
-            if let Some(command) = self.permit_command(&mut rotation, &state, &heard) {
+            if let Some(command) = self.permit_command(&mut rotation, &state, &reports) {
                 match self.member.propose(&command).await {
                     Ok(_) => tracing::debug!("another member publishes: {command:?}"),
                     Err(error) => tracing::debug!("no member was given the right: {error}"),
@@ -412,10 +414,10 @@ impl Node {
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
         let now = clock::boot_time();
         let me = self.member.id();
-        let heard = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
+        let reports = self.member.fresh_reports();
         let state = self.member.current();
-        silent.retain(|id, _| state.members().contains_key(id) && !heard.contains_key(id));
-        let unheard = state.members().keys().filter(|id| **id != me && !heard.contains_key(id));
+        silent.retain(|id, _| state.members().contains_key(id) && !reports.contains_key(id));
+        let unheard = state.members().keys().filter(|id| **id != me && !reports.contains_key(id));
         for id in unheard {
             silent.entry(*id).or_insert(now);
         }
@@ -427,14 +429,14 @@ impl Node {
     }
 
     /// Make reachable members voters, if necessary in place of voters that have long been silent.
-    async fn update_voters(&self, heard: &BTreeMap<MemberId, Report>) {
+    async fn update_voters(&self, reports: &BTreeMap<MemberId, Report>) {
         let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
         let alive = self.member.recent_reports(silence);
-        let is_silent = |id: &MemberId| !alive.contains_key(id) && !heard.contains_key(id);
+        let is_silent = |id: &MemberId| !alive.contains_key(id) && !reports.contains_key(id);
         let state = self.member.current();
         let silent = state.members().keys().copied().filter(is_silent).collect();
         // A member whose reports arrive, but which does not answer requests, gets no vote.
-        let reached = heard.keys().copied().filter(|id| self.member.can_reach(*id)).collect();
+        let reached = reports.keys().copied().filter(|id| self.member.can_reach(*id)).collect();
         self.member.log().settle_voters(&reached, &silent).await;
     }
 
@@ -443,7 +445,7 @@ impl Node {
         &self,
         rotation: &mut Rotation,
         state: &State,
-        heard: &BTreeMap<MemberId, Report>,
+        reports: &BTreeMap<MemberId, Report>,
     ) -> Option<Command> {
         // A cluster that was founded anew gets no publisher until it has enough voters.
         if self.member.log().voters().len() < state.members_min() {
@@ -452,7 +454,7 @@ impl Node {
         let now = clock::boot_time();
         let me = self.member.id();
         let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
-        let (mut able, mut unable) = candidates::publishers(heard, is_reachable);
+        let (mut able, mut unable) = candidates::publishers(reports, is_reachable);
         unable.extend(self.extract_lacking_protections(&mut able, state));
         // A member that lacks a protection takes no clients either, and is no worse a publisher.
         if self.have_all_same_protections(state) {
@@ -475,8 +477,10 @@ impl Node {
                 Some((token, _)) if self.renew(token).await => self.times.lease / 3,
                 Some(_) => RETRY_PAUSE,
                 None => {
-                    self.lease
-                        .send_if_modified(|lease| std::mem::take(lease) != HeldLease::default());
+                    // This member does not have the permit, so drop its lease.
+                    let clear =
+                        |lease: &mut HeldLease| std::mem::take(lease) != HeldLease::default();
+                    self.lease.send_if_modified(clear);
                     self.times.lease
                 }
             };
@@ -553,20 +557,15 @@ impl Node {
     async fn commit_removal(&self, may_rejoin: bool) -> Result<(), MemberError> {
         let me = self.member.id();
         let log = self.member.log();
-        let command = match may_rejoin {
-            true => Command::Remove { member: me },
-            false => Command::Evict { member: me },
-        };
+        let command =
+            if may_rejoin { Command::Remove { member: me } } else { Command::Evict { member: me } };
         let mut state = self.member.state();
         let publishes =
             |state: &Arc<State>| state.publisher().is_some_and(|grant| grant.holder == me);
         let handed_over = state.wait_for(|state| !publishes(state));
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, handed_over).await;
-        if let Some(next) = self
-            .member
-            .recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS))
-            .into_keys()
-            .find(|id| log.votes(*id))
+        let other_voter = self.member.fresh_reports().into_keys().find(|id| log.votes(*id));
+        if let Some(next) = other_voter
             && log.is_leader()
         {
             log.hand_over(next).await;

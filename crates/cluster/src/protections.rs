@@ -117,17 +117,18 @@ impl Comparison {
             ("lacks [service.clients]", "has it"),
             ("lacks [service.pow]", "has it"),
         ];
-        let lacking = |(index, (lacks, has)): (usize, (&str, &str))| {
-            let mut better = self.reported().filter(|(_, theirs)| theirs.rank()[index]);
-            let (node, _) = better.next().filter(|_| !protections.rank()[index])?;
-            Some(format!("{lacks} while {} {has}", node.name))
-        };
-        let clauses: Vec<String> = wordings.into_iter().enumerate().filter_map(lacking).collect();
-        let points = match self.is_left_out(Some(protections)) {
-            true => "so its introduction points are left out",
-            false => {
-                "but its introduction points are published, as no better protected node serves"
+        let mut clauses = Vec::new();
+        for (index, (lacks, has)) in wordings.into_iter().enumerate() {
+            if !protections.rank()[index]
+                && let Some((node, _)) = self.reported().find(|(_, theirs)| theirs.rank()[index])
+            {
+                clauses.push(format!("{lacks} while {} {has}", node.name));
             }
+        }
+        let points = if self.is_left_out(Some(protections)) {
+            "so its introduction points are left out"
+        } else {
+            "but its introduction points are published, as no better protected node serves"
         };
         (!clauses.is_empty()).then(|| format!("{}, {points}", clauses.join(" and ")))
     }

@@ -28,7 +28,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,9 +44,10 @@ use crate::limits::{
     CLUSTER_MOST_WAITING_MS, CLUSTER_OTHERS_SECONDS,
 };
 use crate::link::{ClusterId, Link, LinkError, Route};
-use crate::member::answers::{LinkSlot, accept_links, answer_vault, frame_bytes_max};
+use crate::member::answers::{answer_vault, frame_bytes_max};
 use crate::member::{Founding, Host, Member, MemberError};
 use crate::protocol::{MeetAnswer, Request};
+use crate::slots::{LinkSlot, accept_links};
 use crate::ticket::PeerEndpoint;
 
 const POLL: Duration = Duration::from_millis(CLUSTER_GATHER_MS);
@@ -235,17 +235,17 @@ fn decide(
     if waiting.last().is_none_or(|(_, best)| best.0 != me) {
         return None;
     }
-    let is_waiting = |voter: &&Name32| waiting.iter().any(|(_, machine)| machine.0 == **voter);
-    let waiting_voters = membership.voters.iter().filter(is_waiting).count();
+    let is_waiting = |machine: Name32| waiting.iter().any(|(_, Reverse(other))| *other == machine);
+    let waiting_voters = membership.voters.iter().filter(|voter| is_waiting(**voter)).count();
     let majority = membership.voters.len() / 2 + 1;
     if waiting_voters >= majority {
         let known = membership.known().into_iter().collect();
         let members_min = u16::try_from(majority).unwrap_or(u16::MAX);
         return Some(Step::Found(Founding { known, members_min, lost: membership.lost.clone() }));
     }
-    let is_waiting =
-        |entry: &NamedMachine| waiting.iter().any(|(_, machine)| machine.0 == entry.machine);
-    is_timed_out.then(|| Step::Found(founding_without_absent(membership, is_waiting)))
+    is_timed_out.then(|| {
+        Step::Found(founding_without_absent(membership, |entry| is_waiting(entry.machine)))
+    })
 }
 
 /// Returns the terms for refounding the cluster without a majority. Every machine for which
@@ -294,10 +294,8 @@ pub(crate) async fn find_better_cluster(
             .into_iter()
             .filter(|endpoint| !machines.contains(&endpoint.machine))
             .collect();
-        let is_better = |answer: &Result<MeetAnswer, LinkError>| {
-            answer.as_ref().is_ok_and(|answer| is_better(answer, ours))
-        };
-        if join_all(absent.iter().map(|endpoint| host.meet(endpoint))).await.iter().any(is_better) {
+        let answers = join_all(absent.iter().map(|endpoint| host.meet(endpoint))).await;
+        if answers.iter().flatten().any(|answer| is_better(answer, ours)) {
             return;
         }
     }
@@ -336,7 +334,9 @@ async fn answer_peers(
     let known = Arc::new(known);
     let own_answer = MeetAnswer::Waits { cluster: membership.cluster, changed: membership.changed };
     let serve = |stream, slot| {
-        let (host, known, moves) = (host.clone(), Arc::clone(&known), moves.clone());
+        let host = host.clone();
+        let known = Arc::clone(&known);
+        let moves = moves.clone();
         async move {
             // The link counts against the limit of open links until this slot is dropped.
             let _slot: LinkSlot = slot;
@@ -368,7 +368,7 @@ async fn answer_link(
         let reply_route = Route { from: route.to, to: route.from, ..route };
         match request {
             _ if access(&request, Caller::Known) == Access::Refused => {
-                return Err(LinkError::Io(io::ErrorKind::NotConnected.into()));
+                return Err(LinkError::not_connected());
             }
             Request::Meet => return link.write(reply_route, &own_answer).await,
             Request::Moved(addresses) => {
@@ -379,7 +379,7 @@ async fn answer_link(
                 answer_vault(&*host.keeper, call, &mut link, reply_route).await?;
             }
             // Only a member can answer any other request.
-            _ => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
+            _ => return Err(LinkError::not_connected()),
         }
         timeout = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
     }

@@ -32,9 +32,18 @@ pub struct Times {
 #[derive(Debug)]
 pub struct Rotation {
     times: Times,
-    /// What the leader had observed at the last call of [`Self::decide`]: the lease, when it first
-    /// saw the lease's token, and when it saw the lease's last renewal.
-    observed_lease: Option<(Lease, Duration, Duration)>,
+    /// The lease at the last call of [`Self::decide`].
+    observed_lease: Option<ObservedLease>,
+}
+
+/// A lease, with the times at which the leader saw it change.
+#[derive(Clone, Copy, Debug)]
+struct ObservedLease {
+    lease: Lease,
+    /// When the leader first saw the lease's token.
+    assigned_at: Duration,
+    /// When the leader saw the lease's last renewal.
+    renewed_at: Duration,
 }
 
 impl Rotation {
@@ -57,21 +66,22 @@ impl Rotation {
         rng: &mut dyn CryptoRng,
     ) -> Option<Command> {
         let current = state.publisher();
-        self.observed_lease = current.map(|current| match self.observed_lease {
-            Some((before, since, renewed)) if before.token == current.token => {
-                (current, since, if before == current { renewed } else { now })
+        self.observed_lease = current.map(|lease| match self.observed_lease {
+            Some(before) if before.lease == lease => before,
+            Some(before) if before.lease.token == lease.token => {
+                ObservedLease { lease, renewed_at: now, ..before }
             }
-            _ => (current, now, now),
+            _ => ObservedLease { lease, assigned_at: now, renewed_at: now },
         });
-        let Times { lease, rotation } = self.times;
-        let is_due = self.observed_lease.is_none_or(|(current, since, renewed)| {
-            let is_time_to_rotate = now.saturating_sub(since) >= rotation;
+        let is_due = self.observed_lease.is_none_or(|observed| {
+            let holder = observed.lease.holder;
+            let is_time_to_rotate = now.saturating_sub(observed.assigned_at) >= self.times.rotation;
             // With enough able members the leader should not publish, so that one crash never takes
             // both roles. The leader can have the permit nevertheless, if it founded the cluster or
             // was elected while it published.
-            let is_on_leader = current.holder == leader && able.len() >= MEMBERS_WITHOUT_LEADER;
-            let has_expired = now.saturating_sub(renewed) >= lease;
-            unable.contains(&current.holder) || has_expired || is_time_to_rotate || is_on_leader
+            let is_on_leader = holder == leader && able.len() >= MEMBERS_WITHOUT_LEADER;
+            let has_expired = now.saturating_sub(observed.renewed_at) >= self.times.lease;
+            unable.contains(&holder) || has_expired || is_time_to_rotate || is_on_leader
         });
         let to = if is_due { draw(state, able, leader, rng) } else { None };
         to.map(|to| Command::Assign { expect: current.map(|current| current.token), to })

@@ -92,33 +92,45 @@ pub struct Lease {
     pub renewed: u64,
 }
 
+/// Checks a machine's name and addresses against their limits.
+pub(crate) fn check_lengths(name: &str, addresses: &[String]) -> Result<(), Rejection> {
+    let is_too_long = name.len() > CLUSTER_TEXT_BYTES_MAX
+        || addresses.len() > CLUSTER_ADDRESSES_MAX
+        || addresses.iter().any(|address| address.len() > CLUSTER_TEXT_BYTES_MAX);
+    if is_too_long { Err(Rejection::TooLong) } else { Ok(()) }
+}
+
 impl State {
     /// Apply the log entry with this index.
     pub fn apply(&mut self, index: u64, entry: &Written) -> Outcome {
+        use Command::{Admit, Evict, Found, GiveUp, Remove};
         self.last = index;
-        match entry.read() {
-            Some(command) => {
-                let affects_members = |command: &Command| {
-                    use Command::{Admit, Evict, Found, GiveUp, Remove};
-                    matches!(
-                        command,
-                        Found { .. } | Admit { .. } | Remove { .. } | Evict { .. } | GiveUp { .. }
-                    )
-                };
-                let changes_members = affects_members(&command);
-                let outcome = self.execute(index, command).unwrap_or_else(Outcome::Refused);
-                if changes_members && !matches!(outcome, Outcome::Refused(_)) {
-                    self.changed = index;
-                }
-                outcome
-            }
-            None => Outcome::Unknown,
+        let Some(command) = entry.read() else { return Outcome::Unknown };
+        let changes_members = matches!(
+            command,
+            Found { .. } | Admit { .. } | Remove { .. } | Evict { .. } | GiveUp { .. }
+        );
+        let result = self.execute(index, command);
+        if changes_members && result.is_ok() {
+            self.changed = index;
         }
+        result.unwrap_or_else(Outcome::Refused)
     }
 
     /// The members, by their IDs.
     pub fn members(&self) -> &BTreeMap<MemberId, MemberRecord> {
         &self.members
+    }
+
+    /// The IDs of a machine's members.
+    pub(crate) fn members_on(&self, machine: Name32) -> Vec<MemberId> {
+        let on_machine = self.members.iter().filter(|(_, member)| member.machine == machine);
+        on_machine.map(|(id, _)| *id).collect()
+    }
+
+    /// Whether a process of this machine is a member.
+    pub(crate) fn has_machine(&self, machine: Name32) -> bool {
+        self.members.values().any(|member| member.machine == machine)
     }
 
     /// Whether a machine may join without a ticket.
@@ -247,18 +259,15 @@ impl State {
             }
             Command::Evict { member } => {
                 let machine = self.members.get(&member).ok_or(Rejection::NoMember)?.machine;
-                let on_machine = |(_, other): &(&MemberId, &MemberRecord)| other.machine == machine;
-                let ids: Vec<MemberId> =
-                    self.members.iter().filter(on_machine).map(|(id, _)| *id).collect();
-                ids.into_iter().for_each(|id| self.remove(id));
+                self.members_on(machine).into_iter().for_each(|id| self.remove(id));
                 self.note_eviction(index, machine);
                 Ok(Outcome::Done)
             }
             // Evicts a machine that is not a member now: it is lost, or merely absent.
             Command::GiveUp { machine } => {
                 let is_lost = self.lost.iter().any(|lost| lost.machine == machine);
-                let is_member = self.members.values().any(|member| member.machine == machine);
-                if !is_lost && (is_member || !self.known.contains(&machine)) {
+                let is_away = self.is_known(machine) && !self.has_machine(machine);
+                if !is_lost && !is_away {
                     return Err(Rejection::NoMember);
                 }
                 self.lost.retain(|lost| lost.machine != machine);
@@ -329,15 +338,9 @@ impl State {
         ticket: Option<UsedTicket>,
         replaces: &[MemberId],
     ) -> Result<(), Rejection> {
-        let texts = member.addresses.iter().chain([&member.name]);
-        if texts.map(String::len).max() > Some(CLUSTER_TEXT_BYTES_MAX)
-            || member.addresses.len() > CLUSTER_ADDRESSES_MAX
-        {
-            return Err(Rejection::TooLong);
-        }
+        check_lengths(&member.name, &member.addresses)?;
         let machine = member.machine;
-        let existing = self.members.iter().filter(|(_, other)| other.machine == machine);
-        let existing: Vec<MemberId> = existing.map(|(id, _)| *id).collect();
+        let existing = self.members_on(machine);
         if existing.iter().any(|id| !replaces.contains(id)) {
             return Err(Rejection::AlreadyThere);
         }

@@ -124,11 +124,10 @@ impl Ticket {
             return Err(TicketError::NoHolder);
         }
         let lifetime = lifetime.min(Duration::from_secs(CLUSTER_TICKET_SECONDS_MAX));
-        let (nonce, until) = (Name32(rand::random()), unix_seconds(now + lifetime));
         Ok(Ticket {
             cluster,
-            nonce,
-            until,
+            nonce: Name32(rand::random()),
+            until: unix_seconds(now + lifetime),
             grant,
             holder,
             doors: endpoints,
@@ -170,11 +169,13 @@ impl Ticket {
         let (contents, signature) =
             parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
         let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
-        let (contents, signature) = (decode(contents)?, decode(signature)?);
+        let contents = decode(contents)?;
+        let signature = decode(signature)?;
         let ticket: Ticket = serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
-        match is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
-            true => Ok(ticket),
-            false => Err(TicketError::Altered),
+        if is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
+            Ok(ticket)
+        } else {
+            Err(TicketError::Altered)
         }
     }
 
@@ -192,23 +193,23 @@ impl Ticket {
     ) -> Result<UsedTicket, TicketError> {
         let Ticket { nonce, until, after, .. } = *self;
         let at = unix_seconds(now);
-        match () {
-            () if self.cluster != cluster => Err(TicketError::OtherCluster),
-            () if !state.members().values().any(|member| member.machine == self.signer) => {
-                Err(TicketError::Signer)
-            }
-            () if until <= at => Err(TicketError::Expired),
-            () if self.holder.is_some_and(|holder| holder != machine) => {
-                Err(TicketError::OtherMachine)
-            }
-            () if state.was_evicted_after(machine, after) => Err(TicketError::TooOld),
-            () if self.holder.is_none() && self.grant != Grant::None => Err(TicketError::NoHolder),
-            () => {
-                // The cluster remembers a used ticket beyond its expiry, because a member whose
-                // clock is slow would still accept it.
-                let until = until.saturating_add(CLUSTER_TICKET_SECONDS_MAX);
-                Ok(UsedTicket { nonce, until, at, after })
-            }
+        if self.cluster != cluster {
+            Err(TicketError::OtherCluster)
+        } else if !state.has_machine(self.signer) {
+            Err(TicketError::Signer)
+        } else if until <= at {
+            Err(TicketError::Expired)
+        } else if self.holder.is_some_and(|holder| holder != machine) {
+            Err(TicketError::OtherMachine)
+        } else if state.was_evicted_after(machine, after) {
+            Err(TicketError::TooOld)
+        } else if self.holder.is_none() && self.grant != Grant::None {
+            Err(TicketError::NoHolder)
+        } else {
+            // The cluster remembers a used ticket beyond its expiry, because a member whose clock
+            // is slow would still accept it.
+            let until = until.saturating_add(CLUSTER_TICKET_SECONDS_MAX);
+            Ok(UsedTicket { nonce, until, at, after })
         }
     }
 }

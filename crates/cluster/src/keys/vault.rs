@@ -195,9 +195,11 @@ struct VaultPeer {
     call_now: Arc<Notify>,
 }
 
-/// The end of the credentials that an informed node without the master key has sent, by onion
-/// address. This node counts as informed when it hands those on. So a sender that falsely claims to
-/// be informed releases no key that it lacks itself.
+/// For each onion address, the expiry of the credentials that this node got from an informed node
+/// without the master key.
+///
+/// This node counts as informed when it hands on these credentials, but not for other keys. So a
+/// sender that falsely claims to be informed can release only keys that it already has.
 #[derive(Default)]
 struct VouchedCredentials(BTreeMap<String, SystemTime>);
 
@@ -282,10 +284,11 @@ impl ClusterVault {
 
     /// Exchanges reports with the other machines, for as long as the future is polled.
     ///
-    /// `takes_over` is set if this process replaces an old process in an upgrade. If the old
-    /// process was informed, this process is too, without waiting for every machine's report.
-    pub async fn run(self: &Arc<Self>, takes_over: bool) {
-        self.reload_record(takes_over);
+    /// `follows_process` is set if another process on this machine has been the node until now,
+    /// without a gap. If that process was informed, this process is too, without waiting for every
+    /// machine's report.
+    pub async fn run(self: &Arc<Self>, follows_process: bool) {
+        self.reload_record(follows_process);
         self.state().started_at = clock::boot_time();
         let mut tasks = JoinSet::new();
         let mut calls = BTreeMap::<Name32, AbortHandle>::new();
@@ -313,10 +316,11 @@ impl ClusterVault {
 
     /// Reads the record again, because the previous process on this machine may have written it
     /// since [`ClusterVault::new`].
-    fn reload_record(&self, takes_over: bool) {
+    fn reload_record(&self, follows_process: bool) {
         let is_open = |service: &LocalService| service.is_sealed && service.master().is_some();
         let was_opened = self.keys.local_services().iter().any(is_open);
-        let (record, mut state) = (VaultRecord::load(&self.host.state_dir), self.state());
+        let record = VaultRecord::load(&self.host.state_dir);
+        let mut state = self.state();
         match record {
             Ok(record) => state.record = record,
             Err(error) => tracing::warn!("{error}"),
@@ -326,7 +330,7 @@ impl ClusterVault {
         if StoredMembership::load(&self.host.state_dir).is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
         }
-        if !takes_over {
+        if !follows_process {
             state.forget_reports();
         }
         // A sealed master key is unlocked here, so an earlier lock of this node no longer holds.
@@ -368,8 +372,10 @@ impl ClusterVault {
                 state.forget_reports();
                 state.peers.clear();
                 let record = &mut state.record;
-                (record.joined_ms, record.known, record.strict, record.commands) =
-                    Default::default();
+                record.joined_ms = None;
+                record.known.clear();
+                record.strict.clear();
+                record.commands = Default::default();
                 // Keep only this machine's grants. `says` is the statement that was signed.
                 record.grants.retain(|grant| grant.says.machine == me.0);
                 record.protections.clear();
@@ -385,7 +391,9 @@ impl ClusterVault {
     fn refresh_grants_and_request(&self) {
         let services = self.keys.local_services();
         let is_strict = self.keys.is_strict();
-        let (machine, address, state) = (self.me(), self.host.address, &mut *self.state());
+        let machine = self.me();
+        let address = self.host.address;
+        let state = &mut *self.state();
         if state.record.known.is_empty() {
             state.request = None;
             return;

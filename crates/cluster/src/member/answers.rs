@@ -5,22 +5,15 @@
 //! A *wrong frame* is an invalid or misaddressed message. It closes its link, and is counted.
 //! [`LinkError::Astray`] is the error for a misaddressed message.
 
-use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rustbalance_runtime::net::next_connection;
 use rustbalance_types::clock;
-use rustbalance_types::repeats::Repeats;
-use rustbalance_types::sync::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinSet;
 
 use super::{
     Member, MemberError, NON_MEMBER_BYTES_MAX, REQUEST_TIMEOUT, RETRY_PAUSE, ReceivedReport,
@@ -30,10 +23,9 @@ use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
 use crate::keys::NotGiven;
 use crate::keys::join::{HostServices, Sealed, hand_out};
 use crate::limits::{
-    CLUSTER_ACCEPTED_POINTS_MAX, CLUSTER_ADDRESSES_MAX, CLUSTER_COMMAND_BYTES_MAX,
-    CLUSTER_FRAME_BYTES_MAX, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX,
-    CLUSTER_SERVES_BYTES_MAX, CLUSTER_SILENCE_MS, CLUSTER_STRANGERS_MAX, CLUSTER_TEXT_BYTES_MAX,
-    REFERRALS_AT_ONCE, SERVICES_MAX,
+    CLUSTER_ACCEPTED_POINTS_MAX, CLUSTER_COMMAND_BYTES_MAX, CLUSTER_FRAME_BYTES_MAX,
+    CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_SERVES_BYTES_MAX, CLUSTER_SILENCE_MS, REFERRALS_AT_ONCE,
+    SERVICES_MAX,
 };
 use crate::link::{Link, LinkError, Route};
 use crate::protocol::key_request::KeyRequest;
@@ -45,133 +37,19 @@ use crate::protocol::{
 use crate::raft::Peer;
 use crate::raft::engine::Wrote;
 use crate::services::{Configured, difference};
-use crate::state::State;
+use crate::slots::{LinkSlot, accept_links};
+use crate::state::{State, check_lengths};
 use crate::ticket::Ticket;
 
 /// A link that receives nothing for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
 
-/// Limits the number of incoming links. Each link takes a slot, and members have a separate pool of
-/// slots. Until the handshake proves the peer's key, the peer's IP address selects the pool.
-struct LinkSlots {
-    members: Arc<Semaphore>,
-    non_members: Arc<Semaphore>,
-    /// The number of links for each IP address and pool (`true` is the members' pool). A link stops
-    /// counting once its peer has proved a member's key. Each number is capped, so that one address
-    /// cannot exhaust a pool. This includes an unrelated program on a member's machine.
-    by_address: Mutex<BTreeMap<(IpAddr, bool), usize>>,
-}
-
-impl LinkSlots {
-    fn new() -> Arc<LinkSlots> {
-        let [members, non_members] =
-            [CLUSTER_LINKS_MAX, CLUSTER_STRANGERS_MAX].map(|links| Arc::new(Semaphore::new(links)));
-        Arc::new(LinkSlots { members, non_members, by_address: Mutex::default() })
-    }
-}
-
-/// The slot of one link.
-pub(crate) struct LinkSlot {
-    slots: Arc<LinkSlots>,
-    _permit: OwnedSemaphorePermit,
-    address: IpAddr,
-    is_member_slot: bool,
-    /// Whether the slot counts in `by_address`.
-    is_counted: bool,
-}
-
-impl LinkSlot {
-    /// Takes a slot for a new link from this address, if one is free.
-    fn take(slots: &Arc<LinkSlots>, address: IpAddr, is_member: bool) -> Option<LinkSlot> {
-        let (semaphore, per_address_max) = match is_member {
-            true => (&slots.members, CLUSTER_LINKS_MAX / 4),
-            false => (&slots.non_members, CLUSTER_STRANGERS_MAX / 8),
-        };
-        let permit = Arc::clone(semaphore).try_acquire_owned().ok()?;
-        let mut by_address = slots.by_address.lock();
-        let links = by_address.entry((address, is_member)).or_default();
-        if *links >= per_address_max {
-            return None;
-        }
-        *links += 1;
-        drop(by_address);
-        let slots = Arc::clone(slots);
-        let is_counted = true;
-        Some(LinkSlot { slots, _permit: permit, address, is_member_slot: is_member, is_counted })
-    }
-
-    /// Moves the link to the pool that matches the peer's key, now that the key is proved.
-    fn authenticated(self, is_member: bool) -> Result<LinkSlot, LinkError> {
-        let mut slot = match self.is_member_slot == is_member {
-            true => self,
-            false => {
-                let full = || LinkError::Io(io::ErrorKind::QuotaExceeded.into());
-                LinkSlot::take(&self.slots, self.address, is_member).ok_or_else(full)?
-            }
-        };
-        if is_member {
-            slot.release_address_count();
-        }
-        Ok(slot)
-    }
-
-    /// Stops counting this slot against its address's cap.
-    fn release_address_count(&mut self) {
-        if !std::mem::take(&mut self.is_counted) {
-            return;
-        }
-        let (mut by_address, key) =
-            (self.slots.by_address.lock(), (self.address, self.is_member_slot));
-        if let Some(links) = by_address.get_mut(&key) {
-            *links -= 1;
-            if *links == 0 {
-                by_address.remove(&key);
-            }
-        }
-    }
-}
-
-impl Drop for LinkSlot {
-    fn drop(&mut self) {
-        self.release_address_count();
-    }
-}
-
-/// Accepts connections, and spawns `handle` for each that gets a slot. `is_member` returns whether
-/// an IP address belongs to a member.
-pub(crate) async fn accept_links<F>(
-    listener: TcpListener,
-    is_member: impl Fn(IpAddr) -> bool,
-    handle: impl Fn(TcpStream, LinkSlot) -> F,
-) -> Infallible
-where
-    F: Future<Output = Result<(), LinkError>> + Send + 'static,
-{
-    let (slots, repeats) = (LinkSlots::new(), Repeats::default());
-    // Dropping this future aborts the links' tasks.
-    let mut links = JoinSet::new();
-    loop {
-        while links.try_join_next().is_some() {}
-        let (stream, from) =
-            next_connection(|| listener.accept(), "the cluster's address", &repeats).await;
-        let Some(slot) = LinkSlot::take(&slots, from.ip(), is_member(from.ip())) else {
-            tracing::debug!("a link is closed: there are as many as there may be");
-            continue;
-        };
-        let handling = handle(stream, slot);
-        links.spawn(async move {
-            if let Err(error) = handling.await {
-                tracing::debug!("a link to another machine ends: {error}");
-            }
-        });
-    }
-}
-
 /// Returns the size limit for messages from `machine`. The limit is low for unknown machines.
 pub(crate) fn frame_bytes_max(keeper: &dyn HostServices, machine: Name32, is_member: bool) -> u32 {
-    match is_member || keeper.vault().is_some_and(|vault| vault.is_peer(machine)) {
-        true => CLUSTER_FRAME_BYTES_MAX,
-        false => NON_MEMBER_BYTES_MAX,
+    if is_member || keeper.vault().is_some_and(|vault| vault.is_peer(machine)) {
+        CLUSTER_FRAME_BYTES_MAX
+    } else {
+        NON_MEMBER_BYTES_MAX
     }
 }
 
@@ -224,17 +102,19 @@ impl Member {
             let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
             // Some requests, such as `Join`, are addressed to the machine and not to its member.
             if !is_ours && request.is_for_a_member() {
-                return Err(match is_member_key && route.cluster == self.asker.cluster {
-                    // The peer still uses the member ID from before this machine's restart.
-                    true => LinkError::Io(io::ErrorKind::NotConnected.into()),
-                    false => LinkError::Astray,
+                // A member may still use the ID from before this machine's restart.
+                let is_outdated = is_member_key && route.cluster == self.asker.cluster;
+                return Err(if is_outdated {
+                    LinkError::not_connected()
+                } else {
+                    LinkError::Astray
                 });
             }
             let caller = self.caller(route, &link);
             let is_granted = match access(&request, caller) {
                 Access::Refused if request.is_for_a_member() => return Err(LinkError::Astray),
                 // Not counted as a wrong frame: the peer may have joined a moment ago.
-                Access::Refused => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
+                Access::Refused => return Err(LinkError::not_connected()),
                 Access::Answered => false,
                 Access::Granted => true,
             };
@@ -356,16 +236,17 @@ impl Member {
     /// Answers `Request::Meet`, by which a former member searches for its cluster.
     async fn answer_meet(&self, machine: Name32) -> MeetAnswer {
         // A member whose log is behind may not know every machine yet, so it reports no cluster.
-        let can_answer =
-            self.log.leader().await.is_some() && self.has_quorum() && !self.is_log_behind();
+        if self.log.leader().await.is_none() || !self.has_quorum() || self.is_log_behind() {
+            return MeetAnswer::Nothing;
+        }
         let state = self.log.current();
-        match (can_answer, state.is_known(machine)) {
-            (true, true) => {
-                let members = state.members().len() as u64;
-                MeetAnswer::Member { cluster: self.asker.cluster, members }
+        if state.is_known(machine) {
+            MeetAnswer::Member {
+                cluster: self.asker.cluster,
+                members: state.members().len() as u64,
             }
-            (true, false) => MeetAnswer::Stranger(self.asker.cluster),
-            (false, _) => MeetAnswer::Nothing,
+        } else {
+            MeetAnswer::Stranger(self.asker.cluster)
         }
     }
 
@@ -401,13 +282,14 @@ impl Member {
     /// Whether any member satisfies `is_match`. Searches the replicated state, unless another
     /// member has sent a list of members (`peer_list`) that is newer than the local log.
     pub(super) fn has_member(&self, is_match: impl Fn(MemberId, Name32) -> bool) -> bool {
-        let (state, peer_list) = (self.log.current(), self.peer_list.lock());
-        let (peer_list, sender) = &*peer_list;
+        let state = self.log.current();
+        let (peer_list, sender) = &*self.peer_list.lock();
         // Ignore the list if its sender has been removed since.
         let is_trusted = sender.is_none_or(|sender| !state.has_removed(sender));
-        match peer_list.at > state.last() && is_trusted {
-            true => peer_list.members.iter().any(|(id, machine)| is_match(*id, *machine)),
-            false => state.members().iter().any(|(id, member)| is_match(*id, member.machine)),
+        if peer_list.at > state.last() && is_trusted {
+            peer_list.members.iter().any(|(id, machine)| is_match(*id, *machine))
+        } else {
+            state.members().iter().any(|(id, member)| is_match(*id, member.machine))
         }
     }
 
@@ -420,13 +302,14 @@ impl Member {
     /// is still a member, and sends it the list of members if its own list is outdated.
     fn answer_report(&self, id: MemberId, last: u64, is_member: bool) -> ReportAnswer {
         let state = self.log.current();
-        match () {
-            () if state.has_removed(id) => ReportAnswer::Removed,
-            // `changed` is the log index at which the members have last changed.
-            () if is_member && state.changed() > last => {
-                ReportAnswer::Behind(MemberList::of(&state))
-            }
-            () => ReportAnswer::Member,
+        // `changed` is the log index at which the members have last changed.
+        let is_outdated = state.changed() > last;
+        if state.has_removed(id) {
+            ReportAnswer::Removed
+        } else if is_member && is_outdated {
+            ReportAnswer::Behind(MemberList::of(&state))
+        } else {
+            ReportAnswer::Member
         }
     }
 
@@ -434,10 +317,6 @@ impl Member {
     async fn admit_node(&self, machine: Name32, arrival: Arrival) -> Result<Welcome, MemberError> {
         let Arrival { ticket, name, addresses, weight, services } = arrival;
         let cluster = self.asker.cluster;
-        let member_ids = |state: &State| -> Vec<MemberId> {
-            let same = state.members().iter().filter(|(_, member)| member.machine == machine);
-            same.map(|(id, _)| *id).collect()
-        };
         if self.is_log_behind() {
             return Err(MemberError::Later(
                 "the contacted node is still joining the cluster".to_owned(),
@@ -445,12 +324,7 @@ impl Member {
         }
         let state = self.log.current();
         // Check the request here, so that an admission that would be refused stays out of the log.
-        let texts = addresses.iter().chain([&name]);
-        if texts.map(String::len).max() > Some(CLUSTER_TEXT_BYTES_MAX)
-            || addresses.len() > CLUSTER_ADDRESSES_MAX
-        {
-            return Err(Rejection::TooLong.into());
-        }
+        check_lengths(&name, &addresses)?;
         let ticket = match ticket {
             Some(text) => {
                 Some(Ticket::read(&text)?.check(cluster, &state, machine, clock::wall())?)
@@ -458,7 +332,7 @@ impl Member {
             None if state.is_known(machine) => None,
             None => return Err(Rejection::Stranger.into()),
         };
-        let replaces = member_ids(&state);
+        let replaces = state.members_on(machine);
         self.check_joiner(&state, &replaces, ticket.is_some(), &services).await?;
         self.check_move(&state, machine, &addresses).await?;
         let admit =
@@ -471,8 +345,8 @@ impl Member {
                 Err(error) => error,
             };
             // The admission may have been committed although its answer was lost.
-            let current = self.log.current();
-            if let Some(id) = member_ids(&current).into_iter().find(|id| !replaces.contains(id)) {
+            let ids = self.log.current().members_on(machine);
+            if let Some(id) = ids.into_iter().find(|id| !replaces.contains(id)) {
                 break id;
             }
             let is_final = matches!(error, MemberError::Refused(_) | MemberError::Engine(_));
@@ -506,16 +380,14 @@ impl Member {
             return Err(MemberError::OtherServices(why));
         }
         // A member counts as ended if it has sent no recent status report, or does not answer now.
-        let max_age = self.pace.ms(CLUSTER_SILENCE_MS);
-        let heard = self.recent_reports(max_age);
+        let timeout = self.pace.ms(CLUSTER_SILENCE_MS);
+        let reports = self.fresh_reports();
         for id in replaces {
             let Some(member) = state.members().get(id) else { continue };
+            let mut client = self.client_for(*id, super::peer(member.machine, &member.addresses));
             let is_alive = *id == self.asker.id
-                || heard.contains_key(id) && {
-                    let mut client =
-                        self.client_for(*id, super::peer(member.machine, &member.addresses));
-                    client.ask::<()>(&Request::Lives, max_age).await.is_ok()
-                };
+                || reports.contains_key(id)
+                    && client.ask::<()>(&Request::Lives, timeout).await.is_ok();
             if is_alive {
                 return Err(MemberError::Cloned(member.name.clone()));
             }
@@ -570,31 +442,11 @@ fn skew_ms(peer_ms: u64, own_ms: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
-
-    use super::{LinkSlot, LinkSlots, skew_ms};
-    use crate::limits::CLUSTER_LINKS_MAX;
+    use super::skew_ms;
 
     #[test]
     fn no_clock_of_a_peer_overflows_the_skew() {
         let skews = [3, 10, 1 << 63, u64::MAX].map(|peer_ms| skew_ms(peer_ms, 7));
         assert_eq!(skews, [-4, 3, i64::MAX - 7, i64::MAX - 7]);
-    }
-
-    #[test]
-    fn a_program_on_one_members_machine_does_not_take_the_places_of_all() {
-        let slots = LinkSlots::new();
-        let [first, second] = [[192, 0, 2, 1], [192, 0, 2, 2]].map(IpAddr::from);
-        let take = |address| LinkSlot::take(&slots, address, true);
-        let silent: Vec<LinkSlot> = std::iter::from_fn(|| take(first)).collect();
-        assert_eq!(silent.len(), CLUSTER_LINKS_MAX / 4);
-        let prove = |slot: LinkSlot| slot.authenticated(true).expect("a slot is free");
-        let authenticated: Vec<LinkSlot> =
-            std::iter::from_fn(|| take(second)).take(CLUSTER_LINKS_MAX / 2).map(prove).collect();
-        assert_eq!(authenticated.len(), CLUSTER_LINKS_MAX / 2, "members have as many as they need");
-        drop(silent);
-        assert!(take(first).is_some());
-        drop(authenticated);
-        assert!(slots.by_address.lock().is_empty());
     }
 }

@@ -38,6 +38,7 @@ impl Member {
             let candidates = candidates.iter().filter(|id| self.can_reach(**id));
             candidates.map(|id| (Reverse(load(id)), *id)).collect()
         };
+        // The member with the fewest clients sorts last, and is popped first.
         by_load.sort_unstable();
         while !clients.is_empty()
             && let Some((_, id)) = by_load.pop()

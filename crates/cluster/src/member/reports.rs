@@ -1,7 +1,8 @@
 //! Sends this member's status (its *report*) and its list of services to the other members, and
-//! tracks when each of them last answered. `Node` runs one `send_reports` task for each of them.
+//! tracks when each of them last reported and answered. `Node` runs one `send_reports` task for
+//! each of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +13,7 @@ use tokio::sync::watch;
 
 use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves, peer};
 use crate::command::MemberId;
-use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS};
+use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS, CLUSTER_SILENCE_MS};
 use crate::link::LinkError;
 use crate::protocol::{Report, ReportAnswer, Request, Served, ServedOnWire};
 
@@ -35,49 +36,37 @@ impl Member {
         let interval = self.pace.ms(CLUSTER_REPORT_MS);
         let mut sent_services: Option<Serves> = None;
         loop {
-            let last_index = state.borrow().last();
-            let current_report = report.borrow_and_update().clone();
-            let clients = self.clients.load(Ordering::Relaxed);
-            let clock_ms = clock::unix_ms();
-            let traffic = *self.traffic.lock();
+            let last = state.borrow().last();
             let request = Request::Report {
-                report: current_report,
-                last: last_index,
-                clock_ms,
-                clients,
-                traffic,
+                report: report.borrow_and_update().clone(),
+                last,
+                clock_ms: clock::unix_ms(),
+                clients: self.clients.load(Ordering::Relaxed),
+                traffic: *self.traffic.lock(),
             };
             let answer = client.ask(&request, interval).await;
             self.note_request_result(id, answer.as_ref().err());
-            let mut pause = match answer {
+            let mut has_failed = answer.is_err();
+            match answer {
                 Ok(ReportAnswer::Removed) => return true,
                 // This member's Raft log is behind. Use the peer's list of members meanwhile.
-                Ok(ReportAnswer::Behind(members)) => {
-                    *self.peer_list.lock() = (members, Some(id));
-                    interval
-                }
-                Ok(ReportAnswer::Member) => interval,
-                Err(_) => {
-                    sent_services = None;
-                    RETRY_PAUSE
-                }
-            };
-            // From here on, `pause == interval` means that no request of this iteration has failed.
-            if pause == interval {
+                Ok(ReportAnswer::Behind(members)) => *self.peer_list.lock() = (members, Some(id)),
+                Ok(ReportAnswer::Member) => {}
+                Err(_) => sent_services = None,
+            }
+            if !has_failed {
                 // The token distinguishes the peer's process from others with the same machine key.
                 self.confirm_token(id, &mut client).await;
             }
             let services = Arc::clone(&serves.borrow_and_update());
             let is_sent = sent_services.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &services));
-            if pause == interval && !is_sent {
+            if !has_failed && !is_sent {
                 match client.ask::<()>(&self.services_request(&services), REQUEST_TIMEOUT).await {
                     Ok(()) => sent_services = Some(services),
-                    Err(_) => pause = RETRY_PAUSE,
+                    Err(_) => has_failed = true,
                 }
             }
-            if pause == interval {
-                pause = crate::ticks::until_next(interval);
-            }
+            let pause = if has_failed { RETRY_PAUSE } else { crate::ticks::until_next(interval) };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 // `changed` cannot fail: the channels' senders live as long as this member runs.
@@ -119,6 +108,43 @@ impl Member {
         }
     }
 
+    /// Returns the other members' reports that have arrived within the last `max_age`.
+    pub fn recent_reports(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
+        let mut reports = self.last_reports.lock();
+        let now = clock::boot_time();
+        let state = self.log.current();
+        reports.retain(|id, _| !state.has_removed(*id));
+        let recent =
+            reports.iter().filter(|(_, received)| now.saturating_sub(received.at) < max_age);
+        recent.map(|(id, received)| (*id, received.report.clone())).collect()
+    }
+
+    /// Returns the other members' reports that are recent enough for the leader's decisions.
+    pub(crate) fn fresh_reports(&self) -> BTreeMap<MemberId, Report> {
+        self.recent_reports(self.pace.ms(CLUSTER_SILENCE_MS))
+    }
+
+    /// Returns for each other member the age of its last report, and how many milliseconds its
+    /// clock is ahead of ours.
+    pub fn clocks(&self) -> BTreeMap<MemberId, (Duration, i64)> {
+        let reports = self.last_reports.lock();
+        let now = clock::boot_time();
+        let age = |at| now.saturating_sub(at);
+        reports.iter().map(|(id, last)| (*id, (age(last.at), last.skew_ms))).collect()
+    }
+
+    /// Returns the members whose address refuses connections, which shows that they have ended.
+    pub(crate) fn ended_members(&self) -> BTreeSet<MemberId> {
+        self.ended_members.lock().clone()
+    }
+
+    /// Whether member `id` has recently answered a request of this member.
+    pub(crate) fn can_reach(&self, id: MemberId) -> bool {
+        let silence = self.pace.ms(CLUSTER_SILENCE_MS);
+        let last = self.answered_at.lock().get(&id).copied();
+        last.is_some_and(|at| clock::boot_time().saturating_sub(at) < silence)
+    }
+
     /// Logs a warning for each member that has stopped reporting since the previous call. `before`
     /// has the members that were reporting at that call, and is updated for the next call.
     pub(crate) fn log_silence(&self, before: &mut BTreeSet<MemberId>) {
@@ -151,9 +177,10 @@ impl Member {
     /// Returns the last reported traffic of member `id`, as in [`Self::note_traffic`]. `id` may be
     /// this member.
     pub fn traffic(&self, id: MemberId) -> Option<(u64, u64)> {
-        match id == self.id() {
-            true => *self.traffic.lock(),
-            false => self.last_reports.lock().get(&id)?.traffic,
+        if id == self.id() {
+            *self.traffic.lock()
+        } else {
+            self.last_reports.lock().get(&id)?.traffic
         }
     }
 }

@@ -32,12 +32,9 @@ impl Member {
         if is_for_us && has_member_key && self.accepts_token(route.from, link.token()) {
             return Caller::Member;
         }
-        match self.log.current().is_known(peer_key)
-            || self.has_member(|_, machine| machine == peer_key)
-        {
-            true => Caller::Known,
-            false => Caller::Unknown,
-        }
+        let is_known = self.log.current().is_known(peer_key)
+            || self.has_member(|_, machine| machine == peer_key);
+        if is_known { Caller::Known } else { Caller::Unknown }
     }
 
     /// Whether a link with the token `presented` may belong to member `id`. Until the member's

@@ -24,23 +24,17 @@ impl Membership {
         // The stored names include those of the members.
         let stored_names =
             StoredMembership::load(&self.state_dir)?.map(|stored| stored.names).unwrap_or_default();
-        let is_away = |entry: &&NamedMachine| {
-            let mut members = state.members().values();
-            state.is_known(entry.machine) && members.all(|member| member.machine != entry.machine)
-        };
+        let is_away = |machine: &Name32| state.is_known(*machine) && !state.has_machine(*machine);
         // Collect the matching machines that are not members. Machines that are away are searched
         // only if no member and no lost machine matches.
         let lost = state.lost().iter().filter(is_match);
         let mut absent: Vec<Name32> = lost.map(|entry| entry.machine).collect();
         if by_name.is_empty() && absent.is_empty() {
-            let away = stored_names.iter().filter(is_away).filter(is_match);
-            absent = away.map(|entry| entry.machine).collect();
-            // `name` may be the identity of a machine that this member has never seen.
-            let unseen = Name32::try_from(name.to_owned()).ok();
-            let is_member =
-                |machine| state.members().values().any(|member| member.machine == machine);
-            let unseen = unseen.filter(|machine| state.is_known(*machine) && !is_member(*machine));
-            absent.extend(unseen.filter(|machine| !absent.contains(machine)));
+            let matching = stored_names.iter().filter(is_match).map(|entry| entry.machine);
+            absent = matching.filter(is_away).collect();
+            // `name` may be the identity of a machine whose name this member has never stored.
+            let by_identity = Name32::try_from(name.to_owned()).ok().filter(is_away);
+            absent.extend(by_identity.filter(|machine| !absent.contains(machine)));
         }
         let command = match (&by_name[..], by_number, &absent[..]) {
             ([id], _, []) => Command::Evict { member: *id },

@@ -58,10 +58,16 @@ fn write_membership(
         .store(state_dir)
 }
 
-/// Caches the machine names from the membership file. The `u64` is the Raft log index of the last
-/// change of members before the file was read. The file is read again after the next such change.
+/// Caches the machine names from the membership file, until the members change.
 #[derive(Debug, Default)]
-pub(super) struct NameCache(Mutex<(u64, Vec<NamedMachine>)>);
+pub(super) struct NameCache(Mutex<CachedNames>);
+
+#[derive(Debug, Default)]
+struct CachedNames {
+    /// The Raft log index of the last change of members before the file was read.
+    changed: u64,
+    names: Vec<NamedMachine>,
+}
 
 impl NameCache {
     /// Returns the names of the machines that are away, except the *lost* ones, which were absent
@@ -69,20 +75,20 @@ impl NameCache {
     /// by its identity key.
     pub(super) fn names_of_away_machines(&self, state_dir: &Path, state: &State) -> Vec<String> {
         let is_away = |machine: &Name32| {
-            state.members().values().all(|member| member.machine != *machine)
-                && state.lost().iter().all(|lost| lost.machine != *machine)
+            !state.has_machine(*machine) && state.lost().iter().all(|lost| lost.machine != *machine)
         };
         let away: Vec<Name32> = state.known().filter(is_away).collect();
         if away.is_empty() {
             return Vec::new();
         }
         let mut cache = self.0.lock();
-        if cache.0 != state.changed() {
+        if cache.changed != state.changed() {
             let stored = StoredMembership::load(state_dir).ok().flatten();
-            *cache = (state.changed(), stored.map(|stored| stored.names).unwrap_or_default());
+            cache.names = stored.map(|stored| stored.names).unwrap_or_default();
+            cache.changed = state.changed();
         }
         let name = |machine: &Name32| {
-            let known = cache.1.iter().find(|stored| stored.machine == *machine);
+            let known = cache.names.iter().find(|stored| stored.machine == *machine);
             known.map(|stored| stored.name.clone())
         };
         let members = state.members().values().map(|member| member.name.clone());
@@ -116,7 +122,7 @@ fn is_worth_storing(member: &Member, state: &State) -> bool {
 
 /// A flag that stops the writes of [`store_on_change`]; set when the member ends. Each write holds
 /// the mutex, so setting the flag waits for a write that is still running on a slow disk.
-pub type StoringEnded = Arc<Mutex<bool>>;
+pub(super) type StoringEnded = Arc<Mutex<bool>>;
 
 /// Store the membership each time it changes, until `ended` is set. Never returns.
 pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &StoringEnded) {

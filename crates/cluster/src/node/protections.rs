@@ -46,9 +46,10 @@ impl Node {
             let offered = self.member.protections(*id);
             required.iter().all(|required| can_publish(&offered, required))
         };
-        match candidates.iter().any(has_all_protections) {
-            true => candidates.extract_if(.., |id| !has_all_protections(id)).collect(),
-            false => BTreeSet::new(),
+        if candidates.iter().any(has_all_protections) {
+            candidates.extract_if(.., |id| !has_all_protections(id)).collect()
+        } else {
+            BTreeSet::new()
         }
     }
 }

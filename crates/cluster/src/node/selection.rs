@@ -20,9 +20,7 @@ use rustbalance_types::clock;
 use super::{Node, POLL};
 use crate::candidates::MachineSets;
 use crate::command::{Command, MemberId, Name32, Rejection};
-use crate::limits::{
-    CLUSTER_SILENCE_MS, HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX,
-};
+use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
 use crate::member::{MemberError, Serves};
 use crate::protocol::Served;
 use crate::state::State;
@@ -77,13 +75,13 @@ impl Node {
 
     /// Returns the machines, sorted by their recent reports.
     fn machine_sets(&self, state: &State) -> MachineSets {
-        let mut reports = self.member.recent_reports(self.member.pace().ms(CLUSTER_SILENCE_MS));
+        let mut reports = self.member.fresh_reports();
         reports.insert(self.member.id(), self.report.borrow().clone());
         MachineSets::new(state, &reports, &self.services_by_member())
     }
 
-    /// As [`Self::machine_sets`], but a published machine counts as able until its time to return
-    /// is over.
+    /// As [`Self::machine_sets`], but a published machine that cannot serve still counts as able
+    /// during a grace period, in which it may recover.
     pub(super) fn poll_failure_timers(&self, state: &State) -> MachineSets {
         let sets = self.machine_sets(state);
         let mut timers = self.failure_timers.lock();
@@ -175,6 +173,7 @@ impl Node {
         let sets = self.poll_failure_timers(state);
         let MachineSets { able, ready, .. } = &sets;
         let pool = sets.pool();
+        // The scheduler is unlocked before the commit below.
         let (why_kept_before, decided, why_kept, is_postponed) = {
             let mut scheduler = self.scheduler();
             let why_kept_before = scheduler.kept();
@@ -232,10 +231,8 @@ impl Node {
         let expect = state.selection().changed;
         // The list of replaced machines keeps only the members that are not published again.
         let selection = selection.among(&machines(state));
-        self.member
-            .propose(&Command::Name { expect, naming: selection })
-            .await
-            .map(|(index, _)| index)
+        let (index, _) = self.member.propose(&Command::Name { expect, naming: selection }).await?;
+        Ok(index)
     }
 
     /// Returns the total number of members that Roulette needs, or `None` if there are enough.
@@ -250,9 +247,8 @@ impl Node {
     /// [`MemberError`]; nothing has changed then.
     pub async fn set_level(&self, level: Level) -> Result<(), MemberError> {
         let state = self.member.current();
-        self.commit_selection(&state, state.selection().at(level, self.waits.naming.level))
-            .await
-            .map(drop)
+        let selection = state.selection().at(level, self.waits.naming.level);
+        self.commit_selection(&state, selection).await.map(drop)
     }
 
     /// Replace a member with a standby, and return the swap's log index.
@@ -284,9 +280,8 @@ impl Node {
         let wait_max = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
         let mut replaced =
             members.iter().filter(|(_, member)| selection.replaced.contains(&member.machine));
-        self.observe_selection(&state)
-            .change
-            .is_some_and(|(_, at)| clock::boot_time() < at + wait_max)
+        let change = self.observe_selection(&state).change;
+        change.is_some_and(|(_, at)| clock::boot_time() < at + wait_max)
             && members.get(&id).is_some_and(|member| selection.names(member.machine))
             && replaced.any(|(replaced_id, _)| !self.report(*replaced_id).flooded)
     }

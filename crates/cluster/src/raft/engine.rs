@@ -59,8 +59,8 @@ impl EngineError {
 pub enum Wrote {
     /// The command was committed, with this log index and outcome.
     Committed(u64, Outcome),
-    /// This member is not the leader. The value is the leader to which the command should be sent.
-    /// It is `None` if no leader is known, or if the command must not be sent again.
+    /// This member is not the leader. The value is the leader to which the command should be sent,
+    /// or `None` if no leader is known, or if the command must not be sent again.
     Elsewhere(Option<(MemberId, Peer)>),
 }
 

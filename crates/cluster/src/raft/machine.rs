@@ -119,7 +119,8 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
         snapshot: Vec<u8>,
     ) -> io::Result<()> {
         let state: State = serde_json::from_slice(&snapshot)?;
-        (self.applied, self.membership) = (meta.last_log_id, meta.last_membership.clone());
+        self.applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
         self.state.send_replace(Arc::new(state));
         let snapshot = SnapshotOf::<C, Vec<u8>> { meta: meta.clone(), snapshot };
         store_snapshot::<C>(&self.snapshot, &snapshot);

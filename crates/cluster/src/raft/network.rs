@@ -86,7 +86,7 @@ async fn reply<T: Serialize, E>(
     route: Route,
     answer: Result<T, E>,
 ) -> Result<(), LinkError> {
-    let raft_stopped = |_| LinkError::Io(std::io::ErrorKind::NotConnected.into());
+    let raft_stopped = |_| LinkError::not_connected();
     link.write(route, &answer.map_err(raft_stopped)?).await
 }
 
@@ -224,10 +224,8 @@ impl RaftNetworkV2<Types> for MemberClient {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         // `openraft` gives a request with entries the same timeout as a heartbeat. Extend it, or a
         // member that has many entries to append, or runs on a busy machine, would always time out.
-        let timeout = match request.entries.is_empty() {
-            true => option.hard_ttl(),
-            false => option.hard_ttl() * HEARTBEATS_PER_APPEND,
-        };
+        let factor = if request.entries.is_empty() { 1 } else { HEARTBEATS_PER_APPEND };
+        let timeout = option.hard_ttl() * factor;
         Ok(self.ask_raft(RaftQuestion::Append(request), timeout).await?)
     }
 

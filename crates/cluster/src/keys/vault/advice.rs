@@ -1,6 +1,6 @@
-//! Says what a node can expect of the other nodes' vaults: whether keys are about to arrive, and if
-//! not, what the operator has to do. The status and the notification of systemd ask. Nothing here
-//! changes any state.
+//! Reports whether keys are about to arrive from the other nodes' vaults, and otherwise what the
+//! operator has to do. The status and the readiness notification for systemd call these functions,
+//! which change no state.
 
 use std::time::{Duration, SystemTime};
 
@@ -82,8 +82,10 @@ impl ClusterVault {
         }
         let is_requested =
             state.request.as_ref().is_some_and(|(request, _)| request.wanted.contains_key(onion));
+        if !is_requested {
+            return unlock;
+        }
         match (self.refusal_advice(&state), unlock) {
-            (_, unlock) if !is_requested => unlock,
             (Some(advice), None) => Some(format!("this node gets no keys: {advice}")),
             (Some(advice), Some(unlock)) => {
                 Some(format!("this node gets no keys: {advice}; {unlock}"))

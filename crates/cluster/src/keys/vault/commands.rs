@@ -91,12 +91,12 @@ impl VaultState {
 
     /// Records a command, so that this node's reports pass it on to the other nodes.
     fn note_command(&mut self, command: LockOrWipe, at_ms: u64) {
-        let Commands { lock, lock_all, wipe, .. } = &mut self.record.commands;
-        *match command {
-            LockOrWipe::Lock(false) => lock,
-            LockOrWipe::Lock(true) => lock_all,
-            LockOrWipe::Wipe => wipe,
-        } = Some(at_ms);
+        let commands = &mut self.record.commands;
+        match command {
+            LockOrWipe::Lock(false) => commands.lock = Some(at_ms),
+            LockOrWipe::Lock(true) => commands.lock_all = Some(at_ms),
+            LockOrWipe::Wipe => commands.wipe = Some(at_ms),
+        }
     }
 
     /// Records a lock: this node requests no keys until an unlock that is later than `at_ms`.
@@ -130,7 +130,8 @@ impl ClusterVault {
     /// Records that the operator has unlocked this node, which lifts the locks of all nodes.
     /// Returns whether another node was locked.
     pub fn note_unlock(&self) -> bool {
-        let (services, mut state) = (self.keys.local_services(), self.state());
+        let services = self.keys.local_services();
+        let mut state = self.state();
         state.record.locked_ms = None;
         let at_ms = state.timestamp();
         for master in services.iter().filter_map(LocalService::master) {
@@ -152,17 +153,18 @@ impl ClusterVault {
         let may_wipe = self.state().may_wipe(machine, answered_at, &services);
         let locks = [LockOrWipe::Lock(true), LockOrWipe::Lock(false)];
         for command in may_wipe.then_some(LockOrWipe::Wipe).into_iter().chain(locks) {
-            let (at_ms, is_outdated) = {
-                let (record, at_ms) = (&self.state().record, their_commands.last_ms(command));
+            let Some(at_ms) = their_commands.last_ms(command) else { continue };
+            let is_outdated = {
+                let record = &self.state().record;
                 // Skip a command that is already recorded, or that is older than this node's join.
-                if at_ms <= record.commands.last_ms(command).max(record.joined_ms) {
+                let is_new = Some(at_ms) > record.commands.last_ms(command).max(record.joined_ms);
+                if !is_new || !is_plausible(at_ms) {
                     continue;
                 }
                 let is_unlocked =
-                    |service: &LocalService| record.unlocked_ms(&service.onion) > at_ms;
-                (at_ms, !services.is_empty() && services.iter().all(is_unlocked))
+                    |service: &LocalService| record.unlocked_ms(&service.onion) > Some(at_ms);
+                !services.is_empty() && services.iter().all(is_unlocked)
             };
-            let Some(at_ms) = at_ms.filter(|at_ms| is_plausible(*at_ms)) else { continue };
             if is_outdated {
                 self.state().note_command(command, at_ms);
             } else if let Err(why) = self.obey(command, at_ms).await {
@@ -217,19 +219,15 @@ impl ClusterVault {
         let services = self.keys.local_services();
         let at_ms = {
             let mut state = self.state();
-            let may_wipe = state.may_wipe(self.me(), self.host.address, &services);
-            let refusal = match command {
-                _ if state.record.known.is_empty() => {
-                    "this node is in no cluster; leave --cluster out"
-                }
-                LockOrWipe::Wipe if !may_wipe => {
-                    "only a node with a grant of the master key can wipe the others; run this on \
-                     such a node, or `rustbalance vault wipe` on each"
-                }
-                _ => "",
-            };
-            if !refusal.is_empty() {
-                return Err(NotGiven(refusal.to_owned()));
+            if state.record.known.is_empty() {
+                return Err(NotGiven("this node is in no cluster; leave --cluster out".to_owned()));
+            }
+            if command == LockOrWipe::Wipe
+                && !state.may_wipe(self.me(), self.host.address, &services)
+            {
+                let why = "only a node with a grant of the master key can wipe the others; run \
+                           this on such a node, or `rustbalance vault wipe` on each";
+                return Err(NotGiven(why.to_owned()));
             }
             state.timestamp()
         };
@@ -279,7 +277,8 @@ impl ClusterVault {
                 return Err(ApprovalError::Closed);
             }
             let peer = state.peers.get_mut(&machine).ok_or(ApprovalError::Unknown)?;
-            (peer.approved_code, peer.last_sent) = (Some(code.clone()), None);
+            peer.approved_code = Some(code.clone());
+            peer.last_sent = None;
             peer.call_now.notify_one();
             (machine, peer.name.clone())
         };

@@ -16,7 +16,7 @@ use std::time::UNIX_EPOCH;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustbalance_types::clock;
-use rustbalance_vault::transfer::{ReceiverKey, seal};
+use rustbalance_vault::transfer::ReceiverKey;
 use rustbalance_vault::{Credentials, KeysKind};
 
 use super::record::Applicant;
@@ -26,7 +26,6 @@ use crate::keys::{Handed, NotGiven};
 use crate::protocol::vault::{
     GrantTerms, HeldKeys, SealedCredentials, VaultKeyRequest, VaultReport,
 };
-use crate::ticket::Grant;
 
 impl VaultState {
     /// Returns the keys of a service that this node can hand on. A node that a command has locked
@@ -67,19 +66,10 @@ impl ClusterVault {
         service: &LocalService,
     ) -> Result<SealedCredentials, NotGiven> {
         let onion = &service.onion;
-        let handed = self.keys.keys_for(&service.name, Grant::Credentials)?;
-        let me = self.me();
-        let sealed = seal(&request.to.0, &request.purpose(&me, &machine, onion), &handed.contents);
-        let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
-        let state = self.state();
-        // `keys_for` is slow, and the machine may have been evicted in the meantime.
         let kind = KeysKind::Credentials;
-        let applicant = Applicant { machine, address: theirs.address, onion, kind };
-        if let Err(refusal) = state.record.check_grant(applicant)
-            && !refusal.is_lifted_by_approval()
-        {
-            return Err(NotGiven(refusal.to_string()));
-        }
+        let sealed = self.encrypt_keys(machine, request, service, kind)?;
+        let state = self.state();
+        state.recheck_grant(Applicant { machine, address: theirs.address, onion, kind })?;
         Ok(SealedCredentials {
             onion: onion.clone(),
             is_from_sealed: service.is_sealed,
@@ -95,7 +85,8 @@ impl ClusterVault {
         &self,
         machine: Name32,
         sent: &SealedCredentials,
-        (request, key): (&VaultKeyRequest, &ReceiverKey),
+        request: &VaultKeyRequest,
+        key: &ReceiverKey,
         service: &LocalService,
     ) -> bool {
         let onion = &service.onion;

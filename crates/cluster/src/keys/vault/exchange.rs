@@ -59,9 +59,11 @@ impl ClusterVault {
     pub(super) fn report(&self, machine: Name32) -> VaultReport {
         let services = self.keys.local_services();
         let is_strict = self.keys.is_strict();
-        let (me, state) = (self.me(), self.state());
+        let me = self.me();
+        let state = self.state();
         let record = &state.record;
         let now = clock::wall();
+        let own_grants = record.grants.iter().filter(|grant| grant.says.machine == me.0);
         let held = |service: &LocalService| (service.onion.clone(), state.held_keys(service));
         VaultReport {
             name: self.host.name.clone(),
@@ -74,12 +76,7 @@ impl ClusterVault {
             has_plain_keys: services.iter().any(|service| !service.is_sealed),
             has_files_left: state.has_files_left,
             latest_ms: record.latest_ms(),
-            grants: record
-                .grants
-                .iter()
-                .filter(|grant| grant.says.machine == me.0)
-                .cloned()
-                .collect(),
+            grants: own_grants.cloned().collect(),
             evicted: record.evicted.clone(),
             commands: record.commands.clone(),
             locked_ms: record.locked_ms,
@@ -110,7 +107,7 @@ impl ClusterVault {
         call: VaultCall,
     ) -> Result<Option<VaultReport>, LinkError> {
         if !self.is_peer(machine) {
-            return Err(LinkError::Io(io::ErrorKind::NotConnected.into()));
+            return Err(LinkError::not_connected());
         }
         match call {
             VaultCall::Report(report) => {
@@ -237,7 +234,8 @@ impl ClusterVault {
         for service in services {
             let theirs = report.clients.get(&service.onion);
             if let Some(theirs) = theirs.filter(|theirs| service.clients.as_ref() != Some(theirs)) {
-                let (keys, theirs) = (Arc::clone(&self.keys), theirs.clone());
+                let keys = Arc::clone(&self.keys);
+                let theirs = theirs.clone();
                 let merge = move || keys.merge_clients(&service.onion, &theirs);
                 let _ = tokio::task::spawn_blocking(merge).await;
             }
@@ -256,7 +254,9 @@ impl ClusterVault {
         let mut services = self.keys.local_services();
         services.retain(|service| self.state().can_send(service, theirs));
         let is_strict = self.keys.is_strict();
-        self.state().retain_allowed(machine, theirs, &mut services, is_strict)?;
+        if !self.state().retain_allowed(machine, theirs, &mut services, is_strict) {
+            return None;
+        }
         let mut keys = Vec::new();
         let mut credentials = Vec::new();
         for service in &services {
@@ -295,26 +295,34 @@ impl ClusterVault {
         let master = service.master().ok_or_else(closed)?;
         let onion = &service.onion;
         let kind = *request.wanted.get(onion).ok_or_else(closed)?;
-        // The type `Grant` only chooses the kind of keys. The signed grant is made below.
-        let grant = if kind == KeysKind::Master { Grant::Master } else { Grant::Credentials };
-        let handed = self.keys.keys_for(&service.name, grant)?;
-        let me = self.me();
-        let sealed = seal(&request.to.0, &request.purpose(&me, &machine, onion), &handed.contents);
-        let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
+        let sealed = self.encrypt_keys(machine, request, service, kind)?;
         let mut state = self.state();
-        // Check the old grant again: `keys_for` is slow, and the machine may have been evicted in
-        // the meantime. A new grant would override that eviction.
-        let applicant = Applicant { machine, address: theirs.address, onion, kind };
-        if let Err(refusal) = state.record.check_grant(applicant)
-            && !refusal.is_lifted_by_approval()
-        {
-            return Err(NotGiven(refusal.to_string()));
-        }
-        let (address, is_strict, at_ms) = (theirs.address, theirs.is_strict, state.timestamp());
-        let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
+        // A new grant would override an eviction, so check the old grant under the same lock.
+        let address = theirs.address;
+        state.recheck_grant(Applicant { machine, address, onion, kind })?;
+        let at_ms = state.timestamp();
+        let grant =
+            NodeGrant { machine: machine.0, kind, address, is_strict: theirs.is_strict, at_ms };
         let grant = MasterSigned::new(master, grant);
         state.record.note_grant(&grant);
         Ok(SealedKeys { grant, is_from_sealed: service.is_sealed, sealed })
+    }
+
+    /// Returns a service's keys of this `kind`, encrypted for the request of `machine`, in Base64.
+    /// Blocks.
+    pub(super) fn encrypt_keys(
+        &self,
+        machine: Name32,
+        request: &VaultKeyRequest,
+        service: &LocalService,
+        kind: KeysKind,
+    ) -> Result<String, NotGiven> {
+        let grant = if kind == KeysKind::Master { Grant::Master } else { Grant::Credentials };
+        let handed = self.keys.keys_for(&service.name, grant)?;
+        let me = self.me();
+        let purpose = request.purpose(&me, &machine, &service.onion);
+        let sealed = seal(&request.to.0, &purpose, &handed.contents);
+        Ok(STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?))
     }
 
     /// Installs the keys that a machine has sent for this node's request. Blocks.
@@ -352,7 +360,7 @@ impl ClusterVault {
         for service in &services {
             let found = sent.credentials.iter().find(|sealed| sealed.onion == service.onion);
             if let Some(sealed) = found
-                && self.install_credentials(machine, sealed, (&request, &*key), service)
+                && self.install_credentials(machine, sealed, &request, &key, service)
             {
                 self.state().note_received(sent, &services);
             }
@@ -362,6 +370,15 @@ impl ClusterVault {
 }
 
 impl VaultState {
+    /// Checks the applicant's grant again before its keys are sent. Preparing the keys is slow, and
+    /// the machine may have been evicted in the meantime.
+    pub(super) fn recheck_grant(&self, applicant: Applicant<'_>) -> Result<(), NotGiven> {
+        match self.record.check_grant(applicant) {
+            Err(refusal) if !refusal.is_lifted_by_approval() => Err(NotGiven(refusal.to_string())),
+            _ => Ok(()),
+        }
+    }
+
     /// Ends this node's request, and records the grants and strict nodes that came with the keys.
     fn note_received(&mut self, sent: &HandOver, services: &[LocalService]) {
         self.request = None;
@@ -442,13 +459,10 @@ impl VaultState {
         }
         self.note_grants(report.grants.iter().take(services.len() * 2), services);
         let record = &mut self.record;
-        for (evicted, at_ms) in report
-            .evicted
-            .iter()
-            .take(VAULT_EVICTIONS_MAX)
-            .filter(|(_, at_ms)| is_plausible(**at_ms))
-        {
-            record.evict(*evicted, *at_ms);
+        for (evicted, at_ms) in report.evicted.iter().take(VAULT_EVICTIONS_MAX) {
+            if is_plausible(*at_ms) {
+                record.evict(*evicted, *at_ms);
+            }
         }
         for service in services {
             let unlock =
@@ -470,7 +484,7 @@ impl VaultState {
         true
     }
 
-    /// Removes from `services` each service whose keys the machine may not have. Returns `None` if
+    /// Removes from `services` each service whose keys the machine may not have. Returns `false` if
     /// no service remains, or if keys were sent to the machine too recently. `theirs` is the
     /// machine's report. `is_strict` is whether this node has `[vault] rejoin = "approve"`.
     fn retain_allowed(
@@ -479,16 +493,16 @@ impl VaultState {
         theirs: &VaultReport,
         services: &mut Vec<LocalService>,
         is_strict: bool,
-    ) -> Option<()> {
-        let request = theirs.request.as_ref()?;
+    ) -> bool {
+        let Some(request) = &theirs.request else { return false };
         let address = theirs.address;
-        let peer = self.peers.get_mut(&machine)?;
+        let Some(peer) = self.peers.get_mut(&machine) else { return false };
         let now = clock::boot_time();
         // The code identifies the request. The operator enters it to approve the request.
         let code = request.code(machine, address);
         let pause = |sent_code: &String| if *sent_code == code { LONG_PAUSE } else { SHORT_PAUSE };
         if peer.last_sent.as_ref().is_some_and(|(sent_code, at)| now < *at + pause(sent_code)) {
-            return None;
+            return false;
         }
         let is_approved = peer.approved_code.as_ref() == Some(&code);
         let mut refused = None;
@@ -515,6 +529,9 @@ impl VaultState {
         if is_approved {
             peer.approved_code = None;
         }
-        (!services.is_empty()).then(|| peer.last_sent = Some((code, now)))
+        if !services.is_empty() {
+            peer.last_sent = Some((code, now));
+        }
+        !services.is_empty()
     }
 }

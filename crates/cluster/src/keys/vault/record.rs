@@ -54,8 +54,8 @@ pub struct VaultRecord {
     /// Machines report their hand-overs of keys, and this node logs each hand-over once. For each
     /// machine, this is the time of the last hand-over that was logged.
     pub(super) logged: BTreeMap<Name32, u64>,
-    /// Whether this process knows of all evictions. Only a process that takes over in an upgrade
-    /// uses the stored value; any other process starts with `false`.
+    /// Whether this process knows of all evictions. The stored value is used only by a process that
+    /// follows another one without a gap; any other process starts with `false`.
     pub is_informed: bool,
 }
 
@@ -117,8 +117,8 @@ impl VaultRecord {
 
     /// Whether an eviction has voided a grant.
     pub(super) fn is_void(&self, grant: &NodeGrant) -> bool {
-        self.evicted.get(&Name32(grant.machine)).copied().max(self.forgotten_ms)
-            >= Some(grant.at_ms)
+        let evicted_ms = self.evicted.get(&Name32(grant.machine)).copied();
+        evicted_ms.max(self.forgotten_ms).is_some_and(|void_until_ms| grant.at_ms <= void_until_ms)
     }
 
     /// Stores a grant, if it is authentic and newer than the stored grant.
@@ -222,12 +222,12 @@ impl VaultRecord {
         // Grants also state whether their machine is strict. A thief with that machine's disk can
         // send a false report, but cannot sign a grant.
         let has_strict_grant = self.grants.iter().any(|grant| grant.says.is_strict);
-        match () {
-            () if is_strict || has_strict_grant || !self.strict.is_empty() => {
-                Err(KeysRefusal::Strict)
-            }
-            () if !self.is_informed => Err(KeysRefusal::Uninformed),
-            () => Ok(()),
+        if is_strict || has_strict_grant || !self.strict.is_empty() {
+            Err(KeysRefusal::Strict)
+        } else if !self.is_informed {
+            Err(KeysRefusal::Uninformed)
+        } else {
+            Ok(())
         }
     }
 }

@@ -323,7 +323,7 @@ fn credentials_of_another_key_or_another_time_are_not_taken() {
         sender.keys.set(keys);
         let sealed = sender.vault.seal_credentials(asker.me(), &report, &request, &service);
         let sealed = sealed.expect("the node has a grant");
-        asker.vault.install_credentials(sender.me(), &sealed, (&request, &*key), &own)
+        asker.vault.install_credentials(sender.me(), &sealed, &request, &key, &own)
     };
     assert!(!is_taken(derived_from(&MasterKey::generate(), window())));
     let week = Duration::from_secs(7 * 24 * 3600);
