@@ -70,6 +70,7 @@ const MOVED_MODULES: &[(&str, &str)] = &[
     ("onion::publish::publisher::announcing", "onion::publish::publisher::cluster_rounds"),
     ("onion::publish::publisher::outside", "onion::publish::publisher::event_loop"),
     ("onion::publish::publisher::uploading", "onion::publish::publisher::uploads"),
+    ("onion::publish::publisher::verification", "onion::publish::publisher::verifier"),
     ("runtime::rtcompat::creates", "link::creates"),
 ];
 

@@ -23,7 +23,7 @@ use crate::admission::accept;
 use crate::instance_table::{LocalInstance, Stage};
 use crate::intro_point::backlog::Backlog;
 use crate::limits;
-use crate::point_manager::Points;
+use crate::point_manager::PointManager;
 use crate::rendezvous::session::ServeStream;
 use crate::rendezvous::{self, RendezvousContext};
 use crate::service::Service;
@@ -118,8 +118,14 @@ impl Instance {
     /// The points close more slowly if no descriptor lists them any more ([`closes_slowly`]).
     async fn keep_points(&self, introductions: &Arc<Backlog>, leaving: impl Future<Output = ()>) {
         let Service { settings, table, reservations, .. } = &*self.service;
-        let points =
-            Points::new(settings, table, reservations, &self.local, &self.pool, introductions);
+        let points = PointManager::new(
+            settings,
+            table,
+            reservations,
+            &self.local,
+            &self.pool,
+            introductions,
+        );
         let slots = usize::from(settings.intro_points_per_instance);
         let leaving = leaving.inspect(|()| {
             // From `Stage::Leaves` on, the instance is being removed. Tell the point store

@@ -53,6 +53,7 @@ pub mod rendezvous;
 mod rendezvous_request;
 pub mod scaling;
 pub mod service;
+mod simulated_client;
 pub mod speed;
 pub mod status;
 

@@ -71,7 +71,7 @@ use crate::intro_point::{EstablishedPoint, PointKeys};
 use crate::limits;
 
 /// The state that the slots of one instance share. All slots run on one core.
-pub(crate) struct Points {
+pub(crate) struct PointManager {
     /// The rate limit on introductions that each point's relay is asked to apply.
     dos: Option<IntroDos>,
     /// Whether circuits go straight to the relay, in single onion mode.
@@ -121,7 +121,7 @@ impl LingeringCircuit {
     }
 }
 
-impl Points {
+impl PointManager {
     pub(crate) fn new(
         settings: &ServiceSettings,
         table: &Arc<InstanceTable>,
@@ -129,9 +129,9 @@ impl Points {
         local: &Arc<LocalInstance>,
         pool: &CircuitPool,
         introductions: &Arc<Backlog>,
-    ) -> Arc<Points> {
+    ) -> Arc<PointManager> {
         let slots = usize::from(settings.intro_points_per_instance);
-        Arc::new(Points {
+        Arc::new(PointManager {
             dos: settings.intro_dos,
             is_direct: settings.single_onion.is_some(),
             table: Arc::clone(table),

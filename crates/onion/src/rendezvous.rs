@@ -4,17 +4,17 @@
 //! 1. `dispatch` puts the client's request into the queue of an instance, which runs on one core.
 //!    Or it passes the request to another node of the cluster ([`referral`]).
 //! 2. The request waits for a *build slot*: a core builds at most
-//!    [`limits::RENDEZVOUS_BUILDING_MAX`] circuits at a time. `slots` decides which builds are
+//!    [`limits::RENDEZVOUS_BUILDING_MAX`] circuits at a time. `build_slots` decides which builds are
 //!    abandoned for newer requests.
 //! 3. [`CircuitAttempts`] builds the circuit.
 //! 4. A [`session`] serves the streams until the circuit closes. A core keeps as many circuits open
 //!    as fit into its share of the memory; [`eviction`] closes circuits to make room.
 
+mod build_slots;
 mod core_choice;
 pub(crate) mod dispatch;
 pub mod referral;
 pub mod session;
-mod slots;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,9 +30,9 @@ use tor_linkspec::OwnedCircTarget;
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
 use tor_netdir::{NetDir, Timeliness};
 
+use self::build_slots::{BuildSlot, BuildSlots};
 use self::dispatch::Dispatcher;
 use self::session::{ClientCircuitError, RendezvousCircuit, ServeStream, Session};
-use self::slots::{Slot, Slots};
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::instance_table::LocalInstance;
@@ -82,7 +82,7 @@ pub(crate) async fn run(
     serve: &impl ServeStream,
 ) {
     let local = &context.local;
-    let slots = Slots::new(context.settings.rendezvous_building_max, &local.counters);
+    let slots = BuildSlots::new(context.settings.rendezvous_building_max, &local.counters);
     let build_times = Arc::new(BuildTimes::default());
     // Record whether our own (native) circuit engine builds the circuits, rather than arti.
     if let Some(engine) = rustbalance_tor::stack::native::pool_engine(pool) {
@@ -123,7 +123,7 @@ async fn connect_in_time(
     context: Arc<RendezvousContext>,
     pool: CircuitPool,
     mut request: RendezvousRequest,
-    slot: Slot,
+    slot: BuildSlot,
     build_times: Arc<BuildTimes>,
 ) -> Option<Session> {
     if !request.tag_write.allows_serving().await {
@@ -191,7 +191,7 @@ async fn connect(
     context: &RendezvousContext,
     pool: &CircuitPool,
     request: RendezvousRequest,
-    slot: &Slot,
+    slot: &BuildSlot,
     build_times: &BuildTimes,
 ) -> Result<Session, RendezvousError> {
     if clock::since(request.received) > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
@@ -231,7 +231,7 @@ async fn build(
     target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
     is_direct: bool,
     arrived: Instant,
-    slot: &Slot,
+    slot: &BuildSlot,
     build_times: &BuildTimes,
 ) -> Result<RendezvousCircuit, RendezvousError> {
     let skips_rate_limit = &AtomicBool::new(is_direct);

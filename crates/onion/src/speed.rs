@@ -20,8 +20,8 @@ use crate::config::PowSettings;
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::{INTRODUCTIONS_BATCH, POW_QUEUE_MIN};
-use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::point::RendezvousPoint;
+use crate::simulated_client::{introduce2, parse_introduce2};
 use crate::{Instances, Service, ServiceSettings};
 
 /// Dummy subcredentials, one for each of two time periods. No key here is secret.

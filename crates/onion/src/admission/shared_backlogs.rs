@@ -88,7 +88,7 @@ mod tests {
 
     use super::{Arc, Backlog, INTRODUCTIONS_BATCH, Instant, Introduction, SharedBacklogs};
     use crate::intro_point::PointKeys;
-    use crate::rendezvous::session::{introduce2, parse_introduce2};
+    use crate::simulated_client::{introduce2, parse_introduce2};
 
     #[test]
     fn an_idle_core_decrypts_for_one_that_is_behind() {

@@ -128,7 +128,7 @@ mod tests {
     use crate::limits::{
         INTRODUCTIONS_IN_ORDER_MS, INTRODUCTIONS_WAITING_MAX, RENDEZVOUS_WAIT_MS_MAX,
     };
-    use crate::rendezvous::session::{introduce2, parse_introduce2};
+    use crate::simulated_client::{introduce2, parse_introduce2};
 
     /// A backlog whose introductions are identified by their arrival, in milliseconds from its
     /// start.

@@ -13,12 +13,12 @@ use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::Points;
+use super::PointManager;
 use super::retry::PointEvent;
 use crate::intro_point::store::{GenerationPhase, PointClaim};
 use crate::intro_point::{self, EstablishedPoint, IntroError};
 
-impl Points {
+impl PointManager {
     /// Looks up the point's relay in the current directory.
     pub(super) fn current_relay(&self, claim: &PointClaim) -> Result<OwnedCircTarget, PointEvent> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely);

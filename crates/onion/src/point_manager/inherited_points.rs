@@ -8,11 +8,11 @@ use futures::stream::FuturesUnordered;
 use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 
-use super::Points;
+use super::PointManager;
 use super::retry::{PointEvent, RetryState};
 use crate::intro_point::store::{GenerationPhase, PointClaim, PointPlace};
 
-impl Points {
+impl PointManager {
     /// Establish the inherited points without a slot, for as long as the future is polled. Call it
     /// after the slots have claimed their own points from the store.
     pub(crate) async fn establish_inherited(&self) {

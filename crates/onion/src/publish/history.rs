@@ -89,7 +89,7 @@ type PublishTimes = BTreeMap<Digest, u64>;
 
 /// The list of published descriptors, in memory and in its file.
 #[derive(Clone, Debug)]
-pub(crate) struct Published {
+pub(crate) struct DescriptorHistory {
     path: PathBuf,
     mask: FileMask,
     /// The descriptors that are remembered, by their masked digests.
@@ -115,10 +115,10 @@ struct Content {
     damaged_lines: usize,
 }
 
-impl Published {
+impl DescriptorHistory {
     /// Reads the list from `path`. A missing file counts as an empty list.
-    pub(crate) fn load(path: &Path) -> Published {
-        let mut published = Published {
+    pub(crate) fn load(path: &Path) -> DescriptorHistory {
+        let mut published = DescriptorHistory {
             path: path.to_owned(),
             mask: FileMask::default(),
             known: PublishTimes::new(),
@@ -132,8 +132,8 @@ impl Published {
     }
 
     /// Sets the mask of the file's digests. Call it before the list is used.
-    pub(crate) fn masked(self, mask: FileMask) -> Published {
-        Published { mask, ..self }
+    pub(crate) fn masked(self, mask: FileMask) -> DescriptorHistory {
+        DescriptorHistory { mask, ..self }
     }
 
     /// Read the list again: another process may have published.

@@ -32,9 +32,9 @@
 
 mod action;
 mod announcement;
-mod checks;
 mod cluster_rounds;
 mod event_loop;
+mod hsdir_checks;
 mod keys;
 mod live_periods;
 mod network_view;
@@ -48,7 +48,7 @@ mod queued_upload;
 mod round;
 mod timetable;
 mod uploads;
-mod verification;
+mod verifier;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -71,9 +71,9 @@ use self::protections::StatedProtections;
 use self::queued_upload::QueuedUploads;
 use self::round::{Round, UploadDone};
 use self::timetable::Urgency;
-use self::verification::{HsdirAnswer, Verifier};
+use self::verifier::{HsdirAnswer, Verifier};
 use super::fence::Fence;
-use super::history::Published;
+use super::history::DescriptorHistory;
 use super::notice::UploadObserver;
 use super::revision::Revisions;
 use crate::admission::pow::PowControl;
@@ -122,7 +122,7 @@ pub struct Publisher {
     /// The uploads that wait for the rate limit on new circuits.
     queued: QueuedUploads,
     /// The digests of the descriptors that were published.
-    published: Published,
+    published: DescriptorHistory,
     /// Checks which descriptors the HSDirs hold, and raises the alarm about a stolen key.
     verifier: Verifier,
     /// Checks whether other nodes still publish, while most of the cluster does not answer.
@@ -180,7 +180,8 @@ impl Publisher {
             spare_pool: None,
             keys,
             keys_warning: None,
-            published: Published::load(&revisions.sibling_path("published")).masked(revisions.mask),
+            published: DescriptorHistory::load(&revisions.sibling_path("published"))
+                .masked(revisions.mask),
             revisions,
             periods: Periods::default(),
             first_point_at: None,

@@ -9,7 +9,7 @@ use rustbalance_types::whole_file;
 use serde_json::Value;
 use tor_hscrypto::pk::HsBlindId;
 
-use super::history::{Digest, Published};
+use super::history::{DescriptorHistory, Digest};
 use super::revision::Revisions;
 
 /// The commit of each release, and how many descriptors its service `main` had published.
@@ -69,7 +69,7 @@ fn counters_are_written_as_the_releases_wrote_them() {
 fn descriptors_that_a_release_has_published_are_known_as_ours() {
     for (release, count) in RELEASES {
         let path = fixture(release, "state/published-main.json");
-        let published = Published::load(&path);
+        let published = DescriptorHistory::load(&path);
         let is_known = |hex: &&str| {
             published.contains(&Digest::try_from((*hex).to_owned()).expect("a valid digest"))
         };
@@ -84,7 +84,7 @@ fn files_that_get_a_later_version_while_a_process_runs_are_not_written() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let paths = ["revisions.json", "published.json"].map(|name| directory.path().join(name));
     let mut revisions = Revisions::load(&paths[0]).expect("no file is an empty file");
-    let mut published = Published::load(&paths[1]);
+    let mut published = DescriptorHistory::load(&paths[1]);
     let later_version = "{\"version\":2}\n";
     for path in &paths {
         whole_file::replace(path, later_version.as_bytes()).expect("the directory is writable");

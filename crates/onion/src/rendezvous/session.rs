@@ -26,9 +26,6 @@ use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStre
 use tokio::sync::Semaphore;
 
 use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
-pub(crate) use self::rendezvous_circuit::client::{introduce2, parse_introduce2};
-#[cfg(test)]
-pub(crate) use self::rendezvous_circuit::tests::handshake;
 pub(crate) use self::rendezvous_circuit::{ClientCircuitError, RendezvousCircuit};
 use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};

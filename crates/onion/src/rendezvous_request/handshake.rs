@@ -86,3 +86,6 @@ impl ClientHandshake {
         ClientHandshake::Answered(HopKeys(keys.to_vec().into()), answer.to_vec())
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -8,8 +8,8 @@ use tor_netdir::testnet::construct_netdir;
 
 use super::Service;
 use crate::rendezvous::dispatch::NoInstance;
-use crate::rendezvous::session::handshake;
 use crate::rendezvous_request::RendezvousRequest;
+use crate::rendezvous_request::handshake::tests::handshake;
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::{ServiceSettings, limits};
 

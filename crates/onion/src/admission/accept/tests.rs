@@ -19,10 +19,10 @@ use tor_netdir::testprovider::TestNetDirProvider;
 use super::{accept, check_point};
 use crate::admission::client::{IntroductionError, count_error};
 use crate::intro_point::{Introduction, PointKeys};
-use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::service::tests::service;
+use crate::simulated_client::{introduce2, parse_introduce2};
 use crate::{Service, limits};
 
 /// Subcredentials of the live periods.

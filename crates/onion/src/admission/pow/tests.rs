@@ -30,8 +30,8 @@ use crate::descriptor::{Offer, build};
 use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::{POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::puzzle::{Puzzle, v1};
-use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::point::RendezvousPoint;
+use crate::simulated_client::{introduce2, parse_introduce2};
 use crate::{Service, ServiceSettings};
 
 /// The time of the tests, in seconds since the epoch.

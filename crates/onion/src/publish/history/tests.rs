@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use nix::time::{ClockId, clock_gettime};
 
-use super::{Digest, Published};
+use super::{DescriptorHistory, Digest};
 use crate::limits;
 
 /// A text in the form of a descriptor.
@@ -48,11 +48,11 @@ fn what_a_relay_adds_around_a_descriptor_makes_it_no_other() {
 #[test]
 fn a_restart_knows_what_was_published_and_so_does_a_process_that_goes_on() {
     let (_directory, path) = place();
-    let mut before = Published::load(&path);
-    let mut old = Published::load(&path);
+    let mut before = DescriptorHistory::load(&path);
+    let mut old = DescriptorHistory::load(&path);
     let (first, second, third) = (digest(1), digest(2), digest(3));
     before.record([first].into_iter(), 100);
-    let mut after = Published::load(&path);
+    let mut after = DescriptorHistory::load(&path);
     assert!(after.contains(&first) && !after.contains(&second));
     after.record([second].into_iter(), 101);
     assert!(!old.contains(&second));
@@ -60,7 +60,7 @@ fn a_restart_knows_what_was_published_and_so_does_a_process_that_goes_on() {
     assert!(old.contains(&first) && old.contains(&second));
     // The first process publishes again after the second: each appends to the file.
     old.record([third].into_iter(), 102);
-    let last = Published::load(&path);
+    let last = DescriptorHistory::load(&path);
     assert!([first, second, third].iter().all(|one| last.contains(one)));
 }
 
@@ -69,17 +69,17 @@ fn a_file_of_an_earlier_version_is_read_and_goes_on() {
     let (_directory, path) = place();
     let old = String::from(digest(1));
     std::fs::write(&path, format!("{{\"{old}\":100}}")).expect("the directory is writable");
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     assert!(published.contains(&digest(1)));
     published.record([digest(2)].into_iter(), 101);
-    let after = Published::load(&path);
+    let after = DescriptorHistory::load(&path);
     assert!(after.contains(&digest(1)) && after.contains(&digest(2)));
 }
 
 #[test]
 fn a_descriptor_is_forgotten_once_its_certificates_are_over() {
     let (_directory, path) = place();
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     published.record([digest(1)].into_iter(), 100);
     let later = 101 + limits::DESCRIPTOR_CERT_LIFETIME_SECONDS;
     published.record([digest(2)].into_iter(), later);
@@ -91,7 +91,7 @@ fn a_descriptor_is_forgotten_once_its_certificates_are_over() {
 #[test]
 fn rounds_at_the_highest_rate_are_all_known_for_as_long_as_they_may_be_shown() {
     let (_directory, path) = place();
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     let minutes = limits::DESCRIPTOR_CERT_LIFETIME_SECONDS / 60;
     let of_round = |minute: u64| (0..12).map(move |one| digest(minute * 12 + one));
     // Written at once, as a process leaves it after that time: this test does not measure 3,240
@@ -115,7 +115,7 @@ fn rounds_at_the_highest_rate_are_all_known_for_as_long_as_they_may_be_shown() {
     // One more minute, which only appends.
     let before = length(&path);
     published.record(of_round(minutes), minutes * 60);
-    let after = Published::load(&path);
+    let after = DescriptorHistory::load(&path);
     assert!((0..=minutes).all(|minute| of_round(minute).all(|one| after.contains(&one))));
     assert!(length(&path) - before < 1000, "it was appended");
 }
@@ -123,7 +123,7 @@ fn rounds_at_the_highest_rate_are_all_known_for_as_long_as_they_may_be_shown() {
 #[test]
 fn the_list_is_bounded_and_the_oldest_go_first() {
     let (_directory, path) = place();
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     published.record([digest(0)].into_iter(), 1);
     published.record((1..=limits::PUBLISHED_KEPT_MAX as u64).map(digest), 2);
     assert_eq!(published.known.len(), limits::PUBLISHED_KEPT_MAX);
@@ -133,7 +133,7 @@ fn the_list_is_bounded_and_the_oldest_go_first() {
 #[test]
 fn the_file_is_written_anew_once_it_has_twice_what_is_kept() {
     let (_directory, path) = place();
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     let each = limits::PUBLISHED_REWRITTEN_MIN as u64 / 4;
     let lifetime = limits::DESCRIPTOR_CERT_LIFETIME_SECONDS;
     let mut longest = 0;
@@ -146,14 +146,14 @@ fn the_file_is_written_anew_once_it_has_twice_what_is_kept() {
     // 46 bytes for each digest, and some for each line.
     let most = (limits::PUBLISHED_REWRITTEN_MIN * limits::PUBLISHED_FILE_GROWTH) as u64 * 48;
     assert!(longest <= most && length(&path) < longest, "{longest} of {most}");
-    let after = Published::load(&path);
+    let after = DescriptorHistory::load(&path);
     assert!((11 * each..12 * each).all(|one| after.contains(&digest(one))));
 }
 
 #[test]
 fn a_torn_line_costs_itself_and_no_other() {
     let (_directory, path) = place();
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     published.record([digest(1)].into_iter(), 100);
     let whole = length(&path);
     published.record([digest(2)].into_iter(), 101);
@@ -161,14 +161,14 @@ fn a_torn_line_costs_itself_and_no_other() {
     for torn in whole..all {
         let file = std::fs::OpenOptions::new().write(true).open(&path).expect("it is there");
         file.set_len(torn).expect("it is ours");
-        let mut after = Published::load(&path);
+        let mut after = DescriptorHistory::load(&path);
         assert!(after.contains(&digest(1)), "{torn}");
         after.record([digest(3)].into_iter(), 102);
-        let after = Published::load(&path);
+        let after = DescriptorHistory::load(&path);
         assert!(after.contains(&digest(1)) && after.contains(&digest(3)), "{torn}");
         // Begin again with a new file.
         std::fs::remove_file(&path).expect("it is there");
-        let mut published = Published::load(&path);
+        let mut published = DescriptorHistory::load(&path);
         published.record([digest(1)].into_iter(), 100);
         published.record([digest(2)].into_iter(), 101);
         assert_eq!(length(&path), all);
@@ -178,7 +178,7 @@ fn a_torn_line_costs_itself_and_no_other() {
 #[test]
 fn a_full_disk_loses_nothing_and_the_next_line_has_what_did_not_fit() {
     let (_directory, path) = place();
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     published.record([digest(1)].into_iter(), 1);
     // Nothing can be written, as on a full disk.
     let aside = path.with_extension("aside");
@@ -188,24 +188,24 @@ fn a_full_disk_loses_nothing_and_the_next_line_has_what_did_not_fit() {
     assert!(published.contains(&digest(2)), "it is known until the process ends");
     std::fs::rename(&aside, &path).expect("it is there");
     published.record([digest(3)].into_iter(), 3);
-    let after = Published::load(&path);
+    let after = DescriptorHistory::load(&path);
     assert!((1..=3).all(|one| after.contains(&digest(one))));
     // The same when the file would be rewritten.
     std::fs::create_dir(path.with_added_extension("new")).expect("a new directory");
     published.in_file = limits::PUBLISHED_KEPT_MAX * limits::PUBLISHED_FILE_GROWTH;
     published.record([digest(4)].into_iter(), 4);
-    let after = Published::load(&path);
+    let after = DescriptorHistory::load(&path);
     assert!((1..=3).all(|one| after.contains(&digest(one))) && !after.contains(&digest(4)));
     std::fs::remove_dir(path.with_added_extension("new")).expect("it is there");
     published.record([digest(5)].into_iter(), 5);
-    let after = Published::load(&path);
+    let after = DescriptorHistory::load(&path);
     assert!((1..=5).all(|one| after.contains(&digest(one))));
 }
 
 #[test]
 fn nothing_is_appended_through_a_link() {
     let (directory, path) = place();
-    let mut published = Published::load(&path);
+    let mut published = DescriptorHistory::load(&path);
     let other = directory.path().join("other");
     std::fs::write(&other, "kept").expect("the directory is ours");
     symlink(&other, &path).expect("a new link");

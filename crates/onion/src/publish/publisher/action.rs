@@ -6,7 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::announcement::Announcement;
 use super::probe_request::ProbeRequest;
 use super::queued_upload::QueuedUpload;
-use super::verification::{HsdirAnswer, Question};
+use super::verifier::{HsdirAnswer, Question};
 use crate::publish::hsdir::Held;
 
 /// Wraps the result of a download from an HSDir in an [`HsdirAnswer`], which identifies the

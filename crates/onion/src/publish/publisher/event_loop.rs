@@ -26,7 +26,7 @@ use super::now::Now;
 use super::probe_request::{ProbeRequest, ProbeResult};
 use super::queued_upload::QueuedUpload;
 use super::round::{DueUpload, UploadDone, UploadEnd};
-use super::verification::{HsdirAnswer, Question};
+use super::verifier::{HsdirAnswer, Question};
 use super::{Event, Publisher, SparePool};
 use crate::descriptor::period::ReadKeys;
 use crate::external::remote::point_probe::{Presence, probe};

@@ -22,7 +22,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::announcement::{Announcement, Announcing};
 use super::now::Now;
-use super::verification::Question;
+use super::verifier::Question;
 use crate::descriptor::hash_ring::RingPosition;
 use crate::descriptor::period::{Period, PeriodError, ReadKeys};
 use crate::descriptor::spread::Spread;

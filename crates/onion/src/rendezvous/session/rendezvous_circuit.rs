@@ -7,8 +7,6 @@
 //!
 //! See rend-spec-v3, sections 3.3 and 4.
 
-pub(super) mod client;
-
 use std::sync::Arc;
 
 use futures::StreamExt as _;
@@ -224,4 +222,14 @@ impl ArtiCircuit {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests {
+    #[test]
+    fn slow_start_is_that_of_c_tor_unless_the_consensus_has_another() {
+        let percent = |line: &str| {
+            let params =
+                super::NetParameters::from_map(&line.parse().expect("they are parameters"));
+            super::with_c_tor_slow_start(&params).cc_cwnd_inc_pct_ss.as_percent().get()
+        };
+        assert_eq!((percent("cc_alg=2"), percent("cc_cwnd_inc_pct_ss=75")), (100, 75));
+    }
+}

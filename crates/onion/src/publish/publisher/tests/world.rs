@@ -35,7 +35,7 @@ use crate::publish::publisher::now::Now;
 use crate::publish::publisher::probe_request::ProbeRequest;
 use crate::publish::publisher::queued_upload::QueuedUpload;
 use crate::publish::publisher::round::{DueUpload, UploadDone, UploadEnd};
-use crate::publish::publisher::verification::Question;
+use crate::publish::publisher::verifier::Question;
 use crate::publish::publisher::{Event, Publisher};
 use crate::publish::revision::Revisions;
 use crate::service::permit::Reason;

@@ -14,7 +14,7 @@ use super::action::PublisherAction;
 use super::network_view::NetworkView;
 use super::now::Now;
 use super::round::Round;
-use super::verification::{HsdirAnswer, Remedy};
+use super::verifier::{HsdirAnswer, Remedy};
 
 impl Publisher {
     /// Whether a check can begin: a descriptor was published, Tor's directory is available, and no

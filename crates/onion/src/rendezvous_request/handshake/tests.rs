@@ -6,9 +6,9 @@ use tor_cell::relaycell::msg::Introduce2;
 use tor_hscrypto::Subcredential;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
 
-use super::client::{client, forwarded_body, introduce2, parse_introduce2};
+use super::{ClientHandshake, HOP_KEY_BYTES};
 use crate::intro_point::PointKeys;
-use crate::rendezvous_request::handshake::{ClientHandshake, HOP_KEY_BYTES};
+use crate::simulated_client::{client, forwarded_body, introduce2, parse_introduce2};
 
 /// Decrypts one message.
 fn receive(
@@ -61,13 +61,4 @@ fn another_period_another_point_and_another_message_do_not_decrypt() {
     assert!(!decrypts(&point, &introduce2(&other, live, b"hello")));
     let message = parse_introduce2(&body).expect("it is well-formed");
     assert!(receive(&point, &[], &message).is_none());
-}
-
-#[test]
-fn slow_start_is_that_of_c_tor_unless_the_consensus_has_another() {
-    let percent = |line: &str| {
-        let params = super::NetParameters::from_map(&line.parse().expect("they are parameters"));
-        super::with_c_tor_slow_start(&params).cc_cwnd_inc_pct_ss.as_percent().get()
-    };
-    assert_eq!((percent("cc_alg=2"), percent("cc_cwnd_inc_pct_ss=75")), (100, 75));
 }

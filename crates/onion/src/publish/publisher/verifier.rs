@@ -34,7 +34,7 @@ use super::now::Now;
 use super::round::UploadId;
 use crate::descriptor::period::ReadKeys;
 use crate::limits;
-use crate::publish::history::Published;
+use crate::publish::history::DescriptorHistory;
 use crate::publish::hsdir::{Held, HeldDescriptor};
 use crate::status::{HeldState, HeldStatus, Position, Share, Verification};
 
@@ -318,7 +318,7 @@ impl Verifier {
         &mut self,
         answer: HsdirAnswer,
         instance_of: impl Fn(&IntroPointDesc) -> Option<usize>,
-        published: &Published,
+        published: &DescriptorHistory,
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Option<Remedy> {
@@ -467,7 +467,7 @@ fn classify(
     question: &Question,
     held: Held,
     instance_of: impl Fn(&IntroPointDesc) -> Option<usize>,
-    published: &Published,
+    published: &DescriptorHistory,
 ) -> HeldStatus {
     let mut found = HeldStatus {
         period: question.period,

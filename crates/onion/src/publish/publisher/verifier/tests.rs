@@ -16,7 +16,7 @@ use crate::descriptor::period::Period;
 use crate::descriptor::spread::{InstancePoints, SetLayout, spread};
 use crate::descriptor::tests::point;
 use crate::limits;
-use crate::publish::history::{Digest, Published};
+use crate::publish::history::{DescriptorHistory, Digest};
 use crate::publish::hsdir::{Held, HeldDescriptor};
 use crate::publish::publisher::now::Now;
 use crate::publish::publisher::round::{
@@ -52,7 +52,7 @@ struct Bench {
     /// Counters.
     revisions: Revisions,
     /// What was published.
-    published: Published,
+    published: DescriptorHistory,
     /// The last round of each period.
     rounds: Vec<Round>,
 }
@@ -68,7 +68,7 @@ impl Bench {
             periods.map(|one| one.expect("any key can be blinded")).collect();
         let path = directory.path().join("revisions-main.json");
         let mut revisions = Revisions::load(&path).expect("no file is an empty one");
-        let published = Published::load(&revisions.sibling_path("published"));
+        let published = DescriptorHistory::load(&revisions.sibling_path("published"));
         let rounds = build(&periods, &mut revisions, &netdir);
         let mut bench =
             Bench { _directory: directory, netdir, periods, revisions, published, rounds };

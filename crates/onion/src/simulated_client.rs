@@ -10,7 +10,7 @@ use crate::intro_point::PointKeys;
 
 /// Returns the handshake state of a client that found the introduction point `point` in a
 /// descriptor of the time period with this subcredential.
-pub(super) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorClientState {
+pub(crate) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorClientState {
     let key = point.ntor.public().clone();
     let service = HsNtorServiceInfo::new(key, point.session_id(), subcredential);
     HsNtorClientState::new(&mut rand::rng(), service)
@@ -18,7 +18,7 @@ pub(super) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorC
 
 /// Returns the body of the INTRODUCE2 that the point's relay forwards for this client. It equals
 /// the client's INTRODUCE1 (rend-spec-v3, section 3.2.1).
-pub(super) fn forwarded_body(
+pub(crate) fn forwarded_body(
     client: &HsNtorClientState,
     point: &PointKeys,
     plaintext: &[u8],

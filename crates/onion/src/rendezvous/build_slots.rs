@@ -22,7 +22,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::limits;
 
-pub(crate) struct Slots {
+pub(crate) struct BuildSlots {
     free: Arc<Semaphore>,
     /// The taken slots by number, so the oldest first.
     taken: Mutex<BTreeMap<u64, Arc<TakenSlot>>>,
@@ -41,8 +41,8 @@ struct TakenSlot {
 }
 
 /// A slot; dropping it makes it free.
-pub(crate) struct Slot {
-    slots: Arc<Slots>,
+pub(crate) struct BuildSlot {
+    slots: Arc<BuildSlots>,
     number: u64,
     taken: Arc<TakenSlot>,
     /// Makes the slot free when dropped.
@@ -51,13 +51,13 @@ pub(crate) struct Slot {
     _building: OpenGuard,
 }
 
-impl Drop for Slot {
+impl Drop for BuildSlot {
     fn drop(&mut self) {
         self.slots.lock().remove(&self.number);
     }
 }
 
-impl Slot {
+impl BuildSlot {
     /// Records that an attempt has failed or is late, so this slot is among the first to be given
     /// up.
     pub(crate) fn note_failed(&self) {
@@ -71,9 +71,9 @@ impl Slot {
     }
 }
 
-impl Slots {
-    pub(crate) fn new(count: usize, counters: &Arc<InstanceCounters>) -> Arc<Slots> {
-        Arc::new(Slots {
+impl BuildSlots {
+    pub(crate) fn new(count: usize, counters: &Arc<InstanceCounters>) -> Arc<BuildSlots> {
+        Arc::new(BuildSlots {
             free: Arc::new(Semaphore::new(count)),
             taken: Mutex::default(),
             attempt_failed: Notify::new(),
@@ -91,7 +91,7 @@ impl Slots {
 
     /// Takes a slot as soon as one is free. While all are taken, asks builds to give up theirs.
     /// Only one task at a time may call this.
-    pub(crate) async fn take(self: &Arc<Slots>) -> Slot {
+    pub(crate) async fn take(self: &Arc<BuildSlots>) -> BuildSlot {
         loop {
             let retry_after = match Arc::clone(&self.free).try_acquire_owned() {
                 Ok(permit) => return self.occupy(permit),
@@ -107,7 +107,7 @@ impl Slots {
         }
     }
 
-    fn occupy(self: &Arc<Slots>, permit: OwnedSemaphorePermit) -> Slot {
+    fn occupy(self: &Arc<BuildSlots>, permit: OwnedSemaphorePermit) -> BuildSlot {
         let taken = Arc::new(TakenSlot {
             since: runtime::time::cached_now(),
             has_failed: AtomicBool::new(false),
@@ -118,7 +118,7 @@ impl Slots {
         let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(number, Arc::clone(&taken));
         let _building = self.counters.building_rendezvous();
-        Slot { slots: Arc::clone(self), number, taken, _permit: permit, _building }
+        BuildSlot { slots: Arc::clone(self), number, taken, _permit: permit, _building }
     }
 
     /// Asks one build to give up its slot, if any qualifies (see the module documentation). Returns
@@ -157,21 +157,21 @@ mod tests {
     use rustbalance_types::clock;
     use rustbalance_types::counters::InstanceCounters;
 
-    use super::{Slot, Slots};
+    use super::{BuildSlot, BuildSlots};
     use crate::limits;
 
     /// All places taken, at the same time.
-    fn full(count: usize) -> (Arc<Slots>, Vec<Slot>, Arc<InstanceCounters>) {
+    fn full(count: usize) -> (Arc<BuildSlots>, Vec<BuildSlot>, Arc<InstanceCounters>) {
         let counters = Arc::new(InstanceCounters::default());
-        let slots = Slots::new(count, &counters);
+        let slots = BuildSlots::new(count, &counters);
         let taken = (0..count).map(|_| slots.take().now_or_never().expect("one is free"));
         let taken = taken.collect();
         (slots, taken, counters)
     }
 
     /// Which of them were told to give up.
-    fn told(taken: &[Slot]) -> Vec<usize> {
-        let told = |slot: &Slot| slot.given_up().now_or_never().is_some();
+    fn told(taken: &[BuildSlot]) -> Vec<usize> {
+        let told = |slot: &BuildSlot| slot.given_up().now_or_never().is_some();
         (0..).zip(taken).filter(|(_, slot)| told(slot)).map(|(number, _)| number).collect()
     }
 
