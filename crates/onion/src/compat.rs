@@ -71,9 +71,10 @@ impl Service {
 
     #[deprecated = "use `withhold` and `give_back` of `publish_right`"]
     pub fn set_handed_over(&self, handed_over: bool) {
-        match handed_over {
-            true => self.publish_right.withhold(Reason::HandedOver),
-            false => self.publish_right.give_back(Reason::HandedOver),
+        if handed_over {
+            self.publish_right.withhold(Reason::HandedOver);
+        } else {
+            self.publish_right.give_back(Reason::HandedOver);
         }
     }
 

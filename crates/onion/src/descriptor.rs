@@ -138,9 +138,10 @@ impl Descriptor {
 /// size limit of clients that run the vanguards add-on.
 fn size_max(points: usize, params: &NetParameters) -> usize {
     let hsdir_limit = usize::try_from(params.hsdir_max_desc_size.get()).unwrap_or(usize::MAX);
-    match points <= usize::from(limits::INTRO_POINTS_DEFAULT) {
-        true => hsdir_limit.min(limits::DESCRIPTOR_BYTES_GOOD_MAX),
-        false => hsdir_limit,
+    if points <= usize::from(limits::INTRO_POINTS_DEFAULT) {
+        hsdir_limit.min(limits::DESCRIPTOR_BYTES_GOOD_MAX)
+    } else {
+        hsdir_limit
     }
 }
 

@@ -29,8 +29,8 @@ mod local_instance;
 mod selection;
 
 use std::num::NonZeroU8;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Instant, SystemTime};
 
 use rustbalance_types::clock;
@@ -49,10 +49,10 @@ use self::external_instance::{ExternalConfig, ExternalInstance};
 pub use self::external_updates::OwnPoints;
 use self::holders::HolderLimit;
 pub use self::local_instance::LocalInstance;
-use self::selection::UnpublishedKeys;
 use crate::config::ServiceSettings;
 use crate::descriptor::spread::InstancePoints;
 use crate::descriptor::{Offer, relay_of, sendme_increment};
+use crate::intro_point::PointKeys;
 use crate::intro_point::store::PointStoreHandle;
 use crate::intro_point::wear::ReplacementSchedule;
 use crate::status::{Engine, ExternalState};
@@ -92,10 +92,12 @@ pub struct InstanceTable {
     /// generation of the service share those points. For that, this field of the new generation is
     /// overwritten once, before any core runs the new generation.
     pub(crate) point_store: Mutex<PointStoreHandle>,
-    /// The keys of points that are established, but were never published.
-    unpublished: UnpublishedKeys,
+    /// The keys of points that are established, but were never published. No client knows such a
+    /// point. So an INTRODUCE2 that arrives there comes from the point's relay, or from an attacker
+    /// who reads a node's memory.
+    unpublished: Mutex<Vec<Weak<PointKeys>>>,
     /// The points in the latest descriptors that HSDirs have accepted.
-    accepted: AcceptedPoints,
+    accepted: Mutex<AcceptedPoints>,
     /// The relays at which the service has had points today.
     relays: DailyRelays,
     /// Spaces out the early replacement of points that near their limit of introductions.
@@ -131,8 +133,8 @@ impl InstanceTable {
             point_up: Notify::new(),
             established_total: AtomicU64::new(0),
             point_store: Mutex::new(PointStoreHandle::new(settings.intro_points_per_instance)),
-            unpublished: UnpublishedKeys::default(),
-            accepted: AcceptedPoints::default(),
+            unpublished: Mutex::default(),
+            accepted: Mutex::default(),
             relays: DailyRelays::default(),
             wear: ReplacementSchedule::default(),
             swapped_at: Mutex::default(),
@@ -163,7 +165,8 @@ impl InstanceTable {
         let before = self.local_instances();
         let local = |entry: &Arc<InstanceEntry>| {
             let kept = before.iter().find(|local| Arc::ptr_eq(&local.entry, entry));
-            let role = Some(role).filter(|_| self.holder_limit.is_none());
+            // With a limit on the holders, a new instance has no role until it is chosen below.
+            let role = self.holder_limit.is_none().then_some(role);
             kept.cloned().unwrap_or_else(|| LocalInstance::new(entry, role))
         };
         let current: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
@@ -236,8 +239,7 @@ impl InstanceTable {
         if !may_have_changed {
             return;
         }
-        // Called to record the relays of the new points.
-        self.relays_today();
+        self.note_relays(clock::wall());
         if self.is_published(local) {
             self.points_changed.notify_one();
         }

@@ -15,7 +15,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rand::RngExt as _;
@@ -86,13 +86,12 @@ impl Flow {
         let bytes_total = self.bytes_total.load(Ordering::Relaxed);
         let since = self.quiet_since_ms.load(Ordering::Relaxed);
         let is_unchanged = since != 0 && self.polled_bytes.load(Ordering::Relaxed) == bytes_total;
-        let quiet_ms = match is_unchanged {
-            true => now_ms.saturating_sub(since),
-            false => {
-                self.polled_bytes.store(bytes_total, Ordering::Relaxed);
-                self.quiet_since_ms.store(now_ms, Ordering::Relaxed);
-                0
-            }
+        let quiet_ms = if is_unchanged {
+            now_ms.saturating_sub(since)
+        } else {
+            self.polled_bytes.store(bytes_total, Ordering::Relaxed);
+            self.quiet_since_ms.store(now_ms, Ordering::Relaxed);
+            0
         };
         let flags = [&self.is_outward_blocked, &self.is_inward_blocked];
         let blocked = flags.iter().filter(|flag| flag.load(Ordering::Relaxed)).count() as u64;
@@ -253,49 +252,63 @@ impl OpenCircuit {
         total
     }
 
-    /// Returns the circuit's rank, its order within that rank, and the queued bytes of its streams;
-    /// `None` if the circuit may not close now.
-    fn eviction_rank(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
+    /// Returns the circuit as a candidate for eviction; `None` if it may not close now.
+    /// `circuit_bytes` is the memory of a circuit without a stream.
+    fn into_candidate(
+        self: Arc<Self>,
+        now_ms: u64,
+        shortage: Shortage,
+        circuit_bytes: u64,
+    ) -> Option<Candidate> {
+        if self.is_closing.load(Ordering::Relaxed) {
+            return None;
+        }
         let is_scarce = shortage >= Shortage::Scarce;
-        let last_used_ms = self.last_used_ms.load(Ordering::Relaxed);
+        let was_used = self.last_used_ms.load(Ordering::Relaxed) != 0;
         if self.streams() > 0 || self.delivering_since_ms().is_some() {
             let StreamActivity { queued_bytes, stuck_bytes, quiet_ms } = self.poll(now_ms);
             // A stream that still waits for a backend has no `Flow`, so the poll misses it. The
             // beginning or end of any stream therefore counts as activity too.
             let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
-            return match () {
-                () if is_scarce && stuck_bytes > 0 => {
-                    Some((EvictionRank::Stuck, stuck_bytes, queued_bytes))
-                }
+            let (rank, order) = if is_scarce && stuck_bytes > 0 {
+                (EvictionRank::Stuck, stuck_bytes)
+            } else if is_scarce && quiet_ms >= self.idle_ms_max {
                 // A stream that transfers nothing must not keep a circuit open for ever.
-                () if is_scarce && quiet_ms >= self.idle_ms_max => {
-                    Some((EvictionRank::Quiet, quiet_ms, queued_bytes))
-                }
-                () if shortage < Shortage::Full => None,
-                () if quiet_ms >= limits::STREAM_STUCK_MS => {
-                    Some((EvictionRank::Quiet, quiet_ms, queued_bytes))
-                }
-                () => Some((EvictionRank::Moving, queued_bytes, queued_bytes)),
+                (EvictionRank::Quiet, quiet_ms)
+            } else if shortage < Shortage::Full {
+                return None;
+            } else if quiet_ms >= limits::STREAM_STUCK_MS {
+                (EvictionRank::Quiet, quiet_ms)
+            } else {
+                (EvictionRank::Moving, queued_bytes)
             };
+            let order = Reverse(order);
+            let bytes = circuit_bytes + queued_bytes;
+            return Some(Candidate { rank, order, overdue: false, bytes, circuit: self });
         }
         let idle_ms = self.idle_ms(now_ms);
-        let queued_bytes = 0;
-        let idle_ms_max = match shortage {
+        let spared_ms = match shortage {
             Shortage::Short => self.idle_ms_max,
             Shortage::Scarce => limits::CIRCUIT_ENDED_MS,
             Shortage::Full => 0,
         };
-        match last_used_ms {
-            0 if idle_ms >= limits::CIRCUIT_UNUSED_MS => {
-                Some((EvictionRank::Unused, idle_ms, queued_bytes))
-            }
-            0 if is_scarce && idle_ms >= limits::CIRCUIT_UNUSED_MS_MIN => {
-                Some((EvictionRank::Young, idle_ms, queued_bytes))
-            }
-            0 => None,
-            _ if idle_ms >= idle_ms_max => Some((EvictionRank::Idle, idle_ms, queued_bytes)),
-            _ => None,
-        }
+        let rank = if was_used && idle_ms >= spared_ms {
+            EvictionRank::Idle
+        } else if !was_used && idle_ms >= limits::CIRCUIT_UNUSED_MS {
+            EvictionRank::Unused
+        } else if !was_used && is_scarce && idle_ms >= limits::CIRCUIT_UNUSED_MS_MIN {
+            EvictionRank::Young
+        } else {
+            return None;
+        };
+        let overdue = idle_ms >= self.idle_ms_max;
+        Some(Candidate {
+            rank,
+            order: Reverse(idle_ms),
+            overdue,
+            bytes: circuit_bytes,
+            circuit: self,
+        })
     }
 
     fn idle_ms(&self, now_ms: u64) -> u64 {
@@ -342,21 +355,17 @@ pub(crate) struct ListedCircuit<'a> {
 
 impl Drop for ListedCircuit<'_> {
     fn drop(&mut self) {
-        self.list.lock().remove(&self.serial);
+        self.list.by_serial.lock().remove(&self.serial);
     }
 }
 
 impl OpenCircuits {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<OpenCircuit>>> {
-        self.by_serial.lock()
-    }
-
     /// Asks a circuit to close if it has one stream, and no cells of earlier streams under way.
     pub(crate) fn close_if_last_stream(&self, serial: u32) {
         let is_unused = |circuit: &&Arc<OpenCircuit>| {
             circuit.streams() <= 1 && circuit.delivering_since_ms().is_none()
         };
-        if let Some(circuit) = self.lock().get(&serial).filter(is_unused) {
+        if let Some(circuit) = self.by_serial.lock().get(&serial).filter(is_unused) {
             circuit.request_close();
         }
     }
@@ -384,10 +393,7 @@ impl OpenCircuits {
 
     /// Returns the memory that one circuit takes without a stream.
     pub(crate) fn circuit_bytes(&self) -> u64 {
-        match self.are_native() {
-            true => limits::NATIVE_CIRCUIT_BYTES,
-            false => limits::CIRCUIT_BYTES,
-        }
+        if self.are_native() { limits::NATIVE_CIRCUIT_BYTES } else { limits::CIRCUIT_BYTES }
     }
 
     /// Adds a circuit that opened at `opened_ms`. `stream_permits` has `streams_max` permits, of
@@ -412,7 +418,7 @@ impl OpenCircuits {
             is_closing: AtomicBool::new(false),
             close: Notify::new(),
         });
-        self.lock().insert(serial, Arc::clone(&circuit));
+        self.by_serial.lock().insert(serial, Arc::clone(&circuit));
         // Check the flag after the insertion: `end` sets it before it closes the listed circuits,
         // so either `end` or this check closes the new circuit.
         if self.has_ended.load(Ordering::SeqCst) {
@@ -422,7 +428,7 @@ impl OpenCircuits {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.lock().len()
+        self.by_serial.lock().len()
     }
 
     /// Counts a stream until the returned value is dropped.
@@ -439,7 +445,7 @@ impl OpenCircuits {
     /// of an ended stream.
     pub(crate) fn is_delivering(&self, ago: Duration) -> bool {
         let ended_ms = now_ms().saturating_sub(ago.as_millis() as u64);
-        let circuits = self.lock();
+        let circuits = self.by_serial.lock();
         circuits
             .values()
             .filter_map(|circuit| circuit.delivering_since_ms())
@@ -447,17 +453,17 @@ impl OpenCircuits {
     }
 
     pub(crate) fn has(&self, serial: u32) -> bool {
-        self.lock().contains_key(&serial)
+        self.by_serial.lock().contains_key(&serial)
     }
 
     /// Close the circuit with this serial; `false` when there is none.
     pub(crate) fn close(&self, serial: u32) -> bool {
-        let circuit = self.lock().get(&serial).cloned();
+        let circuit = self.by_serial.lock().get(&serial).cloned();
         circuit.map(|circuit| circuit.request_close()).is_some()
     }
 
     pub(crate) fn close_all(&self) {
-        for circuit in self.lock().values() {
+        for circuit in self.by_serial.lock().values() {
             circuit.request_close();
         }
     }
@@ -470,18 +476,12 @@ impl OpenCircuits {
 
     /// Returns the circuits that may be closed at this level of `shortage`, unsorted.
     pub(crate) fn candidates(&self, now_ms: u64, shortage: Shortage) -> Vec<Candidate> {
-        let circuits: Vec<_> = self.lock().values().cloned().collect();
-        let candidate = |circuit: Arc<OpenCircuit>| {
-            if circuit.is_closing.load(Ordering::Relaxed) {
-                return None;
-            }
-            let (rank, order, bytes) = circuit.eviction_rank(now_ms, shortage)?;
-            let bytes = self.circuit_bytes() + bytes;
-            let has_no_stream = rank <= EvictionRank::Young;
-            let overdue = has_no_stream && circuit.idle_ms(now_ms) >= circuit.idle_ms_max;
-            Some(Candidate { rank, order: Reverse(order), overdue, bytes, circuit })
-        };
-        circuits.into_iter().filter_map(candidate).collect()
+        let circuits: Vec<_> = self.by_serial.lock().values().cloned().collect();
+        let bytes = self.circuit_bytes();
+        circuits
+            .into_iter()
+            .filter_map(|circuit| circuit.into_candidate(now_ms, shortage, bytes))
+            .collect()
     }
 }
 

@@ -137,9 +137,11 @@ async fn connect_in_time(
         runtime::timeout(deadline, connect(&context, &pool, request, &slot, &build_times)).await;
     drop(slot);
     let built = built.unwrap_or(Err(RendezvousError::Timeout));
-    let built = built.and_then(|session| match context.dispatcher.is_disconnected(received) {
-        true => Err(RendezvousError::Disconnected),
-        false => Ok(session),
+    let built = built.and_then(|session| {
+        if context.dispatcher.is_disconnected(received) {
+            return Err(RendezvousError::Disconnected);
+        }
+        Ok(session)
     });
     let session = built.inspect_err(|error| note_failed(&context, cookie, error)).ok()?;
     context.local.counters.note_rendezvous();

@@ -26,7 +26,7 @@
 //! process never reuses a serial number.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
@@ -116,7 +116,7 @@ impl Instances {
         overload: Arc<Overload>,
         holders_max: Option<u16>,
     ) -> Arc<Service> {
-        let mut tables = self.lock();
+        let mut tables = self.tables.lock();
         tables.retain(|table| table.strong_count() > 0);
         let first_external = usize::from(self.first_external);
         let table = Arc::new(InstanceTable::new(&settings, first_external, externals, holders_max));
@@ -130,7 +130,7 @@ impl Instances {
     /// # Errors
     /// When there is no such core, or when there are too many instances; nothing has changed then.
     pub fn add(&self, core: u16) -> Result<u16, InstancesError> {
-        let tables = self.lock();
+        let tables = self.tables.lock();
         if core >= self.cores {
             return Err(InstancesError::NoCore(core));
         }
@@ -149,7 +149,7 @@ impl Instances {
     /// # Errors
     /// When no instance has this number.
     pub fn drain(&self, number: u16) -> Result<(), InstancesError> {
-        let tables = self.lock();
+        let tables = self.tables.lock();
         let entry = self.find(number)?;
         entry.advance_to(Stage::Drains);
         let is_published = |table: &Arc<InstanceTable>| {
@@ -164,7 +164,8 @@ impl Instances {
     /// after the last [drain](Self::drain), so that it chooses no instance that is about to drain.
     #[doc(hidden)]
     pub fn replace_holders(&self) {
-        live_tables(&self.lock()).for_each(|table| table.choose_holders(self.initial_role()));
+        live_tables(&self.tables.lock())
+            .for_each(|table| table.choose_holders(self.initial_role()));
     }
 
     /// Make a draining instance close its points. Call it once no descriptor lists them.
@@ -172,7 +173,7 @@ impl Instances {
     /// # Errors
     /// When no instance has this number.
     pub fn leave(&self, number: u16) -> Result<(), InstancesError> {
-        let tables = self.lock();
+        let tables = self.tables.lock();
         let entry = self.find(number)?;
         entry.advance_to(Stage::Leaves);
         let locals = live_tables(&tables).filter_map(|table| table.local_instance_of(&entry));
@@ -186,17 +187,13 @@ impl Instances {
     /// # Errors
     /// When no instance has this number.
     pub fn remove(&self, number: u16) -> Result<(), InstancesError> {
-        let tables = self.lock();
+        let tables = self.tables.lock();
         let gone = self.find(number)?;
         gone.advance_to(Stage::Gone);
         let mut entries = self.all();
         entries.retain(|entry| !Arc::ptr_eq(entry, &gone));
         self.replace_list(&tables, entries);
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<InstanceTable>>> {
-        self.tables.lock()
     }
 
     fn find(&self, number: u16) -> Result<Arc<InstanceEntry>, InstancesError> {

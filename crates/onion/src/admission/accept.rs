@@ -62,22 +62,19 @@ pub(crate) async fn run(
         check_point(point, pool.directory().as_ref(), pool.allows_local_addrs())
     };
     // `from` is the number of the instance whose point received the message.
-    let accept = |from: usize, counters: &InstanceCounters, batch: &[Introduction]| {
+    let accept_batch = |from: usize, counters: &InstanceCounters, batch: &[Introduction]| {
         if !local.drops_introductions.load(Ordering::Relaxed) {
             let outcomes = accept(acceptor, from, &point_check, batch, clock::now());
-            outcomes
-                .iter()
-                .filter_map(|outcome| outcome.as_ref().err())
-                .for_each(|error| count_error(error, counters));
+            for error in outcomes.into_iter().filter_map(Result::err) {
+                count_error(&error, counters);
+            }
         }
     };
-    let decrypting = backlogs.accept_all(local.number(), introductions, accept);
+    let decrypting = backlogs.accept_all(local.number(), introductions, accept_batch);
     let Some(pow) = acceptor.pow else { return decrypting.await };
     // How many more clients could soon get a circuit under the guards' rate limit.
-    let circuits_allowed = || match acceptor.dispatcher.is_single_onion {
-        true => usize::MAX,
-        false => pool.client_turns_free(),
-    };
+    let circuits_allowed =
+        || if acceptor.dispatcher.is_single_onion { usize::MAX } else { pool.client_turns_free() };
     tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &point_check, circuits_allowed));
 }
 
@@ -91,18 +88,23 @@ pub(crate) fn accept(
     batch: &[Introduction],
     now: Instant,
 ) -> Vec<Result<(), IntroductionError>> {
-    let screened = Vec::from_iter(batch.iter().map(|one| catch_panic(|| screen(acceptor, one))));
-    let passed = batch.iter().zip(&screened).filter(|(_, mac)| mac.is_ok());
-    let messages = Vec::from_iter(passed.map(|(one, _)| (&*one.keys, &one.message)));
+    // First the cheap checks. A message that passes them yields its MAC.
+    let macs: Vec<_> =
+        batch.iter().map(|introduction| catch_panic(|| screen(acceptor, introduction))).collect();
+    // Then the messages that have passed are decrypted together.
+    let passed = batch.iter().zip(&macs).filter(|(_, mac)| mac.is_ok());
+    let messages: Vec<_> =
+        passed.map(|(introduction, _)| (&*introduction.keys, &introduction.message)).collect();
     let decrypt = || Ok(ClientHandshake::receive_all(&acceptor.subcredentials.get(), &messages));
     let mut decrypted = catch_panic(decrypt).map(Vec::into_iter);
+    // Last, each of them takes its result from `decrypted`, and is admitted alone.
     let finish = |(introduction, mac): (&Introduction, Result<MessageMac, _>)| {
         let mac = mac?;
-        let client = decrypted.as_mut().map_err(|error| *error)?.next().flatten();
-        let client = client.ok_or(IntroductionError::Invalid)?;
+        let decrypted = decrypted.as_mut().map_err(|error| *error)?;
+        let client = decrypted.next().flatten().ok_or(IntroductionError::Invalid)?;
         catch_panic(|| admit(acceptor, instance, point_check, (introduction, mac), client, now))
     };
-    batch.iter().zip(screened).map(finish).collect()
+    batch.iter().zip(macs).map(finish).collect()
 }
 
 /// Makes the checks that need no decryption, and returns the message's MAC.

@@ -67,16 +67,6 @@ pub(crate) struct DecryptedClient {
     pub(super) mac: MessageMac,
 }
 
-/// Call `accept`, which handles one introduction, and count its error or panic.
-pub(crate) fn count_failure(
-    counters: &InstanceCounters,
-    accept: impl FnOnce() -> Result<(), IntroductionError>,
-) {
-    if let Err(error) = catch_panic(accept) {
-        count_error(&error, counters);
-    }
-}
-
 /// Calls `accept`, and turns its panic into an error.
 pub(super) fn catch_panic<T>(
     accept: impl FnOnce() -> Result<T, IntroductionError>,

@@ -31,9 +31,9 @@ mod seeds;
 mod stored_effort;
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_runtime as runtime;
@@ -46,7 +46,7 @@ pub(crate) use self::control::PowControl;
 use self::nonces::NonceKey;
 use self::queue::{Priority, SharedEffortQueue};
 use self::seeds::LiveSeed;
-use super::client::{DecryptedClient, IntroductionError, PointCheck, count_failure};
+use super::client::{DecryptedClient, IntroductionError, PointCheck, catch_panic, count_error};
 use crate::config::PowSettings;
 use crate::instance_table::LocalInstance;
 use crate::limits::{
@@ -210,14 +210,17 @@ impl PowDefence {
         clients_max: usize,
         now: Instant,
     ) -> Option<Instant> {
-        for _ in (0..clients_max.min(POW_QUEUE_TURNS_MAX)).take_while(|_| has_capacity(dispatcher))
-        {
+        for _ in 0..clients_max.min(POW_QUEUE_TURNS_MAX) {
+            if !has_capacity(dispatcher) {
+                break;
+            }
             let Some((queued, priority)) = self.queue.with(|queue| queue.pop(now)) else { break };
             let local = dispatcher.table.local_instance(queued.client.instance);
             let counters = local.map(|local| Arc::clone(&local.counters)).unwrap_or_default();
-            count_failure(&counters, || {
-                self.begin_rendezvous(dispatcher, point_check, queued, priority, now)
-            });
+            let begin = || self.begin_rendezvous(dispatcher, point_check, queued, priority, now);
+            if let Err(error) = catch_panic(begin) {
+                count_error(&error, &counters);
+            }
         }
         let soonest = now + Duration::from_millis(POW_RETRY_MS);
         self.queue.with(|queue| queue.next_turn(now)).map(|turn| turn.max(soonest))
@@ -227,7 +230,7 @@ impl PowDefence {
     /// points may still be open.
     pub fn is_renewing_points(&self, now: Instant) -> bool {
         let closing = Duration::from_secs(POW_RENEWAL_CLOSING_SECONDS);
-        self.renewal_seen_at().is_some_and(|at| now < at + closing)
+        self.renewal_seen_at.lock().is_some_and(|at| now < at + closing)
     }
 
     /// Switches between the configured queue rate and a rate that adapts to completed rendezvous.
@@ -300,7 +303,7 @@ impl PowDefence {
             return Err(IntroductionError::WrongSolution);
         }
         let effort = proof.effort().min(POW_EFFORT_MAX);
-        if !seed.nonces().spend(NonceKey::new(seed.mask.bytes(proof.nonce()), effort)) {
+        if !seed.nonces.lock().spend(NonceKey::new(seed.mask.bytes(proof.nonce()), effort)) {
             self.replayed_total.fetch_add(1, Relaxed);
             return Err(IntroductionError::Replay);
         }
@@ -331,10 +334,6 @@ impl PowDefence {
         }
         Ok(())
     }
-
-    fn renewal_seen_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.renewal_seen_at.lock()
-    }
 }
 
 /// Whether a core could soon begin one more rendezvous, or the client could be referred to another
@@ -343,7 +342,8 @@ fn has_capacity(dispatcher: &Dispatcher) -> bool {
     let is_free = |local: &Arc<LocalInstance>| {
         local.has_room() && local.rendezvous_waiting() < POW_CORE_QUEUE_MAX
     };
-    let (locals, referrals) = (dispatcher.table.local_instances(), &dispatcher.referrals);
+    let locals = dispatcher.table.local_instances();
+    let referrals = &dispatcher.referrals;
     let would_refer = referrals.is_open() && !locals.iter().any(|local| local.has_room());
     referrals.waiting() < POW_CORE_QUEUE_MAX && (would_refer || locals.iter().any(is_free))
 }

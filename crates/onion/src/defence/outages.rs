@@ -60,7 +60,8 @@ impl Outages {
         let previous = std::mem::replace(&mut self.previous, counts);
         let mut found = Vec::new();
         if counts.has_link {
-            (self.had_link, self.no_link) = (true, Outage::default());
+            self.had_link = true;
+            self.no_link = Outage::default();
         } else if self.had_link && self.no_link.should_report(now, settings.no_link) {
             found.push(DefenceFinding::NoLink);
         }
@@ -68,7 +69,8 @@ impl Outages {
         let has_paused =
             self.last_failure_at.is_some_and(|at| now > at + settings.circuits_failing / 2);
         if counts.built_total != previous.built_total || has_paused {
-            (self.circuits_failing, self.last_failure_at) = (Outage::default(), None);
+            self.circuits_failing = Outage::default();
+            self.last_failure_at = None;
         }
         if counts.built_total == previous.built_total && counts.failed_total > previous.failed_total
         {

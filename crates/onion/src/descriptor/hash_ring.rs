@@ -65,10 +65,7 @@ fn neighbour(
     let now = valid_after.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
     let run_began =
         SystemTime::UNIX_EPOCH + Duration::from_secs(now - now.checked_rem(run_seconds)?);
-    match current.range().ok()?.contains(&run_began) {
-        true => current.next(),
-        false => current.prev(),
-    }
+    if current.range().ok()?.contains(&run_began) { current.next() } else { current.prev() }
 }
 
 impl HashRing {
@@ -185,7 +182,8 @@ impl RingPosition {
 fn relays_by_index(netdir: &Arc<NetDir>, key: RingKey) -> SortedHsDirs {
     RING_CACHE.with_borrow_mut(|(cached_netdir, rings)| {
         if cached_netdir.as_ptr() != Arc::as_ptr(netdir) {
-            (*cached_netdir, *rings) = (Arc::downgrade(netdir), Vec::new());
+            *cached_netdir = Arc::downgrade(netdir);
+            rings.clear();
         }
         if let Some((_, relays)) = rings.iter().find(|(cached_key, _)| *cached_key == key) {
             return Arc::clone(relays);

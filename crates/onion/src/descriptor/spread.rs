@@ -78,9 +78,10 @@ impl<T> Spread<T> {
         // This HSDir is a spare. On a ring of few relays the HSDirs of two replicas can overlap,
         // and clients then ask the first replica's spare instead of the second replica's last
         // HSDir. So that spare gets a copy of the second replica's last set.
-        match replica + 1 < replicas {
-            true if position == self.sets_per_replica => (replica + 2) * self.sets_per_replica - 1,
-            _ => (replica % replicas) * self.sets_per_replica + position % self.sets_per_replica,
+        if replica + 1 < replicas && position == self.sets_per_replica {
+            (replica + 2) * self.sets_per_replica - 1
+        } else {
+            (replica % replicas) * self.sets_per_replica + position % self.sets_per_replica
         }
     }
 }
@@ -192,13 +193,11 @@ impl<'relay, T: Clone> Replica<'relay, T> {
                 if contributor.credit < share_max {
                     contributor.credit += i64::from(contributor.owner.share.max(1));
                 }
-                match contributor.credit >= share_max {
-                    true => {
-                        contributor.credit -= share_max;
-                        replica.place_next(contributor)
-                    }
-                    false => true,
+                if contributor.credit < share_max {
+                    return true;
                 }
+                contributor.credit -= share_max;
+                replica.place_next(contributor)
             });
         }
         replica

@@ -14,12 +14,11 @@ use rustbalance_tor::TorStack;
 use rustbalance_types::clock;
 use rustbalance_vault::OnionAddress;
 use tor_checkable::Timebound as _;
-use tor_hscrypto::Subcredential;
-use tor_hscrypto::pk::{HsBlindId, HsIdKey};
 use tor_hscrypto::time::TimePeriod;
 use tor_netdir::{NetDir, Timeliness};
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
+use super::foreign::ForeignKeys;
 use crate::descriptor::offered_congestion_control;
 use crate::limits;
 
@@ -46,19 +45,12 @@ pub struct ManagedPoints {
     pub congestion_control: Option<NonZeroU8>,
 }
 
-/// The public keys of a daemon's own onion address for one time period.
-#[derive(Clone)]
-struct InstanceKeys {
-    address: OnionAddress,
-    blinded: HsBlindId,
-    subcredential: Subcredential,
-}
-
 /// Reads the descriptors of one daemon.
 #[derive(Default)]
 pub struct ManagedReader {
-    /// The keys that decrypted the last descriptor; they usually decrypt the next descriptor too.
-    last_keys: Option<InstanceKeys>,
+    /// The daemon's address, and the keys that decrypted its last descriptor. They usually decrypt
+    /// the next descriptor too.
+    last_keys: Option<(OnionAddress, ForeignKeys)>,
 }
 
 impl ManagedReader {
@@ -90,16 +82,18 @@ impl ManagedReader {
         periods: &[TimePeriod],
         now: SystemTime,
     ) -> Result<ManagedPoints, ManagedError> {
-        let last_keys = self.last_keys.as_ref().filter(|keys| keys.address == address);
-        if let Some(Ok(points)) = last_keys.map(|keys| keys.read(text, now)) {
+        if let Some((last_address, keys)) = &self.last_keys
+            && *last_address == address
+            && let Ok(points) = read_points(keys, text, now)
+        {
             return Ok(points);
         }
         let mut error = ManagedError::Address;
         for period in periods {
-            let keys = InstanceKeys::derive(address, *period)?;
-            match keys.read(text, now) {
+            let keys = ForeignKeys::derive(address, *period).map_err(|_| ManagedError::Address)?;
+            match read_points(&keys, text, now) {
                 Ok(points) => {
-                    self.last_keys = Some(keys);
+                    self.last_keys = Some((address, keys));
                     return Ok(points);
                 }
                 Err(reason) => error = reason,
@@ -109,25 +103,20 @@ impl ManagedReader {
     }
 }
 
-impl InstanceKeys {
-    fn derive(address: OnionAddress, period: TimePeriod) -> Result<InstanceKeys, ManagedError> {
-        let key = HsIdKey::try_from(address.hs_id()).map_err(|_| ManagedError::Address)?;
-        let blinded = key.compute_blinded_key(period).map_err(|_| ManagedError::Address)?;
-        let (blinded, subcredential) = (blinded.0.id(), blinded.1);
-        Ok(InstanceKeys { address, blinded, subcredential })
-    }
-
-    fn read(&self, text: &str, now: SystemTime) -> Result<ManagedPoints, ManagedError> {
-        let descriptor =
-            HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, None)
-                .map_err(|error| ManagedError::Descriptor(error.to_string()))?
-                .if_valid_at(&now)
-                .map_err(|error| ManagedError::Descriptor(error.to_string()))?;
-        let mut points = descriptor.intro_points().to_vec();
-        points.truncate(usize::from(limits::INTRO_POINTS_MAX));
-        let congestion_control = offered_congestion_control(&descriptor);
-        Ok(ManagedPoints { points, congestion_control })
-    }
+/// Verifies and decrypts the descriptor in `text`, and returns its contents.
+fn read_points(
+    keys: &ForeignKeys,
+    text: &str,
+    now: SystemTime,
+) -> Result<ManagedPoints, ManagedError> {
+    let descriptor = HsDesc::parse_decrypt_validate(text, &keys.blinded, &keys.subcredential, None)
+        .map_err(|error| ManagedError::Descriptor(error.to_string()))?
+        .if_valid_at(&now)
+        .map_err(|error| ManagedError::Descriptor(error.to_string()))?;
+    let mut points = descriptor.intro_points().to_vec();
+    points.truncate(usize::from(limits::INTRO_POINTS_MAX));
+    let congestion_control = offered_congestion_control(&descriptor);
+    Ok(ManagedPoints { points, congestion_control })
 }
 
 /// The live periods and their neighbours.

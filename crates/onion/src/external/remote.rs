@@ -33,8 +33,7 @@ use rustbalance_types::clock;
 use rustbalance_vault::KeyError;
 use rustbalance_vault::client_keys::read_private;
 use tokio::sync::Semaphore;
-use tor_linkspec::OwnedCircTarget;
-use tor_netdir::{NetDir, Timeliness};
+use tor_netdir::Timeliness;
 
 use self::timing::{Timing, jittered};
 use self::view::RemoteView;
@@ -124,9 +123,10 @@ impl Remote {
             }
             self.report(&view, timing.failures());
             let until_fetch = fetch_at.saturating_duration_since(clock::now());
-            let pause = match view.has_descriptor() && self.config.probe {
-                true => until_fetch.min(jittered(timing.probe_interval())),
-                false => until_fetch,
+            let pause = if view.has_descriptor() && self.config.probe {
+                until_fetch.min(jittered(timing.probe_interval()))
+            } else {
+                until_fetch
             };
             runtime::sleep(pause).await;
         }
@@ -158,7 +158,8 @@ impl Remote {
         let directory = self.pool.directory();
         let netdir = directory.netdir(Timeliness::Timely).map_err(|_| FetchError::NoDirectory)?;
         let keys = ForeignKeys::derive(self.config.address, netdir.hs_time_period())?;
-        let hsdirs = hsdirs(&netdir, &keys)?;
+        let mut hsdirs = asked_hsdirs(&netdir, keys.blinded).ok_or(FetchError::NoHsDirs)?;
+        hsdirs.shuffle(&mut rand::rng());
         let known_revision = view.revision_in(keys.period.interval_num());
         let client_key =
             self.config.client_key.as_deref().map(read_private).transpose().map_err(Box::new)?;
@@ -166,23 +167,22 @@ impl Remote {
         let bytes_max = self.service.settings.defence.hsdir_bytes_max;
         let mut failure = FetchError::NoHsDirs;
         for hsdir in hsdirs.into_iter().take(limits::REMOTE_HSDIRS_TRIED_MAX) {
-            let text = match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
-                Ok(Some(text)) => text,
-                Ok(None) => {
-                    failure = error_to_report(failure, FetchError::NotFound);
-                    continue;
+            let error = match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
+                Ok(Some(text)) => {
+                    let secret = client_key.as_deref().copied();
+                    match keys.read_as(secret, &text, &netdir, clock::wall()) {
+                        Ok(found) if known_revision > Some(found.revision) => FetchError::Stale,
+                        Ok(found) => return Ok((keys.period.interval_num(), found)),
+                        Err(error) => FetchError::Foreign(error),
+                    }
                 }
-                Err(error) => {
-                    failure = error_to_report(failure, FetchError::Hsdir(Box::new(error)));
-                    continue;
-                }
+                Ok(None) => FetchError::NotFound,
+                Err(error) => FetchError::Hsdir(Box::new(error)),
             };
-            match keys.read_as(client_key.as_deref().copied(), &text, &netdir, clock::wall()) {
-                Ok(found) if known_revision.is_some_and(|known| known > found.revision) => {
-                    failure = FetchError::Stale;
-                }
-                Ok(found) => return Ok((keys.period.interval_num(), found)),
-                Err(error) => failure = error_to_report(failure, error.into()),
+            // Report the last error, but keep `Stale`: it shows that a descriptor exists, and so
+            // does not count as a failed fetch.
+            if !matches!(failure, FetchError::Stale) {
+                failure = error;
             }
         }
         Err(failure)
@@ -211,29 +211,13 @@ impl Remote {
                         "the remote instance leaves the descriptor: {reason}"
                     );
                 }
-                let state = match view.has_descriptor() || failures >= limits::REMOTE_FAILURES_MAX {
-                    true => ExternalState::Failed,
-                    false => ExternalState::Starting,
+                let state = if view.has_descriptor() || failures >= limits::REMOTE_FAILURES_MAX {
+                    ExternalState::Failed
+                } else {
+                    ExternalState::Starting
                 };
                 self.service.set_external_state(&self.external, state, Some(reason.to_owned()));
             }
         }
-    }
-}
-
-/// The HSDirs that clients fetch from, in random order.
-fn hsdirs(netdir: &Arc<NetDir>, keys: &ForeignKeys) -> Result<Vec<OwnedCircTarget>, FetchError> {
-    let mut hsdirs = asked_hsdirs(netdir, keys.blinded).ok_or(FetchError::NoHsDirs)?;
-    hsdirs.shuffle(&mut rand::rng());
-    Ok(hsdirs)
-}
-
-/// Chooses between the errors of two HSDirs: returns `later`, unless `earlier` is
-/// [`FetchError::Stale`]. `Stale` wins because it shows that a descriptor exists, and so does not
-/// count as a failed fetch.
-fn error_to_report(earlier: FetchError, later: FetchError) -> FetchError {
-    match earlier {
-        FetchError::Stale => earlier,
-        _ => later,
     }
 }

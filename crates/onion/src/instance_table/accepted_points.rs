@@ -4,11 +4,9 @@
 //! A point is *accepted* if it is in the latest descriptors that HSDirs have accepted. This process
 //! reports the points of its own uploads, and the other nodes of a cluster report theirs.
 
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use rustbalance_types::clock;
-use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{InstanceTable, LocalInstance};
@@ -18,10 +16,7 @@ use crate::limits::DESCRIPTOR_LIFETIME_MINUTES;
 /// The accepted points, each as its short ID: the first four bytes of its key. A node's list is
 /// empty while that node is uploading, or does not publish. Only the control core uses this.
 #[derive(Debug, Default)]
-pub(super) struct AcceptedPoints(Mutex<AcceptedLists>);
-
-#[derive(Debug, Default)]
-struct AcceptedLists {
+pub(super) struct AcceptedPoints {
     /// The points that this process has published.
     own: Vec<u32>,
     /// The points that other nodes have published.
@@ -31,27 +26,13 @@ struct AcceptedLists {
     last: Option<(Vec<u32>, Instant)>,
 }
 
-impl AcceptedLists {
-    /// Call with a list's old and new content.
-    fn note_change(&mut self, before: &[u32], ids: &[u32]) {
-        if !ids.is_empty() && before != ids {
-            self.last = Some((ids.to_vec(), clock::now()));
-        }
-    }
-}
-
-impl AcceptedPoints {
-    fn lock(&self) -> MutexGuard<'_, AcceptedLists> {
-        self.0.lock()
-    }
-}
-
 impl InstanceTable {
     /// Sets the short IDs of the accepted points that this process has published.
     pub(crate) fn set_accepted_points(&self, ids: Vec<u32>) {
         let mut lists = self.accepted.lock();
-        let before = std::mem::take(&mut lists.own);
-        lists.note_change(&before, &ids);
+        if !ids.is_empty() && ids != lists.own {
+            lists.last = Some((ids.clone(), clock::now()));
+        }
         lists.own = ids;
     }
 
@@ -65,8 +46,9 @@ impl InstanceTable {
     #[doc(hidden)]
     pub fn set_accepted_points_of_peers(&self, ids: Vec<u32>) {
         let mut lists = self.accepted.lock();
-        let before = std::mem::take(&mut lists.of_peers);
-        lists.note_change(&before, &ids);
+        if !ids.is_empty() && ids != lists.of_peers {
+            lists.last = Some((ids.clone(), clock::now()));
+        }
         lists.of_peers = ids;
     }
 

@@ -126,7 +126,8 @@ impl ExternalInstance {
         let time = clock::wall();
         report.received_at = Some(time);
         if !points.is_empty() {
-            (report.state, report.reason) = (ExternalState::Serving, None);
+            report.state = ExternalState::Serving;
+            report.reason = None;
         }
         let changed = !same_points(&report.points, &points);
         if changed {
@@ -141,7 +142,8 @@ impl ExternalInstance {
     /// its points; returns whether points were removed.
     pub(crate) fn set_state(&self, state: ExternalState, reason: Option<String>) -> bool {
         let mut report = self.report.lock();
-        (report.state, report.reason) = (state, reason);
+        report.state = state;
+        report.reason = reason;
         let loses_points = state == ExternalState::Failed && !report.points.is_empty();
         if loses_points {
             report.changed_at = Some(clock::wall());

@@ -8,6 +8,7 @@
 use std::num::NonZeroU8;
 use std::sync::Arc;
 
+use rustbalance_types::clock;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::external_instance::{ExternalConfig, ExternalInstance};
@@ -73,9 +74,12 @@ impl InstanceTable {
         let any_has_share = locals.iter().filter(has_points).any(|local| local.has_share());
         // Report the instances that have a share. If none of them has points, report the standby
         // instances instead: those that have points, but are not selected for the descriptors.
-        let is_reported = |local: &&Arc<LocalInstance>| match any_has_share {
-            true => local.has_share(),
-            false => !local.is_draining() && local.given_up().is_none(),
+        let is_reported = |local: &&Arc<LocalInstance>| {
+            if any_has_share {
+                local.has_share()
+            } else {
+                !local.is_draining() && local.given_up().is_none()
+            }
         };
         let locals = locals.iter().filter(is_reported).map(|local| local.points());
         let externals = self.external_instances();
@@ -157,8 +161,7 @@ impl InstanceTable {
     ) {
         if external.set_points(points, congestion_control) {
             self.externals_changed.notify_waiters();
-            // Called to record the relays of the new points.
-            self.relays_today();
+            self.note_relays(clock::wall());
             self.wake_publisher_for(external);
         }
     }

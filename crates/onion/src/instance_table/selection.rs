@@ -6,25 +6,18 @@
 //! machine. A *standby* has points, but is not selected. An instance's *share* is its part of the
 //! points in the descriptors.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use rustbalance_types::clock;
 use rustbalance_types::role::Role;
-use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::external_instance::ExternalInstance;
 use super::{InstanceTable, LocalInstance};
 use crate::intro_point::PointKeys;
 use crate::status::Engine;
-
-/// The keys of points that are established, but were never published. No client knows such a point.
-/// So an INTRODUCE2 that arrives there comes from the point's relay, or from an attacker who reads
-/// a node's memory.
-#[derive(Debug, Default)]
-pub(super) struct UnpublishedKeys(Mutex<Vec<Weak<PointKeys>>>);
 
 impl InstanceTable {
     /// Whether an instance's points are published. Normally both the instance and this machine must
@@ -144,7 +137,7 @@ impl InstanceTable {
     /// before.
     pub(crate) fn note_unpublished_point(&self, keys: &Arc<PointKeys>) {
         if !keys.is_published() {
-            let mut unpublished = self.unpublished.0.lock();
+            let mut unpublished = self.unpublished.lock();
             unpublished
                 .retain(|weak| weak.strong_count() > 0 && !weak.ptr_eq(&Arc::downgrade(keys)));
             unpublished.push(Arc::downgrade(keys));
@@ -157,7 +150,7 @@ impl InstanceTable {
         &self,
         points: impl Iterator<Item = &'a IntroPointDesc> + Clone,
     ) {
-        let mut unpublished = self.unpublished.0.lock();
+        let mut unpublished = self.unpublished.lock();
         unpublished.retain(|weak| {
             let Some(keys) = weak.upgrade() else { return false };
             let session_id = keys.session_id();

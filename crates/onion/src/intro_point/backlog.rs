@@ -11,8 +11,8 @@
 //! an overloaded core would build circuits only to clients that have given up.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustbalance_types::counters::InstanceCounters;
@@ -52,13 +52,9 @@ impl Backlog {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Introduction>> {
-        self.waiting.lock()
-    }
-
     /// Adds an introduction that has just arrived. Never waits for room.
     pub(crate) fn add(&self, introduction: Introduction) {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         if waiting.len() >= self.waiting_max {
             waiting.pop_front();
             self.counters.note_queue_full();
@@ -89,7 +85,7 @@ impl Backlog {
         let is_older = |introduction: &Introduction, ms| {
             now.saturating_duration_since(introduction.arrived) > Duration::from_millis(ms)
         };
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         while waiting
             .front()
             .is_some_and(|introduction| is_older(introduction, limits::RENDEZVOUS_WAIT_MS_MAX))

@@ -108,13 +108,14 @@ impl PointStoreHandle {
     }
 
     pub(crate) fn phase(&self) -> GenerationPhase {
-        match () {
-            () if self.store.active_generation.load(Ordering::Acquire) < self.generation => {
-                GenerationPhase::Preparing
-            }
-            () if !self.owns_files() => GenerationPhase::Yielded,
-            () if self.store.is_deferred.load(Ordering::Relaxed) => GenerationPhase::Preparing,
-            () => GenerationPhase::Active,
+        if self.store.active_generation.load(Ordering::Acquire) < self.generation {
+            GenerationPhase::Preparing
+        } else if !self.owns_files() {
+            GenerationPhase::Yielded
+        } else if self.store.is_deferred.load(Ordering::Relaxed) {
+            GenerationPhase::Preparing
+        } else {
+            GenerationPhase::Active
         }
     }
 
@@ -128,7 +129,7 @@ impl PointStoreHandle {
     /// If `is_deferred`, lets the old process of an upgrade keep serving the points, provided that
     /// it serves any. Otherwise this process takes the points over.
     pub(crate) fn set_deferred(&self, is_deferred: bool) {
-        let old_has_points = self.all().iter().any(|point| point.state().is_of_old_process);
+        let old_has_points = self.all().iter().any(|point| point.state().is_of_other_process);
         self.store.is_deferred.store(is_deferred && old_has_points, Ordering::Relaxed);
         self.note_change();
     }
@@ -140,7 +141,7 @@ impl PointStoreHandle {
             return;
         }
         let mut points = self.all();
-        points.retain(|point| point.state().is_of_old_process);
+        points.retain(|point| point.state().is_of_other_process);
         let instances: BTreeSet<u16> = points.iter().map(|point| point.place().instance).collect();
         instances.into_iter().for_each(|instance| self.note_outage(instance));
         self.set_deferred(false);

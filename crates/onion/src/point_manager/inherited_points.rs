@@ -18,16 +18,17 @@ impl PointManager {
     pub(crate) async fn establish_inherited(&self) {
         let mut changes = self.store.changes();
         let mut establishing = FuturesUnordered::new();
-        let mut has_yielded = false;
+        let mut was_yielded = false;
         loop {
             let phase = self.store.phase();
             // In the phase `Yielded`, a newer configuration or process takes the points over.
             // Forget the points that were taken over. Do so in each pass during that phase, and in
             // the first pass after the phase.
-            if std::mem::replace(&mut has_yielded, phase == GenerationPhase::Yielded) || has_yielded
-            {
+            let is_yielded = phase == GenerationPhase::Yielded;
+            if is_yielded || was_yielded {
                 self.lingering.forget_closed();
             }
+            was_yielded = is_yielded;
             while phase == GenerationPhase::Active
                 && let Some(claim) = self.store.claim(|place| self.inherits(place))
             {

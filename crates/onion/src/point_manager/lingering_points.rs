@@ -3,7 +3,7 @@
 //! to close them.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Instant;
 
 use rustbalance_types::sync::Mutex;
@@ -35,10 +35,6 @@ impl<C> LingeringPoints<C> {
         LingeringPoints { is_closed, close_for_good, points: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Lingering<C>>> {
-        self.points.lock()
-    }
-
     /// Whether clients can still use the point: its circuit is open, its time has not run out, and
     /// its replay cache has room.
     fn is_usable(&self, point: &Lingering<C>, now: Instant) -> bool {
@@ -51,7 +47,7 @@ impl<C> LingeringPoints<C> {
     /// Keep a replaced point open while clients may still have it in a descriptor.
     pub(super) fn push(&self, circuit: C, keys: Arc<PointKeys>, until: Instant, now: Instant) {
         self.close_one_unusable(now);
-        let mut points = self.lock();
+        let mut points = self.points.lock();
         if points.len() >= limits::POINTS_LINGERING_MAX
             && let Some(oldest) = points.pop_front()
         {
@@ -62,7 +58,7 @@ impl<C> LingeringPoints<C> {
 
     /// Whether a lingering point with the authentication key `key` is still usable.
     pub(super) fn has_usable(&self, key: &HsIntroPtSessionIdKey, now: Instant) -> bool {
-        let points = self.lock();
+        let points = self.points.lock();
         let mut usable = points.iter().filter(|point| self.is_usable(point, now));
         usable.any(|point| point.keys.session_id() == *key)
     }
@@ -70,17 +66,17 @@ impl<C> LingeringPoints<C> {
     /// Drops the points whose circuits are closed, without calling `close_for_good`. Used in a
     /// reload or an upgrade, when a new configuration or process has taken these points over.
     pub(super) fn forget_closed(&self) {
-        self.lock().retain(|point| !(self.is_closed)(&point.circuit));
+        self.points.lock().retain(|point| !(self.is_closed)(&point.circuit));
     }
 
     /// Returns the number of points that no client can use any more.
     pub(super) fn unusable_count(&self, now: Instant) -> usize {
-        self.lock().iter().filter(|point| !self.is_usable(point, now)).count()
+        self.points.lock().iter().filter(|point| !self.is_usable(point, now)).count()
     }
 
     /// Close the oldest point that no client can use any more, if there is such a point.
     pub(super) fn close_one_unusable(&self, now: Instant) {
-        let mut points = self.lock();
+        let mut points = self.points.lock();
         if let Some(index) = points.iter().position(|point| !self.is_usable(point, now))
             && let Some(unusable) = points.remove(index)
         {
@@ -91,7 +87,7 @@ impl<C> LingeringPoints<C> {
     /// Close the point that was replaced longest ago, without calling `close_for_good`. Returns
     /// whether there was one.
     pub(super) fn close_oldest(&self) -> bool {
-        self.lock().pop_front().is_some()
+        self.points.lock().pop_front().is_some()
     }
 }
 

@@ -9,7 +9,7 @@
 //! Two nodes of a cluster may choose the same relay before they learn of each other's points. One
 //! of the nodes then chooses another relay.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use futures::StreamExt as _;
 use rustbalance_types::sync::Mutex;
@@ -40,7 +40,7 @@ pub(super) struct ReservedRelay {
 impl Drop for ReservedRelay {
     fn drop(&mut self) {
         self.relays.reservations.release(&self.ids);
-        self.relays.lock_reserved().retain(|relay| *relay != self.ids);
+        self.relays.reserved.lock().retain(|relay| *relay != self.ids);
     }
 }
 
@@ -54,15 +54,10 @@ impl Relays {
         Arc::new(Relays { table, reservations, reserved: Mutex::default() })
     }
 
-    /// Lock the list of this instance's relays.
-    fn lock_reserved(&self) -> MutexGuard<'_, Vec<RelayIds>> {
-        self.reserved.lock()
-    }
-
     /// Reserve a random relay for a point; `None` when every suitable relay already carries a point
     /// of this instance, or when another core has just reserved the chosen relay.
     pub(super) fn reserve(self: &Arc<Self>, netdir: &NetDir) -> Option<ReservedRelay> {
-        let own_relays = self.lock_reserved().clone();
+        let own_relays = self.reserved.lock().clone();
         let (relay, may_share) = match self.select_free(netdir) {
             Some(relay) => (relay, false),
             None => (select(netdir, &own_relays)?, true),
@@ -79,7 +74,7 @@ impl Relays {
         if !self.reservations.reserve(&ids, may_share) {
             return None;
         }
-        self.lock_reserved().push(ids.clone());
+        self.reserved.lock().push(ids.clone());
         Some(ReservedRelay { relays: Arc::clone(self), ids })
     }
 
@@ -213,6 +208,6 @@ mod tests {
         assert_eq!(again, freed);
         drop(reserved);
         assert!(service.reservations.relays().is_empty());
-        assert!(relays.lock_reserved().is_empty());
+        assert!(relays.reserved.lock().is_empty());
     }
 }

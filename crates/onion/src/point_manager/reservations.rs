@@ -4,7 +4,6 @@
 //! Every core that chooses a relay for a point reads and writes the reservations.
 
 use std::collections::HashMap;
-use std::sync::MutexGuard;
 
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::RelayIds;
@@ -17,7 +16,7 @@ impl RelayReservations {
     /// Reserves `relay` for a point. Returns `false`, and reserves nothing, if the relay already
     /// has a point and `may_share` is false.
     pub(crate) fn reserve(&self, relay: &RelayIds, may_share: bool) -> bool {
-        let mut relays = self.lock();
+        let mut relays = self.0.lock();
         let points = relays.entry(relay.clone()).or_default();
         let reserved = may_share || *points == 0;
         *points += usize::from(reserved);
@@ -26,7 +25,7 @@ impl RelayReservations {
 
     /// Releases the reservation of one point at `relay`.
     pub(crate) fn release(&self, relay: &RelayIds) {
-        let mut relays = self.lock();
+        let mut relays = self.0.lock();
         match relays.get_mut(relay) {
             Some(points) if *points > 1 => *points -= 1,
             _ => drop(relays.remove(relay)),
@@ -34,10 +33,6 @@ impl RelayReservations {
     }
 
     pub(crate) fn relays(&self) -> Vec<RelayIds> {
-        self.lock().keys().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<RelayIds, usize>> {
-        self.0.lock()
+        self.0.lock().keys().cloned().collect()
     }
 }

@@ -26,18 +26,6 @@ use tor_llcrypto::d::Sha3_256;
 
 use crate::{FileMask, limits};
 
-/// Why the list of published descriptors may be incomplete. Publishing continues regardless.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PublishedError {
-    #[error("cannot {action} the list of published descriptors {path}: {source}")]
-    Io {
-        action: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-}
-
 /// Identifies one descriptor: the first half of the SHA3-256 digest of the text that its signature
 /// covers. Files have it in hexadecimal.
 #[derive(
@@ -59,7 +47,7 @@ impl Digest {
 
 impl From<Digest> for String {
     fn from(digest: Digest) -> String {
-        digest.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        format!("{:032x}", u128::from_be_bytes(digest.0))
     }
 }
 
@@ -72,15 +60,11 @@ impl TryFrom<String> for Digest {
     type Error = NoDigest;
 
     fn try_from(text: String) -> Result<Digest, NoDigest> {
-        let mut bytes = [0; 16];
-        if text.len() != 2 * bytes.len() || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(NoDigest);
         }
-        for (index, byte) in bytes.iter_mut().enumerate() {
-            let pair = text.get(2 * index..2 * index + 2).ok_or(NoDigest)?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| NoDigest)?;
-        }
-        Ok(Digest(bytes))
+        let bits = u128::from_str_radix(&text, 16).map_err(|_| NoDigest)?;
+        Ok(Digest(bits.to_be_bytes()))
     }
 }
 
@@ -152,7 +136,7 @@ impl DescriptorHistory {
                     );
                 }
             }
-            Err(source) => self.warn("read", source),
+            Err(source) => self.warn("read", &source),
         }
     }
 
@@ -170,15 +154,12 @@ impl DescriptorHistory {
         let digests_after_append = self.in_file + self.unwritten.len();
         let compacted_digests = self.known.len().max(limits::PUBLISHED_REWRITTEN_MIN);
         let is_too_long = digests_after_append > compacted_digests * limits::PUBLISHED_FILE_GROWTH;
-        let written = match is_too_long {
-            true => self.rewrite(),
-            false => self.append(),
-        };
+        let written = if is_too_long { self.rewrite() } else { self.append() };
         let had_failed = std::mem::replace(&mut self.has_write_failed, written.is_err());
         match written {
             Ok(()) => self.unwritten.clear(),
             Err(_) if had_failed => {}
-            Err(source) => self.warn("write", source),
+            Err(source) => self.warn("write", &source),
         }
     }
 
@@ -215,7 +196,9 @@ impl DescriptorHistory {
             let mut last = [0];
             file.seek(SeekFrom::Start(length - 1))?;
             file.read_exact(&mut last)?;
-            line.extend((last != *b"\n").then_some(b'\n'));
+            if last != *b"\n" {
+                line.push(b'\n');
+            }
         }
         serde_json::to_writer(&mut line, &self.unwritten)?;
         line.push(b'\n');
@@ -237,9 +220,9 @@ impl DescriptorHistory {
     }
 
     /// Warns that the list may be incomplete, because `action` on its file has failed.
-    fn warn(&self, action: &'static str, source: io::Error) {
-        let error = PublishedError::Io { action, path: self.path.clone(), source };
-        tracing::warn!("{error}");
+    fn warn(&self, action: &str, source: &io::Error) {
+        let path = self.path.display();
+        tracing::warn!("cannot {action} the list of published descriptors {path}: {source}");
     }
 }
 

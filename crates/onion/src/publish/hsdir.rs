@@ -38,10 +38,7 @@ pub(crate) enum UploadError {
 
 impl From<RequestError> for UploadError {
     fn from(error: RequestError) -> UploadError {
-        match error.was_sent() {
-            true => UploadError::NoReceipt(error),
-            false => UploadError::NotSent(error),
-        }
+        if error.was_sent() { UploadError::NoReceipt(error) } else { UploadError::NotSent(error) }
     }
 }
 
@@ -110,14 +107,8 @@ pub(crate) async fn download_descriptor(
 
 /// Parses, verifies and decrypts a document that came from an HSDir.
 pub fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> Held {
-    let unreadable = |error: &dyn std::fmt::Display| Held::Unreadable(error.to_string());
-    let signed = match HsDesc::parse(text, &keys.blinded) {
-        Ok(parsed) => parsed.check_signature().map_err(|error| unreadable(&error)),
-        Err(error) => Err(unreadable(&error)),
-    };
-    match signed.and_then(|signed| signed.if_valid_at(&now).map_err(|error| unreadable(&error))) {
-        Ok(_) => {}
-        Err(unreadable) => return unreadable,
+    if let Err(why) = verify_outer_layer(text, keys, now) {
+        return Held::Unreadable(why);
     }
     let decrypted = keys
         .decrypt(text)
@@ -133,6 +124,13 @@ pub fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> Held {
         },
         Err(_) => HeldDescriptor { digest, revision: outer_revision(text), points: Vec::new() },
     })
+}
+
+/// Checks that the blinded key has signed the document, and that the signature is valid at `now`.
+fn verify_outer_layer(text: &str, keys: &ReadKeys, now: SystemTime) -> Result<(), String> {
+    let parsed = HsDesc::parse(text, &keys.blinded).map_err(|error| error.to_string())?;
+    let signed = parsed.check_signature().map_err(|error| error.to_string())?;
+    signed.if_valid_at(&now).map(drop).map_err(|error| error.to_string())
 }
 
 /// The revision counter in the outer layer of a document whose signature was verified.

@@ -80,7 +80,7 @@ use crate::admission::pow::PowControl;
 use crate::limits;
 use crate::service::Service;
 use crate::service::permit::Reason;
-use crate::status::{DescriptorStatus, PublisherStatus, ServiceState, UploadCounts};
+use crate::status::{PublisherStatus, ServiceState, UploadCounts};
 
 /// Publishes the descriptors of one service.
 pub struct Publisher {
@@ -383,19 +383,17 @@ impl Publisher {
         self.partition_probe.note_change(now);
         let have_clients_changed = self.service.clients.take_change();
         let have_protections_changed = self.take_protections_change();
-        let urgency = match () {
+        let urgency = if self.periods.rounds().any(|round| self.has_lost_all_points(round)) {
             // All published points are gone, so clients cannot connect.
-            () if self.periods.rounds().any(|round| self.has_lost_all_points(round)) => {
-                Urgency::Unpaced
-            }
-            () if self.periods.rounds().any(|round| self.has_lost_an_instance(round)) => {
-                Urgency::InstanceLost
-            }
-            () if have_clients_changed || have_protections_changed => Urgency::AccessChange,
+            Urgency::Unpaced
+        } else if self.periods.rounds().any(|round| self.has_lost_an_instance(round)) {
+            Urgency::InstanceLost
+        } else if have_clients_changed || have_protections_changed || self.is_effort_suggested() {
             // While descriptors suggest a proof-of-work effort, a node may have replaced its points
             // because of a flood.
-            () if self.is_effort_suggested() => Urgency::AccessChange,
-            () => Urgency::Paced,
+            Urgency::AccessChange
+        } else {
+            Urgency::Paced
         };
         self.periods.request_rounds(urgency, now);
     }
@@ -465,11 +463,8 @@ impl Publisher {
     /// Computes the status, and sends it to the receivers if it has changed.
     fn update_status(&mut self, view: &NetworkView, now: Now) {
         let by_another = self.is_published_by_another();
-        let descriptors: Vec<DescriptorStatus> = match by_another {
-            // The other node has replaced this node's descriptors.
-            true => Vec::new(),
-            false => self.periods.status(),
-        };
+        // If another node publishes, it has replaced the descriptors of this node.
+        let descriptors = if by_another { Vec::new() } else { self.periods.status() };
         let is_published = !descriptors.is_empty()
             && descriptors
                 .iter()
@@ -508,7 +503,6 @@ impl Publisher {
         };
         let keys = self.check_keys(now);
         let (state, reason) = self.state_with_keys(state, reason, &keys);
-        let (partial_checks_total, partial_check_ended_at) = self.verifier.partial_checks();
         let status = PublisherStatus {
             state,
             reason,
@@ -521,11 +515,11 @@ impl Publisher {
             live_keys: self.periods.blinded_keys(),
             descriptors,
             clock_skew_ms: view.clock_skew_ms,
-            verification: self.verifier.last_full_check().cloned(),
+            verification: self.verifier.last_full_check.clone(),
             alarm,
-            foreign_total: self.verifier.foreign_total(),
-            looks_total: partial_checks_total,
-            looked_at: partial_check_ended_at,
+            foreign_total: self.verifier.foreign_total,
+            looks_total: self.verifier.partial_checks,
+            looked_at: self.verifier.partial_check_ended_at.clone(),
             uploads: self.uploads,
             republish_at: self.periods.republish_at(),
             unwritten_at: self.unwritten_at,

@@ -18,6 +18,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use rustbalance_types::disk_space::is_lack_of_room;
+use rustbalance_types::name32::Name32;
 use rustbalance_types::{file_version, no_follow};
 use tor_hscrypto::pk::HsBlindId;
 
@@ -98,8 +99,7 @@ fn toggle_mask(
 
 /// Returns a blinded key in hexadecimal.
 fn hex_name(key: HsBlindId) -> String {
-    let bytes: [u8; 32] = *key.as_ref();
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    Name32(*key.as_ref()).into()
 }
 
 impl Revisions {

@@ -11,8 +11,8 @@
 //! While a slot is free, no build is given up.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
@@ -53,7 +53,7 @@ pub(crate) struct BuildSlot {
 
 impl Drop for BuildSlot {
     fn drop(&mut self) {
-        self.slots.lock().remove(&self.number);
+        self.slots.taken.lock().remove(&self.number);
     }
 }
 
@@ -79,10 +79,6 @@ impl BuildSlots {
             attempt_failed: Notify::new(),
             counters: Arc::clone(counters),
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<TakenSlot>>> {
-        self.taken.lock()
     }
 
     pub(crate) fn are_all_taken(&self) -> bool {
@@ -114,7 +110,7 @@ impl BuildSlots {
             is_giving_up: AtomicBool::new(false),
             give_up: Notify::new(),
         });
-        let mut all = self.lock();
+        let mut all = self.taken.lock();
         let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(number, Arc::clone(&taken));
         let _building = self.counters.building_rendezvous();
@@ -125,7 +121,7 @@ impl BuildSlots {
     /// how long to wait before calling this again.
     fn ask_one_to_give_up(&self, now: Instant) -> Duration {
         let time_limit = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
-        let all = self.lock();
+        let all = self.taken.lock();
         let candidates: Vec<&Arc<TakenSlot>> =
             all.values().filter(|slot| !slot.is_giving_up.load(Ordering::Relaxed)).collect();
         let failed = candidates.iter().find(|slot| slot.has_failed.load(Ordering::Relaxed));

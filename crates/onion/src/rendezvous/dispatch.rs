@@ -24,6 +24,9 @@ use crate::intro_point::replay::SeenCookies;
 use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE, RENDEZVOUS_WAITING_MAX};
 use crate::rendezvous_request::RendezvousRequest;
 
+/// The `source` of a client that has come through the referral queue or from another node.
+const NO_SOURCE: usize = usize::MAX;
+
 /// Puts the rendezvous requests of one service into the queues of its instances.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
@@ -111,18 +114,17 @@ impl Dispatcher {
     pub(crate) fn place(
         &self,
         source: usize,
-        request: RendezvousRequest,
+        mut request: RendezvousRequest,
         has_memory: bool,
     ) -> bool {
         let prefers_others = self.referrals.prefers_others();
         let tries_here = has_memory && !prefers_others;
-        let request = match tries_here {
-            true => match self.dispatch(source, request) {
+        if tries_here {
+            match self.dispatch(source, request) {
                 Ok(_) => return true,
-                Err((_, returned)) => returned,
-            },
-            false => request,
-        };
+                Err((_, returned)) => request = returned,
+            }
+        }
         match self.referrals.push(request) {
             Ok(()) => {
                 if let Some(local) = self.table.local_instance(source) {
@@ -203,16 +205,15 @@ impl Dispatcher {
                 local.counters.note_replay_refused();
             }
         }
-        requests
-            .into_iter()
-            .filter_map(|request| match clock::since(request.received).as_millis() {
-                age if age <= u128::from(REFERRAL_AGE_MS_MAX) => encode(request),
-                _ => {
-                    self.serve_here(request);
-                    None
-                }
-            })
-            .collect()
+        let mut encoded = Vec::new();
+        for request in requests {
+            if clock::since(request.received).as_millis() <= u128::from(REFERRAL_AGE_MS_MAX) {
+                encoded.extend(encode(request));
+            } else {
+                self.serve_here(request);
+            }
+        }
+        encoded
     }
 
     /// Stops referring clients to other nodes, and serves the waiting clients here.
@@ -236,8 +237,7 @@ impl Dispatcher {
         let cookie = request.cookie.into();
         // `refuses` is true while memory is short, and counts the lost client itself.
         let is_refused = self.overload.refuses();
-        // `usize::MAX` stands for no source instance.
-        if is_refused || self.dispatch(usize::MAX, request).is_err() {
+        if is_refused || self.dispatch(NO_SOURCE, request).is_err() {
             self.cookies.forget(&cookie);
             if let Some(local) = self.table.local_instances().first().filter(|_| !is_refused) {
                 local.counters.note_queue_full();
@@ -262,7 +262,7 @@ impl Dispatcher {
         if !self.cookies.insert(cookie, now) {
             return Taken::Seen;
         }
-        if self.dispatch(usize::MAX, request).is_err() {
+        if self.dispatch(NO_SOURCE, request).is_err() {
             self.cookies.forget(&cookie);
             return Taken::Unable;
         }

@@ -9,7 +9,6 @@
 mod carrier;
 mod rendezvous_circuit;
 
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};
 use crate::instance_table::LocalInstance;
 use crate::limits;
-use crate::open_circuits::{Flow, OpenCircuit as Circuit, now_ms};
+use crate::open_circuits::{Flow, OpenCircuit, now_ms};
 
 /// Serves the streams of clients. The crate `node` implements it with the proxy to the backends.
 pub trait ServeStream: Clone + Send + Sync + 'static {
@@ -141,7 +140,7 @@ impl Session {
         &self,
         unanswered: BegunStream,
         circuit: CircuitId,
-        entry: &Arc<Circuit>,
+        entry: &Arc<OpenCircuit>,
         budget: Option<Arc<CircuitBudget>>,
     ) -> SessionStream {
         entry.note_used(now_ms());
@@ -153,7 +152,7 @@ impl Session {
     fn spawn_stream(
         &self,
         served: impl Future<Output = ()> + Send + 'static,
-        entry: Arc<Circuit>,
+        entry: Arc<OpenCircuit>,
         guards: impl Send + 'static,
     ) {
         let tunnel = self.tunnel.clone();
@@ -185,7 +184,7 @@ pub struct SessionStream {
     tunnel: ClientCircuit,
     circuit: CircuitId,
     /// The circuit's entry in the list of open circuits.
-    entry: Arc<Circuit>,
+    entry: Arc<OpenCircuit>,
     /// The bytes that the circuit may still transfer, if there is a limit.
     budget: Option<Arc<CircuitBudget>>,
 }

@@ -96,10 +96,10 @@ impl ClientBook {
     /// # Errors
     /// [`ClientsError::Missing`].
     pub fn check_directory(&self, directory: &Path) -> Result<(), ClientsError> {
-        match self.files.is_empty() || directory.exists() {
-            true => Ok(()),
-            false => Err(ClientsError::Missing(directory.to_owned())),
+        if !self.files.is_empty() && !directory.exists() {
+            return Err(ClientsError::Missing(directory.to_owned()));
         }
+        Ok(())
     }
 
     /// Returns the name and key of each authorized client, and skips the removed ones.
@@ -129,7 +129,9 @@ impl ClientBook {
         }
         for (name, key) in files.into_iter().filter(|(name, key)| before.get(name) != Some(key)) {
             self.set(&name, Some(key), false);
-            self.entries.entry(name).and_modify(|entry| entry.at_ms *= u64::from(!is_new));
+            if is_new {
+                self.entries.entry(name).and_modify(|entry| entry.at_ms = 0);
+            }
         }
     }
 

@@ -3,7 +3,6 @@
 //! no other node has published since. The publisher writes this state, and commands read it.
 
 use std::collections::VecDeque;
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustbalance_types::sync::Mutex;
@@ -20,13 +19,9 @@ pub(crate) struct OwnDescriptors {
 }
 
 impl OwnDescriptors {
-    fn digests(&self) -> MutexGuard<'_, VecDeque<u128>> {
-        self.digests.lock()
-    }
-
     /// Adds new descriptors, and forgets the oldest ones beyond the limit.
     pub(crate) fn record(&self, new: impl Iterator<Item = u128>) {
-        let mut digests = self.digests();
+        let mut digests = self.digests.lock();
         digests.extend(new);
         let surplus = digests.len().saturating_sub(ISLAND_OWN_DESCRIPTORS_MAX);
         digests.drain(..surplus);
@@ -34,12 +29,12 @@ impl OwnDescriptors {
 
     /// Adds the descriptors of the same address from before a reload.
     pub(super) fn inherit(&self, older: &OwnDescriptors) {
-        let inherited = older.digests().clone();
+        let inherited = older.digests.lock().clone();
         self.record(inherited.into_iter());
     }
 
     pub(crate) fn contains(&self, digest: u128) -> bool {
-        self.digests().contains(&digest)
+        self.digests.lock().contains(&digest)
     }
 
     pub(crate) fn set_at_hsdirs(&self, are_at_hsdirs: bool) {

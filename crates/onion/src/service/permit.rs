@@ -19,7 +19,6 @@
 //! a reason, add a variant of [`Reason`], and set it where the condition is detected.
 
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustbalance_types::sync::Mutex;
@@ -107,10 +106,6 @@ pub struct PublishPermit {
 }
 
 impl PublishPermit {
-    fn reasons(&self) -> MutexGuard<'_, BTreeMap<Reason, String>> {
-        self.withheld.lock()
-    }
-
     /// Withholds the permit for this reason.
     ///
     /// Some reasons mean that another publisher has the permit. If the control core sets such a
@@ -122,7 +117,7 @@ impl PublishPermit {
     /// As [`Self::withhold`]. A `message` replaces the reason's default message.
     #[doc(hidden)]
     pub fn withhold_with(&self, reason: Reason, message: Option<&str>) {
-        let mut reasons = self.reasons();
+        let mut reasons = self.withheld.lock();
         reasons.insert(reason, message.unwrap_or(reason.message()).to_owned());
         self.was_elsewhere.fetch_or(reason.is_elsewhere(), Ordering::Relaxed);
         self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
@@ -130,7 +125,7 @@ impl PublishPermit {
 
     /// Clears this reason. The process has the permit again once no reason is left.
     pub fn give_back(&self, reason: Reason) {
-        if self.reasons().remove(&reason).is_some() {
+        if self.withheld.lock().remove(&reason).is_some() {
             self.reason_cleared.notify_one();
             self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
         }
@@ -149,19 +144,19 @@ impl PublishPermit {
     /// Withholds the permit for `reason`, with `message` for the operator; `None` clears `reason`.
     pub(crate) fn set_reason(&self, reason: Reason, message: Option<String>) {
         match message {
-            Some(message) => drop(self.reasons().insert(reason, message)),
+            Some(message) => drop(self.withheld.lock().insert(reason, message)),
             None => self.give_back(reason),
         }
     }
 
     /// Whether the permit is withheld for this reason.
     pub fn is_withheld(&self, reason: Reason) -> bool {
-        self.reasons().contains_key(&reason)
+        self.withheld.lock().contains_key(&reason)
     }
 
     /// Returns the number of reasons that are set.
     pub(crate) fn withheld_count(&self) -> usize {
-        self.reasons().len()
+        self.withheld.lock().len()
     }
 
     /// Whether the HSDirs show that no node publishes the service, so that this node has to publish
@@ -177,13 +172,13 @@ impl PublishPermit {
 
     /// Whether another publisher has the permit.
     pub fn is_elsewhere(&self) -> bool {
-        self.reasons().keys().any(|reason| reason.is_elsewhere())
+        self.withheld.lock().keys().any(|reason| reason.is_elsewhere())
     }
 
     /// Whether another publisher has had the permit, however briefly, and no longer has it. Returns
     /// `true` only once each time that happens. Only the publisher may call this.
     pub(crate) fn take_returned(&self) -> bool {
-        let reasons = self.reasons();
+        let reasons = self.withheld.lock();
         let is_elsewhere = reasons.keys().any(|reason| reason.is_elsewhere());
         !is_elsewhere && self.was_elsewhere.swap(false, Ordering::Relaxed)
     }
@@ -191,13 +186,13 @@ impl PublishPermit {
     /// Why nothing may be published, as a message for the operator; `None` if publishing is
     /// allowed.
     pub fn why_not(&self) -> Option<String> {
-        self.reasons().first_key_value().map(|(_, message)| message.clone())
+        self.withheld.lock().first_key_value().map(|(_, message)| message.clone())
     }
 
     /// Like [`Self::why_not`], but for starting a new round, which [`Reason::Fenced`] does not
     /// prevent.
     pub(crate) fn why_no_round(&self) -> Option<String> {
-        let reasons = self.reasons();
+        let reasons = self.withheld.lock();
         let first = reasons.iter().find(|(reason, _)| **reason != Reason::Fenced);
         first.map(|(_, message)| message.clone())
     }

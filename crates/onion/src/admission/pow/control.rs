@@ -91,7 +91,8 @@ impl PowControl {
         if is_first_poll || self.seeds.len() < seeds_before {
             self.share_seeds(pow);
             if let Err(error) = self.remove_old_files(now_seconds) {
-                let (service, path) = (&self.service_name, self.directory.display());
+                let service = &self.service_name;
+                let path = self.directory.display();
                 tracing::warn!(service, "cannot use the directory of nonces {path}: {error}");
             }
         }
@@ -144,14 +145,16 @@ impl PowControl {
     /// Returns the seed that a period's descriptors list now. When a new slot has begun, also adds
     /// the seeds of the previous and the next slot.
     fn current_seed(&mut self, period: &PeriodKeys, now_seconds: u64) -> Option<SlotSeed> {
-        let (credentials, key) = (period.credentials.as_ref().ok()?, period.public.blinded.id());
+        let credentials = period.credentials.as_ref().ok()?;
+        let key = period.public.blinded.id();
         if let Some((_, slot)) = self.current_seeds.iter().find(|(known, _)| *known == key) {
             return Some(*slot);
         }
         let slots = SlotSeed::around(credentials, now_seconds);
         slots.iter().for_each(|slot| self.add_seed(period, slot));
-        self.current_seeds.push((key, slots[1]));
-        Some(slots[1])
+        let [_, current, _] = slots;
+        self.current_seeds.push((key, current));
+        Some(current)
     }
 
     /// Adds the seed of `slot` to the accepted seeds, unless it is among them.

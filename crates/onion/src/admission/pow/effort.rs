@@ -94,9 +94,10 @@ impl EffortControl {
             && let Some(fell_at) = self.fell_at.take()
         {
             let has_flood_returned = now < fell_at + Duration::from_secs(POW_FLOOD_MEMORY_SECONDS);
-            self.hold_time = match has_flood_returned {
-                true => (2 * self.hold_time).min(hold_time_max()),
-                false => fall_interval(),
+            self.hold_time = if has_flood_returned {
+                (2 * self.hold_time).min(hold_time_max())
+            } else {
+                fall_interval()
             };
         }
         self.peak_percent =

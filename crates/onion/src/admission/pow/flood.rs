@@ -70,7 +70,7 @@ impl FloodControl {
         let points = table.point_store();
         let superseded = points.superseded();
         if !superseded.is_empty() {
-            *pow.renewal_seen_at() = Some(now);
+            *pow.renewal_seen_at.lock() = Some(now);
             if may_change_points && table.have_hsdirs_replaced(&superseded) {
                 let service = &settings.name;
                 tracing::info!(
@@ -99,7 +99,7 @@ impl FloodControl {
                 service,
                 "renewing introduction points, so that clients fetch the puzzle"
             );
-            *pow.renewal_seen_at() = Some(now);
+            *pow.renewal_seen_at.lock() = Some(now);
             points.supersede();
         }
     }
@@ -136,9 +136,10 @@ impl FloodControl {
         let carriers =
             if settings.single_onion.is_some() { serving } else { serving.min(guard_set_count()) };
         pow.queue.with(|queue| {
-            let rate = match pow.is_rate_auto.load(Relaxed) {
-                true => rate::next_auto_rate(queue.rate(), carriers as u32, completions),
-                false => settings.pow.queue_rate,
+            let rate = if pow.is_rate_auto.load(Relaxed) {
+                rate::next_auto_rate(queue.rate(), carriers as u32, completions)
+            } else {
+                settings.pow.queue_rate
             };
             queue.set_rate(rate, now);
         });

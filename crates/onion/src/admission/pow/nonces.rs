@@ -117,7 +117,7 @@ impl NonceFile {
     /// # Errors
     /// The I/O error. After a failed write, the new nonces are in memory only.
     pub(super) fn exchange(&mut self, seed: &LiveSeed) -> io::Result<()> {
-        let new = std::mem::take(&mut seed.nonces().unwritten);
+        let new = std::mem::take(&mut seed.nonces.lock().unwritten);
         let written = if new.is_empty() { Ok(()) } else { self.append(&new) };
         self.read(seed).and(written)
     }
@@ -147,7 +147,7 @@ impl NonceFile {
                 return Ok(());
             }
             self.read_bytes += size_of_val(records) as u64;
-            let mut nonces = seed.nonces();
+            let mut nonces = seed.nonces.lock();
             for record in records {
                 nonces.remember(NonceKey(u64::from_be_bytes(*record)));
             }

@@ -9,7 +9,6 @@
 //! Solutions are accepted for the current slot and the one before, as in C tor, and for the next
 //! one, which a node whose clock is ahead may have published.
 
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 use rustbalance_types::sync::Mutex;
@@ -83,7 +82,8 @@ pub(super) struct LiveSeed {
     pub(super) verifier: SeedVerifier,
     /// A nonce is masked before it is remembered.
     pub(super) mask: FileMask,
-    nonces: Mutex<SpentNonces>,
+    /// The nonces of the solutions that were accepted for this seed.
+    pub(super) nonces: Mutex<SpentNonces>,
 }
 
 impl LiveSeed {
@@ -97,10 +97,5 @@ impl LiveSeed {
             mask,
             nonces: Mutex::default(),
         }
-    }
-
-    /// Locks the nonces of the solutions that were accepted for this seed.
-    pub(super) fn nonces(&self) -> MutexGuard<'_, SpentNonces> {
-        self.nonces.lock()
     }
 }

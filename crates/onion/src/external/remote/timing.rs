@@ -36,13 +36,12 @@ impl Timing {
     /// whether the instance's introduction points have changed.
     pub(super) fn note_success(&mut self, has_changed: bool) -> Duration {
         self.failures = 0;
-        self.wait = match has_changed {
-            true => self.interval_min,
-            false => {
-                let headroom = self.interval_max.saturating_sub(self.wait);
-                self.wait + headroom * WAIT_GROWTH_PERCENT / 100
-            }
-        };
+        if has_changed {
+            self.wait = self.interval_min;
+        } else {
+            let headroom = self.interval_max.saturating_sub(self.wait);
+            self.wait += headroom * WAIT_GROWTH_PERCENT / 100;
+        }
         self.wait
     }
 

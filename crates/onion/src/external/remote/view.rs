@@ -50,29 +50,28 @@ impl RemoteView {
     /// an upload.
     pub(super) fn note_descriptor(&mut self, period: u64, found: Foreign, now: Instant) -> bool {
         self.fetch_error = None;
-        let stored = self.descriptor.take();
-        if let Some(stored) = stored {
-            if stored.period == period && stored.revision > found.revision {
-                self.descriptor = Some(stored);
-                return false;
-            }
-            let find_stored = |point: &IntroPointDesc| {
-                let mut points = stored.points.iter();
-                points.find(|(other, _)| other.ipt_sid_key() == point.ipt_sid_key())
-            };
-            let has_same_points = stored.points.len() == found.points.len()
-                && found.points.iter().all(|point| find_stored(point).is_some());
-            let points = found.points.iter().map(|point| {
-                // A point keeps the result of its last probe. A new point counts as present.
-                (point.clone(), find_stored(point).is_none_or(|(_, is_present)| *is_present))
-            });
-            let points = points.collect();
-            self.descriptor = Some(FetchedDescriptor::new(period, &found, points, now));
-            return !has_same_points;
+        if self.revision_in(period).is_some_and(|stored| stored > found.revision) {
+            return false;
         }
-        let points = found.points.iter().map(|point| (point.clone(), true)).collect();
-        self.descriptor = Some(FetchedDescriptor::new(period, &found, points, now));
-        true
+        let stored = self.descriptor.take().map(|stored| stored.points);
+        let find_stored = |point: &IntroPointDesc| {
+            stored.iter().flatten().find(|(other, _)| other.ipt_sid_key() == point.ipt_sid_key())
+        };
+        let has_same_points = stored.as_ref().map(Vec::len) == Some(found.points.len())
+            && found.points.iter().all(|point| find_stored(point).is_some());
+        // A point keeps the result of its last probe. A new point counts as present.
+        let with_presence = |point: IntroPointDesc| {
+            let is_present = find_stored(&point).is_none_or(|(_, is_present)| *is_present);
+            (point, is_present)
+        };
+        self.descriptor = Some(FetchedDescriptor {
+            period,
+            revision: found.revision,
+            points: found.points.into_iter().map(with_presence).collect(),
+            congestion_control: found.congestion_control,
+            fetched_at: now,
+        });
+        !has_same_points
     }
 
     /// Records that a fetch has failed, and why.
@@ -147,23 +146,6 @@ impl RemoteView {
 
     pub(super) fn has_descriptor(&self) -> bool {
         self.descriptor.is_some()
-    }
-}
-
-impl FetchedDescriptor {
-    fn new(
-        period: u64,
-        found: &Foreign,
-        points: Vec<(IntroPointDesc, bool)>,
-        now: Instant,
-    ) -> FetchedDescriptor {
-        FetchedDescriptor {
-            period,
-            revision: found.revision,
-            points,
-            congestion_control: found.congestion_control,
-            fetched_at: now,
-        }
     }
 }
 

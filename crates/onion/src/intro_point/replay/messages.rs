@@ -16,7 +16,7 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
@@ -97,7 +97,7 @@ impl SeenMessages {
 
     /// Whether this message was accepted before. Checked before the costly decryption.
     pub(crate) fn contains(&self, encrypted_body: &[u8]) -> bool {
-        self.tag(encrypted_body).is_some_and(|tag| self.cache.seen().tags.contains(&tag))
+        self.tag(encrypted_body).is_some_and(|tag| self.cache.seen.lock().tags.contains(&tag))
     }
 
     /// Records a message when the service begins its rendezvous, and queues its tag for the log.
@@ -108,7 +108,7 @@ impl SeenMessages {
         now: Instant,
     ) -> Result<TagWrite, TagRefusal> {
         let tag = self.tag(encrypted_body).ok_or(TagRefusal::Replay)?;
-        let mut seen = self.cache.seen();
+        let mut seen = self.cache.seen.lock();
         if self.is_full() || seen.tags.contains(&tag) {
             return Err(TagRefusal::Replay);
         }
@@ -126,7 +126,7 @@ impl SeenMessages {
             seen.unwritten[0].queued_at + Duration::from_millis(limits::TAG_WRITE_MS_MAX);
         drop(seen);
         let cache = Arc::clone(&self.cache);
-        drop(blocking::on_disk(move || cache.write_unwritten(&mut cache.log())));
+        drop(blocking::on_disk(move || cache.write_unwritten(&mut cache.log.lock())));
         Ok(TagWrite((now < deadline).then(|| Box::new((receiver, deadline)))))
     }
 
@@ -137,7 +137,7 @@ impl SeenMessages {
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.cache.seen().tags.len()
+        self.cache.seen.lock().tags.len()
     }
 
     /// Whether no further message can be recorded. The point then accepts nothing more.
@@ -153,11 +153,11 @@ impl SeenMessages {
 
     /// Reads `log`, appends the tags that are only in memory, and uses `log` from now on. Blocks.
     pub(crate) fn attach(&self, mut log: ReplayLog) -> io::Result<()> {
-        let mut current = self.cache.log();
+        let mut current = self.cache.log.lock();
         let mut logged = HashSet::new();
         log.read(&mut logged)?;
         let missing: Vec<MessageTag> = {
-            let mut seen = self.cache.seen();
+            let mut seen = self.cache.seen.lock();
             seen.has_log = true;
             let queued: HashSet<_> = seen.unwritten.iter().map(|entry| entry.tag).collect();
             seen.tags.difference(&logged).filter(|tag| !queued.contains(*tag)).copied().collect()
@@ -167,19 +167,19 @@ impl SeenMessages {
             *current = Some(log);
             self.cache.add_logged(logged);
         }
-        self.cache.seen().has_log = current.is_some();
+        self.cache.seen.lock().has_log = current.is_some();
         appended
     }
 
     pub(crate) fn has_log(&self) -> bool {
-        self.cache.seen().has_log
+        self.cache.seen.lock().has_log
     }
 
     /// Runs `write`, which writes the point's keys to the point's file. Returns an error instead if
     /// the log has failed: the file was emptied then, and `write` would make it valid again without
     /// its tags. Blocks.
     pub(crate) fn with_intact_log(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let mut log = self.cache.log();
+        let mut log = self.cache.log.lock();
         let log = log.as_mut().ok_or_else(|| io::Error::other("a replay log has failed"))?;
         let mut logged = HashSet::new();
         log.read(&mut logged)?;
@@ -189,11 +189,11 @@ impl SeenMessages {
 
     /// Stops accepting messages, and returns the complete log. Blocks.
     pub(crate) fn close(&self) -> Option<ReplayLog> {
-        let mut log = self.cache.log();
+        let mut log = self.cache.log.lock();
         // `insert` checks the flag and queues its tag under one lock, which the next call takes.
         self.cache.is_full.send_replace(true);
         self.cache.write_unwritten(&mut log);
-        self.cache.seen().has_log = false;
+        self.cache.seen.lock().has_log = false;
         log.take()
     }
 
@@ -209,7 +209,7 @@ impl Drop for SeenMessages {
     fn drop(&mut self) {
         if self.has_log() {
             let cache = Arc::clone(&self.cache);
-            drop(blocking::on_disk(move || drop(cache.log().take())));
+            drop(blocking::on_disk(move || drop(cache.log.lock().take())));
         }
     }
 }
@@ -239,14 +239,15 @@ impl TagCache {
     /// the point over, and the cache continues in memory only. If the file cannot be emptied
     /// either, the point accepts no further message.
     fn write_unwritten(&self, log: &mut Option<ReplayLog>) {
-        let tags: Vec<MessageTag> = self.seen().unwritten.iter().map(|entry| entry.tag).collect();
+        let tags: Vec<MessageTag> =
+            self.seen.lock().unwritten.iter().map(|entry| entry.tag).collect();
         if tags.is_empty() {
             return;
         }
         let mut logged = HashSet::new();
         let failed_log = log.take_if(|log| log.append(&tags, &mut logged).is_err());
         let may_continue = failed_log.is_none_or(|log| log.invalidate(&mut logged));
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         seen.has_log = log.is_some();
         if !may_continue {
             self.is_full.send_replace(true);
@@ -264,7 +265,7 @@ impl TagCache {
     /// Adds tags that were read from the log. An unwritten tag among them is from the other process
     /// of an upgrade, which serves that message. The caller has locked the log.
     fn add_logged(&self, logged: HashSet<MessageTag>) {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         for entry in seen.unwritten.extract_if(.., |entry| logged.contains(&entry.tag)) {
             // The rendezvous may have stopped waiting.
             let _ = entry.may_serve.send(false);
@@ -277,14 +278,6 @@ impl TagCache {
         if seen.tags.len() >= limits::INTRODUCTIONS_SEEN_MAX {
             self.is_full.send_replace(true);
         }
-    }
-
-    fn seen(&self) -> MutexGuard<'_, SeenTags> {
-        self.seen.lock()
-    }
-
-    fn log(&self) -> MutexGuard<'_, Option<ReplayLog>> {
-        self.log.lock()
     }
 }
 
@@ -356,7 +349,7 @@ mod tests {
     fn in_a_stall_clients_wait_briefly_are_bounded_and_reach_the_log_afterwards() {
         let file = empty_log();
         let seen = with_log(file.path());
-        let stall = seen.cache.log();
+        let stall = seen.cache.log.lock();
         let begun = clock::now();
         let late = begun + Duration::from_millis(limits::TAG_WRITE_MS_MAX);
         let first = seen.insert(&message(0), begun).expect("the message is new");
@@ -378,7 +371,7 @@ mod tests {
         let file = empty_log();
         let [old, new] = [(); 2].map(|()| with_log(file.path()));
         assert!(old.accepts(&message(1)));
-        let stall = new.cache.log();
+        let stall = new.cache.log.lock();
         let now = clock::now();
         let writes = [0, 1, 2].map(|number| new.insert(&message(number), now).expect("new here"));
         drop(stall);

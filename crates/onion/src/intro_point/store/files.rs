@@ -121,7 +121,7 @@ impl PointFiles {
             let plain = point_record::decrypt(keys, &self.context(&file).ok()?, &encrypted)?;
             let (point, terms) = record::decode(&plain)?;
             let is_in_use = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-            point.state().is_of_old_process = is_in_use;
+            point.state().is_of_other_process = is_in_use;
             let is_log_whole = is_in_use || terms.boot == self.boot || terms.boot[..] == synced;
             let is_valid =
                 is_log_whole && terms.clients == clients && *path == self.path_of(&point);

@@ -45,7 +45,7 @@ pub(super) struct KnownPointState {
     /// same relay.
     pub(super) is_superseded: bool,
     /// Whether another process was using the point when its file was read.
-    pub(super) is_of_old_process: bool,
+    pub(super) is_of_other_process: bool,
     /// The numbers of the generations that use the point.
     pub(super) claims: Vec<u64>,
     circuit: Option<CircuitOnCore>,
@@ -65,7 +65,7 @@ impl KnownPoint {
             has_ended: false,
             is_replaced: false,
             is_superseded: false,
-            is_of_old_process: false,
+            is_of_other_process: false,
             claims: Vec::new(),
             circuit: None,
         };

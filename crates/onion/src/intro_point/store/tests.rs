@@ -56,6 +56,17 @@ fn machine() -> (TestMachine, tempfile::TempDir) {
     (machine, root)
 }
 
+/// Returns a machine whose state directory is a disk of 4 MB. Without root, skips the test.
+fn machine_on_small_disk() -> Option<(SmallDisk, TestMachine)> {
+    if !nix::unistd::geteuid().is_root() {
+        rustbalance_types::testing::skipped("only root can mount a small disk");
+        return None;
+    }
+    let disk = SmallDisk::mount(4);
+    let machine = TestMachine { state_dir: disk.path().to_owned(), ..machine().0 };
+    Some((disk, machine))
+}
+
 impl TestMachine {
     /// A process whose publisher has not begun.
     fn prepare(&self) -> TestProcess {
@@ -434,11 +445,7 @@ fn the_generations_of_a_reload_share_their_points() {
 
 #[test]
 fn on_a_full_disk_a_point_serves_on_and_is_stored_again_when_there_is_room() {
-    if !nix::unistd::geteuid().is_root() {
-        return rustbalance_types::testing::skipped("only root can mount a small disk");
-    }
-    let disk = SmallDisk::mount(4);
-    let machine = TestMachine { state_dir: disk.path().to_owned(), ..machine().0 };
+    let Some((disk, machine)) = machine_on_small_disk() else { return };
     let old = machine.start();
     let there = old.publish(1);
     let new = machine.take_over(&old);
@@ -457,11 +464,7 @@ fn on_a_full_disk_a_point_serves_on_and_is_stored_again_when_there_is_room() {
 
 #[test]
 fn on_a_full_disk_an_upgrade_keeps_a_point_and_a_start_does_not() {
-    if !nix::unistd::geteuid().is_root() {
-        return rustbalance_types::testing::skipped("only root can mount a small disk");
-    }
-    let disk = SmallDisk::mount(4);
-    let machine = TestMachine { state_dir: disk.path().to_owned(), ..machine().0 };
+    let Some((disk, machine)) = machine_on_small_disk() else { return };
     let old = machine.start();
     let there = old.publish(1);
     disk.fill();

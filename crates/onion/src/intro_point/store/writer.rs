@@ -104,9 +104,10 @@ impl PointWriter {
         let is_owner = !self.service.is_handed_over();
         let mut written = Ok(());
         if let Some(files) = store.files.lock().as_mut() {
-            match is_owner {
-                true => written = self.write(files),
-                false => files.is_read = false,
+            if is_owner {
+                written = self.write(files);
+            } else {
+                files.is_read = false;
             }
         }
         if is_owner {
@@ -169,14 +170,16 @@ impl PointWriter {
         let may_be_known = self.is_in_cluster && self.service.is_private();
         // No point returns whose replay log cannot grow.
         let may_survive_outage = !may_be_known && !files.is_disk_full();
-        let is_upgrade = self.points.store.is_deferred.load(Ordering::Relaxed);
+        let is_deferred = self.points.store.is_deferred.load(Ordering::Relaxed);
         let mut down_instances = BTreeSet::new();
         for point in self.points.all().iter().filter(|point| point.keys.is_published()) {
             if !point.is_open() {
                 let mut state = point.state();
-                let was_down = !(is_upgrade && state.is_of_old_process);
-                state.has_ended |= !is_cleared || was_down && !may_survive_outage;
-                down_instances.extend(was_down.then_some(state.place.instance));
+                let was_down = !(is_deferred && state.is_of_other_process);
+                state.has_ended |= !is_cleared || (was_down && !may_survive_outage);
+                if was_down {
+                    down_instances.insert(state.place.instance);
+                }
             }
         }
         down_instances.into_iter().for_each(|instance| self.points.note_outage(instance));
@@ -251,8 +254,9 @@ impl PointStoreHandle {
                 }
                 Some(_) => {}
                 None => {
-                    let was_down = !stored.state().is_of_old_process;
-                    down_instances.extend(was_down.then_some(place.instance));
+                    if !stored.state().is_of_other_process {
+                        down_instances.insert(place.instance);
+                    }
                     self.store.points.lock().push(Arc::new(stored));
                 }
             }

@@ -78,8 +78,7 @@ impl Publisher {
         let mut needs_round = false;
         for live in &mut self.periods.live {
             let announced = fence.announced(*live.period.blinded_id().as_ref()).counter;
-            let is_latest = |round: &&mut Round| round.revision() == announced;
-            if live.round.as_mut().filter(is_latest).is_none() {
+            if live.round.as_ref().map(Round::revision) != Some(announced) {
                 needs_round = true;
                 if let Some(round) = &mut live.round {
                     round.give_up();

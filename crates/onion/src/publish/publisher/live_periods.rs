@@ -40,12 +40,12 @@ impl LivePeriod {
         self.timetable.request_round(urgency, now);
     }
 
-    pub(super) fn can_publish(&self) -> bool {
+    fn can_publish(&self) -> bool {
         self.period.keys.credentials.is_ok()
     }
 
     /// Whether the last descriptor is about to expire at the HSDirs, or none was published.
-    fn is_expiring(&self, now: Now) -> bool {
+    pub(super) fn is_expiring(&self, now: Now) -> bool {
         let age_max = Duration::from_secs(limits::REPUBLISH_SECONDS_MAX);
         self.round.as_ref().is_none_or(|round| round.age(now.wall) > age_max)
     }
@@ -165,6 +165,11 @@ impl Periods {
         self.live.iter().find(|live| Some(live.period.time_period()) == self.current)
     }
 
+    /// Returns the live periods that have credentials.
+    pub(super) fn publishable(&self) -> impl Iterator<Item = &LivePeriod> {
+        self.live.iter().filter(|live| live.can_publish())
+    }
+
     /// Returns the blinded keys of the live periods.
     pub(super) fn blinded_keys(&self) -> Vec<[u8; 32]> {
         self.live.iter().map(|live| *live.period.blinded_id().as_ref()).collect()
@@ -218,9 +223,7 @@ impl Periods {
 
     /// Whether a period's HSDirs have changed, and the round for the new HSDirs is about to begin.
     pub(super) fn awaits_round_for_new_hsdirs(&self) -> bool {
-        self.live
-            .iter()
-            .any(|live| live.has_new_hsdirs && live.can_publish() && live.build_error.is_none())
+        self.publishable().any(|live| live.has_new_hsdirs && live.build_error.is_none())
     }
 
     /// Requests a round for every live period.
@@ -248,15 +251,9 @@ impl Periods {
         }
     }
 
-    /// Whether the last descriptor of the period at `index` is about to expire, or none exists.
-    pub(super) fn is_expiring(&self, index: usize, now: Now) -> bool {
-        self.live[index].is_expiring(now)
-    }
-
     /// Returns when the next requested round may begin. Periods without credentials are skipped.
     pub(super) fn next_round(&self) -> Option<Instant> {
-        let publishable = self.live.iter().filter(|live| live.can_publish());
-        publishable.filter_map(|live| live.timetable.next_round()).min()
+        self.publishable().filter_map(|live| live.timetable.next_round()).min()
     }
 
     /// Returns the earliest time at which a published descriptor is due for replacement.
@@ -279,10 +276,6 @@ impl Periods {
         self.live.iter_mut().enumerate().filter_map(due).collect()
     }
 
-    pub(super) fn period(&self, index: usize) -> &Period {
-        &self.live[index].period
-    }
-
     /// Records the new round of the period at `index`, and schedules the period's next round so
     /// that it does not coincide with a round of another period.
     pub(super) fn note_begun(
@@ -298,7 +291,9 @@ impl Periods {
         let live = &mut self.live[index];
         let was_refused = live.round.as_ref().is_some_and(Round::was_refused);
         live.timetable.note_begun(was_refused, &other_republish_times, now, rng);
-        (live.round, live.build_error, live.has_new_hsdirs) = (Some(round), None, false);
+        live.round = Some(round);
+        live.build_error = None;
+        live.has_new_hsdirs = false;
     }
 
     /// Records that the round of the period at `index` could not be built, and schedules a retry.

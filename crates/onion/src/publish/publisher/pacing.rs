@@ -83,7 +83,8 @@ impl Pacing {
         self.want(now);
         let soon = self.tokens(bucket).next_token_at(now).max(now + DEBOUNCE);
         if self.due.is_some_and(|due| soon <= due) {
-            (self.due, self.bucket) = (Some(soon), bucket);
+            self.due = Some(soon);
+            self.bucket = bucket;
         }
     }
 

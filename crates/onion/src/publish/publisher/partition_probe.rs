@@ -31,13 +31,13 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::Publisher;
 use super::action::PublisherAction;
-use super::live_periods::LivePeriod;
 use super::network_view::NetworkView;
 use super::now::Now;
 use super::probe_request::{ProbeRequest, ProbeResult};
 use super::round::Round;
 use crate::descriptor::hash_ring::RingPosition;
 use crate::limits;
+use crate::publish::fence::Fence;
 use crate::publish::hsdir::Held;
 use crate::service::permit::Reason;
 
@@ -60,8 +60,10 @@ pub(super) struct PartitionProbe {
     hsdir_results: Vec<HsdirFinding>,
     /// Other machines' points in the downloaded descriptors. Their relays are asked next.
     other_points: Vec<IntroPointDesc>,
-    /// How many times the relays of `other_points` were asked, and when they may be asked again.
-    point_requests: (u32, Option<Instant>),
+    /// How many times the relays of `other_points` were asked.
+    point_requests: u32,
+    /// When those relays may be asked again.
+    ask_points_at: Option<Instant>,
     /// The number of consecutive probes that no HSDir has answered.
     unanswered: u32,
     /// When this machine began to publish because clients found no working descriptor.
@@ -109,10 +111,52 @@ impl PartitionProbe {
         if let Some(since) = self.publishes_since {
             return Some(since + Duration::from_secs(limits::ISLAND_ROUND_SECONDS_MAX));
         }
-        let (_, retry_at) = self.point_requests;
-        let retry_at =
-            retry_at.filter(|_| !self.other_points.is_empty() && self.pending_answers == 0);
-        self.due.into_iter().chain(retry_at).min()
+        let ask_points_at = self.ask_points_at.filter(|_| self.has_points_to_ask());
+        self.due.into_iter().chain(ask_points_at).min()
+    }
+
+    /// Whether all HSDirs have answered, and their descriptors list points of other machines.
+    fn has_points_to_ask(&self) -> bool {
+        self.pending_answers == 0 && !self.other_points.is_empty()
+    }
+
+    /// Step 1: begins a probe if its time has come, and returns whether it has begun. The first
+    /// probe waits according to this machine's rank in the cluster.
+    fn begin_if_due(
+        &mut self,
+        fence: Option<&dyn Fence>,
+        now: Instant,
+        rng: &mut dyn CryptoRng,
+    ) -> bool {
+        let due = *self.due.get_or_insert_with(|| {
+            let rank = fence.map_or(0, |fence| fence.rank());
+            let wait = [rank, rank + 1].map(|rank| rank * limits::ISLAND_RANK_SECONDS);
+            now + random_seconds(rng, wait) + pause_after(self.unanswered)
+        });
+        if due > now {
+            return false;
+        }
+        let pause = [limits::ISLAND_POLL_SECONDS, limits::ISLAND_POLL_SECONDS * 3 / 2];
+        self.due = Some(now + random_seconds(rng, pause));
+        self.number += 1;
+        self.began_at = Some(now);
+        self.has_new_change = false;
+        self.hsdir_results.clear();
+        self.other_points.clear();
+        self.point_requests = 0;
+        self.ask_points_at = None;
+        true
+    }
+
+    /// Step 3: returns the request to the relays of the other machines' points, if it is due.
+    fn take_points_request(&mut self, now: Instant) -> Option<ProbeRequest> {
+        if !self.has_points_to_ask() || self.ask_points_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        self.point_requests += 1;
+        self.ask_points_at = None;
+        self.pending_answers = 1;
+        Some(ProbeRequest::Points { number: self.number, points: self.other_points.clone() })
     }
 }
 
@@ -165,43 +209,16 @@ impl Publisher {
             self.service.own_descriptors.set_at_hsdirs(false);
             return Vec::new();
         };
-        // Step 3 of the module documentation: ask the relays of the other machines' points.
-        let (attempts, retry_at) = self.partition_probe.point_requests;
-        if self.partition_probe.pending_answers == 0
-            && !self.partition_probe.other_points.is_empty()
-            && retry_at.is_none_or(|at| at <= now.instant)
-        {
-            self.partition_probe.point_requests = (attempts + 1, None);
-            self.partition_probe.pending_answers = 1;
-            let number = self.partition_probe.number;
-            let points = self.partition_probe.other_points.clone();
-            return vec![PublisherAction::Probe(ProbeRequest::Points { number, points })];
+        if let Some(request) = self.partition_probe.take_points_request(now.instant) {
+            return vec![PublisherAction::Probe(request)];
         }
         self.hasten_probe();
-        // Step 1: wait according to this machine's rank in the cluster, and then ask HSDirs.
-        let fence = &self.fence;
-        let unanswered = self.partition_probe.unanswered;
-        let due = *self.partition_probe.due.get_or_insert_with(|| {
-            let rank = fence.as_ref().map_or(0, |fence| fence.rank());
-            let wait = [rank, rank + 1].map(|rank| rank * limits::ISLAND_RANK_SECONDS);
-            now.instant + random_seconds(rng, wait) + pause_after(unanswered)
-        });
-        if due > now.instant {
+        if !self.partition_probe.begin_if_due(self.fence.as_deref(), now.instant, rng) {
             return Vec::new();
         }
-        let pause = [limits::ISLAND_POLL_SECONDS, limits::ISLAND_POLL_SECONDS * 3 / 2];
-        self.partition_probe.due = Some(now.instant + random_seconds(rng, pause));
-        self.partition_probe.number += 1;
-        self.partition_probe.began_at = Some(now.instant);
-        self.partition_probe.has_new_change = false;
-        self.partition_probe.hsdir_results.clear();
-        self.partition_probe.other_points.clear();
-        self.partition_probe.point_requests = (0, None);
         let number = self.partition_probe.number;
         let mut actions = Vec::new();
-        let publishable =
-            self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
-        for live in publishable {
+        for live in self.periods.publishable() {
             let Ok(hsdirs) = live.period.hsdirs(netdir) else { continue };
             // Keep the HSDirs that clients ask.
             let hsdirs = hsdirs.into_iter().enumerate();
@@ -239,20 +256,14 @@ impl Publisher {
         let Some(changed_at) = self.partition_probe.changed_at else { return false };
         let has_change =
             |round: &Round| round.began_at() >= changed_at && round.status().is_accepted();
-        let mut publishable = self.periods.live.iter().filter(|live| live.can_publish());
-        publishable.any(|live| !live.round.as_ref().is_some_and(has_change))
+        self.periods.publishable().any(|live| !live.round.as_ref().is_some_and(has_change))
     }
 
     /// Whether every time period that can be published has a round that began at `since` or later,
     /// and that all HSDirs have accepted.
     fn is_uploaded(&self, since: Instant) -> bool {
-        let is_uploaded = |live: &LivePeriod| {
-            let round = live.round.as_ref();
-            round.is_some_and(|round: &Round| round.began_at() >= since && round.is_done())
-        };
-        let publishable =
-            self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
-        publishable.into_iter().all(is_uploaded)
+        let is_uploaded = |round: &Round| round.began_at() >= since && round.is_done();
+        self.periods.publishable().all(|live| live.round.as_ref().is_some_and(is_uploaded))
     }
 
     /// Handles the answer of an HSDir, or of the relays of the introduction points.
@@ -268,24 +279,22 @@ impl Publisher {
         let reason = match probe_result {
             ProbeResult::Hsdir { key, held, .. } => {
                 self.note_hsdir_response(*key, held, now);
-                let has_no_result = self.partition_probe.hsdir_results.is_empty();
-                match (self.partition_probe.pending_answers, has_no_result) {
+                let probe = &mut self.partition_probe;
+                if !probe.hsdir_results.is_empty() {
+                    probe.unanswered = 0;
+                } else if probe.pending_answers == 0 {
                     // No HSDir was reachable: probe again soon, with other HSDirs.
-                    (0, true) => {
-                        self.partition_probe.unanswered =
-                            self.partition_probe.unanswered.saturating_add(1);
-                        self.partition_probe.due = None;
-                    }
-                    (_, false) => self.partition_probe.unanswered = 0,
-                    _ => {}
+                    probe.unanswered = probe.unanswered.saturating_add(1);
+                    probe.due = None;
                 }
                 self.judge_hsdirs()
             }
             ProbeResult::Points { are_gone, .. } => {
-                let (attempts, _) = self.partition_probe.point_requests;
-                let pause = Duration::from_secs(limits::ISLAND_PROBE_SECONDS) * attempts;
-                self.partition_probe.point_requests = (attempts, Some(now.instant + pause));
-                self.partition_probe.others_gone_at = are_gone.then_some(now.instant);
+                let probe = &mut self.partition_probe;
+                let pause =
+                    Duration::from_secs(limits::ISLAND_PROBE_SECONDS) * probe.point_requests;
+                probe.ask_points_at = Some(now.instant + pause);
+                probe.others_gone_at = are_gone.then_some(now.instant);
                 are_gone.then_some("their introduction points are gone")
             }
         };

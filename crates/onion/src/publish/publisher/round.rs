@@ -189,11 +189,6 @@ pub(super) struct Round {
     announcement_refusal: Option<String>,
 }
 
-/// Returns the index of the document for the HSDir at `place`.
-fn variant_for(spread: &Spread<IntroPointDesc>, place: RingPosition) -> usize {
-    spread.set_for(usize::from(place.replica), usize::from(place.position))
-}
-
 /// The number of the next round. Numbers are unique across all periods, so the late result of
 /// another round's upload is never mistaken for a result of the current round.
 static NEXT_ROUND: AtomicU64 = AtomicU64::new(0);
@@ -243,16 +238,20 @@ impl Round {
         let document =
             |set: &Vec<_>| descriptor::build(&period.keys, set, revision, terms, params, wall, rng);
         let variants = spread.sets.iter().map(document).collect::<Result<_, _>>()?;
-        let target = |(index, hsdir): (usize, OwnedCircTarget)| UploadTarget {
-            ids: RelayIds::from_relay_ids(&hsdir),
-            hsdir,
-            ring_position: RingPosition::of(index, netdir),
-            variant: variant_for(&spread, RingPosition::of(index, netdir)),
-            progress: UploadProgress::Waiting(instant),
-            backoff_ms: limits::UPLOAD_BACKOFF_MS_MIN,
-            attempts: 0,
-            uploaded_at: None,
-            error: None,
+        let target = |(index, hsdir): (usize, OwnedCircTarget)| {
+            let ring_position = RingPosition::of(index, netdir);
+            UploadTarget {
+                ids: RelayIds::from_relay_ids(&hsdir),
+                hsdir,
+                ring_position,
+                variant: spread
+                    .set_for(ring_position.replica.into(), ring_position.position.into()),
+                progress: UploadProgress::Waiting(instant),
+                backoff_ms: limits::UPLOAD_BACKOFF_MS_MIN,
+                attempts: 0,
+                uploaded_at: None,
+                error: None,
+            }
         };
         Ok(Round {
             number: NEXT_ROUND.fetch_add(1, Ordering::Relaxed),
@@ -303,7 +302,8 @@ impl Round {
     /// Stops the round's uploads, because another machine has replaced the round.
     pub(super) fn give_up(&mut self) {
         // Uploads wait for the announcement, so leaving it `Running` for ever blocks them.
-        (self.announcing, self.announcement_refusal) = (Announcing::Running, None);
+        self.announcing = Announcing::Running;
+        self.announcement_refusal = None;
     }
 
     /// Records why the cluster has refused the announcement.
@@ -358,14 +358,6 @@ impl Round {
             points: Share::count(set.iter().map(|(instance, _)| *instance)),
         });
         status.collect()
-    }
-
-    /// Returns the numbers of distinct points and of distinct instances in all documents.
-    fn count_points_and_instances(&self) -> (usize, usize) {
-        let listed = || self.spread.sets.iter().flatten();
-        let points: BTreeSet<_> = listed().map(|(_, point)| point_id(point)).collect();
-        let instances: BTreeSet<usize> = listed().map(|(instance, _)| *instance).collect();
-        (points.len(), instances.len())
     }
 
     /// Returns the digests of the round's documents.
@@ -541,18 +533,17 @@ impl Round {
 
     /// Returns the status, without the time of the next round.
     pub(super) fn status(&self) -> DescriptorStatus {
-        let (intro_points, instances) = self.count_points_and_instances();
         let done = |target: &&UploadTarget| target.progress == UploadProgress::Done;
         DescriptorStatus {
             period: self.period,
             revision: self.revision,
-            intro_points,
+            intro_points: self.points().map(point_id).collect::<BTreeSet<_>>().len(),
             size_bytes: self.variants.iter().map(|variant| variant.text().len()).max().unwrap_or(0),
             hsdirs_ok: self.targets.iter().filter(done).count(),
             hsdirs_total: self.targets.len(),
             published_at: self.published_at,
             replaced_at: None,
-            instances,
+            instances: self.instances().collect::<BTreeSet<_>>().len(),
             variants: self.variant_statuses(),
             uploads: self.targets.iter().map(UploadTarget::status).collect(),
         }

@@ -111,10 +111,14 @@ impl Publisher {
             points_max: usize::from(settings.intro_points_max),
             may_differ: settings.distinct_descriptors,
         };
-        let period = self.periods.period(index);
+        let live = &self.periods.live[index];
+        let period = &live.period;
         // An urgent round is published even if its revision counter cannot be written to disk.
         let is_urgent = match &self.fence {
-            None => self.periods.is_expiring(index, now) || self.has_period_lost_all_points(index),
+            None => {
+                live.is_expiring(now)
+                    || live.round.as_ref().is_some_and(|round| self.has_lost_all_points(round))
+            }
             // In a cluster, a node that cannot write the counter leaves publishing to another node.
             // The round is urgent only if the last announced descriptor is about to expire.
             Some(fence) => {
@@ -145,12 +149,6 @@ impl Publisher {
                 built => return built,
             }
         }
-    }
-
-    /// Whether all points in the last descriptor of the period at `index` are gone.
-    fn has_period_lost_all_points(&self, index: usize) -> bool {
-        let round = self.periods.live[index].round.as_ref();
-        round.is_some_and(|round| self.has_lost_all_points(round))
     }
 
     /// Returns actions for the uploads that are due, as far as the limit of concurrent uploads
@@ -202,12 +200,11 @@ impl Publisher {
             descriptor.is_with_clients() || is_half_enough && descriptor.is_accepted()
         };
         let mut point_ids = Vec::new();
-        let mut publishable = self.periods.live.iter().filter(|live| live.can_publish());
         // `obstacle` says why nothing can be published now. `by_another` means that another machine
         // publishes.
         if self.obstacle.is_none()
             && !status.by_another
-            && publishable.all(|live| live.round.is_some())
+            && self.periods.publishable().all(|live| live.round.is_some())
             && status.descriptors.iter().all(is_spread)
         {
             let points = self.periods.rounds().flat_map(Round::points);

@@ -120,17 +120,19 @@ pub(super) struct Verifier {
     checks_begun: u64,
     /// Checks of all HSDirs so far.
     full_checks: u64,
-    /// The number of checks that asked only some HSDirs, and when the last one ended.
-    partial_checks: (u64, Option<String>),
+    /// The number of checks that asked only some HSDirs.
+    pub(super) partial_checks: u64,
+    /// When the last such check ended (RFC 3339).
+    pub(super) partial_check_ended_at: Option<String>,
     /// The check that is running.
     check: Option<Check>,
     /// The result of the last check of all HSDirs.
-    last_full_check: Option<Verification>,
+    pub(super) last_full_check: Option<Verification>,
     /// `Some` during an alarm. The value counts the consecutive checks of all HSDirs that have
     /// found no foreign descriptor.
     alarm: Option<u32>,
     /// How many times an HSDir has answered with a foreign descriptor.
-    foreign_total: u64,
+    pub(super) foreign_total: u64,
     /// Whether all other nodes of the cluster answer.
     all_nodes_answer: bool,
     /// Since when HSDirs have held descriptors that may be from a node that does not answer.
@@ -154,7 +156,8 @@ impl Verifier {
             suspects: BTreeMap::new(),
             checks_begun: 0,
             full_checks: 0,
-            partial_checks: (0, None),
+            partial_checks: 0,
+            partial_check_ended_at: None,
             check: None,
             last_full_check: None,
             alarm: None,
@@ -213,12 +216,15 @@ impl Verifier {
         // The number of the last operator request that a check has answered.
         let answered = self.last_full_check.as_ref().map_or(0, |last| last.answers);
         let is_past = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        match () {
-            () if latest_request > answered || is_past(self.next_full_check) => Some(Scope::All),
-            () if is_past(self.suspects.values().min().copied()) => Some(Scope::SuspectHsDirs),
+        if latest_request > answered || is_past(self.next_full_check) {
+            Some(Scope::All)
+        } else if is_past(self.suspects.values().min().copied()) {
+            Some(Scope::SuspectHsDirs)
+        } else if self.alarm.is_none() && is_past(self.next_theft) {
             // During an alarm, frequent checks of all HSDirs replace the theft checks.
-            () if self.alarm.is_none() && is_past(self.next_theft) => Some(Scope::OneHsDir),
-            () => None,
+            Some(Scope::OneHsDir)
+        } else {
+            None
         }
     }
 
@@ -292,7 +298,8 @@ impl Verifier {
             self.theft_wait_left = Some(at.saturating_duration_since(now));
         }
         self.check = None;
-        (self.next_full_check, self.next_theft) = (None, None);
+        self.next_full_check = None;
+        self.next_theft = None;
         self.suspects.clear();
     }
 
@@ -303,7 +310,8 @@ impl Verifier {
     ) -> Option<(Question, impl FnOnce(Held) -> HsdirAnswer + use<>)> {
         let check = self.check.as_mut()?;
         let question = check.questions.get(check.asked)?.clone();
-        let (check_number, question_index) = (check.number, check.asked);
+        let check_number = check.number;
+        let question_index = check.asked;
         check.asked += 1;
         Some((question, move |held| HsdirAnswer { check_number, question_index, held }))
     }
@@ -391,7 +399,8 @@ impl Verifier {
         let checked_at = rfc3339(now.wall);
         if check.scope != Scope::All {
             tracing::debug!(hsdirs = check.results.len(), "checked what some HSDirs hold");
-            self.partial_checks = (self.partial_checks.0 + 1, Some(checked_at));
+            self.partial_checks += 1;
+            self.partial_check_ended_at = Some(checked_at);
             return;
         }
         self.full_checks += 1;
@@ -423,9 +432,10 @@ impl Verifier {
     /// during an alarm.
     fn next_full_check_time(&self, now: Instant, rng: &mut dyn CryptoRng) -> Option<Instant> {
         let alarm_interval = Duration::from_secs(limits::ALARM_CHECK_SECONDS);
-        let interval = match self.alarm.is_some() || self.unclaimed_since.is_some() {
-            true => Some(self.interval.map_or(alarm_interval, |usual| usual.min(alarm_interval))),
-            false => self.interval,
+        let interval = if self.alarm.is_some() || self.unclaimed_since.is_some() {
+            Some(self.interval.map_or(alarm_interval, |usual| usual.min(alarm_interval)))
+        } else {
+            self.interval
         };
         let percent = rng.random_range(75..=125);
         interval.map(|interval| now + interval * percent / 100)
@@ -437,22 +447,9 @@ impl Verifier {
         self.theft_interval.map(|interval| now + shortened(interval) * percent / 100)
     }
 
-    /// Returns the number of checks that asked only some HSDirs, and when the last one ended.
-    pub(super) fn partial_checks(&self) -> (u64, Option<String>) {
-        self.partial_checks.clone()
-    }
-
-    pub(super) fn last_full_check(&self) -> Option<&Verification> {
-        self.last_full_check.as_ref()
-    }
-
     /// Returns the message for the operator during an alarm.
     pub(super) fn alarm(&self) -> Option<String> {
         self.alarm.map(|_| ALARM.to_owned())
-    }
-
-    pub(super) fn foreign_total(&self) -> u64 {
-        self.foreign_total
     }
 }
 
@@ -482,16 +479,20 @@ fn classify(
     match held {
         Held::Nothing => {}
         Held::Unreachable(error) => {
-            (found.state, found.error) = (HeldState::Unreachable, Some(error));
+            found.state = HeldState::Unreachable;
+            found.error = Some(error);
         }
         Held::Unreadable(error) => {
-            (found.state, found.error) = (HeldState::Unreadable, Some(error));
+            found.state = HeldState::Unreadable;
+            found.error = Some(error);
         }
         Held::Descriptor(HeldDescriptor { digest, revision, points }) => {
-            found.state = match published.contains(&digest) {
-                false => HeldState::Foreign,
-                true if revision >= Some(question.revision) => HeldState::Newest,
-                true => HeldState::Older,
+            found.state = if !published.contains(&digest) {
+                HeldState::Foreign
+            } else if revision >= Some(question.revision) {
+                HeldState::Newest
+            } else {
+                HeldState::Older
             };
             found.revision = revision;
             found.intro_points = points.len();

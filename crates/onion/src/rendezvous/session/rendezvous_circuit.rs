@@ -37,9 +37,10 @@ use crate::rendezvous_request::handshake::{ANSWER_BYTES, ClientHandshake, HopKey
 /// nothing else. `RELAY_CRYPT_CGO` must never be among them, and we do not advertise it: tor-proto
 /// 0.47 always uses `HsV3` encryption for the virtual hop, so the two ends would disagree.
 fn virtual_hop_capabilities(congestion_control: bool) -> Protocols {
-    match congestion_control {
-        true => [tor_protover::named::FLOWCTRL_CC].into_iter().collect(),
-        false => Protocols::new(),
+    if congestion_control {
+        [tor_protover::named::FLOWCTRL_CC].into_iter().collect()
+    } else {
+        Protocols::new()
     }
 }
 
@@ -47,11 +48,13 @@ fn virtual_hop_capabilities(congestion_control: bool) -> Protocols {
 /// default matters, because the public network's consensus does not set this parameter. By default,
 /// C tor grows its congestion window by 100% in each round trip, and arti by 50%.
 fn with_c_tor_slow_start(params: &NetParameters) -> NetParameters {
-    /// `cc_cwnd_inc_pct_ss` by default in arti, and in C tor (`CWND_INC_PCT_SS_DFLT`).
-    const SLOW_START_PERCENT: (i32, i32) = (50, 100);
+    /// arti's default of `cc_cwnd_inc_pct_ss`.
+    const ARTI_PERCENT: i32 = 50;
+    /// C tor's default, `CWND_INC_PCT_SS_DFLT`.
+    const C_TOR_PERCENT: i32 = 100;
     let mut params = params.clone();
-    if params.cc_cwnd_inc_pct_ss.as_percent().get() == SLOW_START_PERCENT.0 {
-        let percent = BoundedInt32::saturating_new(SLOW_START_PERCENT.1);
+    if params.cc_cwnd_inc_pct_ss.as_percent().get() == ARTI_PERCENT {
+        let percent = BoundedInt32::saturating_new(C_TOR_PERCENT);
         params.cc_cwnd_inc_pct_ss = Percentage::new(percent);
     }
     params

@@ -108,13 +108,15 @@ impl AddressClients {
     }
 
     pub(crate) fn add(&mut self, name: &str, key: ClientKey) -> Result<(), ClientsError> {
-        self.edit(|book| match book.clients().count() {
-            _ if book.clients().any(|(other, _)| other == name) => Err(ClientsError::Exists),
-            CLIENTS_MAX.. => Err(ClientsError::Full),
-            _ => {
-                book.set(name, Some(key), false);
-                Ok(())
+        self.edit(|book| {
+            if book.clients().any(|(other, _)| other == name) {
+                return Err(ClientsError::Exists);
             }
+            if book.clients().count() >= CLIENTS_MAX {
+                return Err(ClientsError::Full);
+            }
+            book.set(name, Some(key), false);
+            Ok(())
         })
     }
 

@@ -168,7 +168,7 @@ fn faithful_hsdirs_are_all_good() {
     let bench = Bench::new();
     let mut verifier = Verifier::new(None, None);
     assert!(bench.check(&mut verifier, |question| bench.faithful(question)).is_empty());
-    let last = verifier.last_full_check().expect("a check was made");
+    let last = verifier.last_full_check.as_ref().expect("a check was made");
     assert!(last.is_good(), "{last:?}");
     assert_eq!(last.hsdirs.len(), 16, "eight for each of two periods");
     assert_eq!(last.hsdirs.iter().filter(|one| one.hsdir.asked).count(), 12);
@@ -185,7 +185,7 @@ fn an_hsdir_that_lost_the_descriptor_gets_it_again() {
         false => bench.faithful(question),
     });
     let [Remedy::Upload(name)] = remedies[..] else { panic!("{remedies:?}") };
-    assert!(!verifier.last_full_check().expect("a check was made").is_good());
+    assert!(!verifier.last_full_check.as_ref().expect("a check was made").is_good());
     let now = clock::now();
     let lose = |bench: &mut Bench| {
         bench.rounds.iter_mut().for_each(|round| round.note_lost(name, now));
@@ -206,7 +206,10 @@ fn what_a_predecessor_published_is_older_and_no_alarm() {
     let mut verifier = Verifier::new(None, None);
     let old = || HeldDescriptor { digest: before, revision: Some(1), points: vec![] };
     bench.check(&mut verifier, |_| Held::Descriptor(old()));
-    assert_eq!(verifier.last_full_check().expect("a check was made").count(HeldState::Older), 16);
+    assert_eq!(
+        verifier.last_full_check.as_ref().expect("a check was made").count(HeldState::Older),
+        16
+    );
     assert!(verifier.alarm().is_none());
 }
 
@@ -225,7 +228,7 @@ fn a_foreign_descriptor_is_an_alarm_and_is_exceeded_until_checks_are_clean() {
         "{remedies:?}"
     );
     assert!(verifier.alarm().is_some_and(|text| text.contains("another publisher holds")));
-    assert_eq!(verifier.foreign_total(), 1);
+    assert_eq!(verifier.foreign_total, 1);
     for check in 0..limits::ALARM_CLEAN_CHECKS {
         assert!(verifier.alarm().is_some(), "{check}");
         // A check without any answer says nothing.
@@ -234,7 +237,7 @@ fn a_foreign_descriptor_is_an_alarm_and_is_exceeded_until_checks_are_clean() {
         bench.check(&mut verifier, |question| bench.faithful(question));
     }
     assert!(verifier.alarm().is_none());
-    assert_eq!(verifier.foreign_total(), 1);
+    assert_eq!(verifier.foreign_total, 1);
 }
 
 #[test]
@@ -253,8 +256,9 @@ fn without_a_history_only_a_newer_foreign_descriptor_is_an_alarm() {
 fn while_a_node_is_silent_a_foreign_descriptor_may_be_its_own_for_an_hour() {
     let bench = Bench::new();
     let high = u64::from(u32::MAX) << 8;
-    let count =
-        |verifier: &Verifier, state| verifier.last_full_check().expect("it ended").count(state);
+    let count = |verifier: &Verifier, state| {
+        verifier.last_full_check.as_ref().expect("it ended").count(state)
+    };
     for comes_back in [true, false] {
         let mut verifier = Verifier::new(None, None);
         let begun = clock::now();
@@ -262,7 +266,7 @@ fn while_a_node_is_silent_a_foreign_descriptor_may_be_its_own_for_an_hour() {
         let remedies = bench.ask(&mut verifier, Scope::All, begun, |_| foreign(high));
         assert!(matches!(remedies[0], Remedy::ExceedCounter(_, counter) if counter == high));
         assert_eq!(count(&verifier, HeldState::Unclaimed), 16);
-        assert!(verifier.alarm().is_none() && verifier.foreign_total() == 0);
+        assert!(verifier.alarm().is_none() && verifier.foreign_total == 0);
         let next = verifier.next_check().expect("it checks again");
         assert!(next <= begun + Duration::from_secs(limits::ALARM_CHECK_SECONDS) * 5 / 4);
         let hour = Duration::from_secs(limits::UNCLAIMED_SECONDS_MAX);
@@ -362,8 +366,8 @@ fn by_default_one_hsdir_of_the_current_period_is_asked_every_few_hours() {
     }
     assert!((8..=24).contains(&checks), "{checks}");
     assert!(asked.len() > 1, "they are chosen at random: {asked:?} of {checks}");
-    assert_eq!(verifier.partial_checks().0, checks);
-    assert!(verifier.last_full_check().is_none() && verifier.alarm().is_none());
+    assert_eq!(verifier.partial_checks, checks);
+    assert!(verifier.last_full_check.is_none() && verifier.alarm().is_none());
 }
 
 #[test]
@@ -376,7 +380,7 @@ fn one_foreign_answer_is_an_alarm_and_all_are_asked_until_it_is_over() {
     let remedies =
         bench.ask(&mut verifier, Scope::OneHsDir, now, |_| foreign(u64::from(u32::MAX) << 8));
     assert!(matches!(remedies[..], [Remedy::ExceedCounter(..)]), "{remedies:?}");
-    assert!(verifier.alarm().is_some() && verifier.foreign_total() == 1);
+    assert!(verifier.alarm().is_some() && verifier.foreign_total == 1);
     for _ in 0..limits::ALARM_CLEAN_CHECKS {
         let next = verifier.next_check().expect("it is due some time");
         assert!(next - now <= Duration::from_secs(limits::ALARM_CHECK_SECONDS) * 5 / 4);
