@@ -1,12 +1,15 @@
-//! Masks the values in an added service's files that others know too: the address, blinded keys,
-//! revision counters, digests of descriptors, puzzle seeds and nonces. Whoever reads the disk could
-//! otherwise confirm from any of them that this machine has served an address.
+//! Keeps the state files of a service that was added at run time from revealing its address.
+//!
+//! These files hold values that HSDirs or clients know too: blinded keys, revision counters,
+//! digests of descriptors, puzzle seeds and nonces. With any of them, a reader of the disk could
+//! confirm that this machine has served the address. So the code that writes such a value first
+//! masks it with a secret.
 
 use digest::Digest as _;
 use serde::{Deserialize, Serialize};
 use tor_llcrypto::d::Sha3_256;
 
-/// A random secret that exists only in memory, and that passes to the new process of an upgrade.
+/// A random secret that is never written to disk. It can be serialized for another process.
 /// The default has no secret, and changes no value.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct FileMask(Option<[u8; 32]>);
@@ -17,7 +20,8 @@ impl FileMask {
         FileMask(Some(rand::random()))
     }
 
-    /// Returns the bytes that a file has in place of `value`, which is only ever compared.
+    /// Returns the bytes that a file has in place of `value`. They cannot be unmasked, only
+    /// compared.
     pub(crate) fn bytes(&self, value: [u8; 16]) -> [u8; 16] {
         self.digest(&value).unwrap_or(value)
     }
@@ -28,8 +32,8 @@ impl FileMask {
         digest.map_or(value, |digest| format!("{:032x}", u128::from_be_bytes(digest)))
     }
 
-    /// Returns a secret number for `context`, to combine with a number that has to be read back; 0
-    /// without a secret.
+    /// Returns a secret number that is derived from `context`, or 0 without a secret. The caller
+    /// combines it with a number that has to be read back, for example by XOR.
     pub(crate) fn pad(&self, context: &str) -> u64 {
         let digest = self.digest(format!("pad {context}").as_bytes());
         digest.map_or(0, |digest| u128::from_be_bytes(digest) as u64)

@@ -60,9 +60,9 @@ use crate::status::{Engine, ExternalState};
 /// The local and external instances of one service, with their points and shares.
 #[derive(Debug)]
 pub struct InstanceTable {
-    /// Sorted by number.
+    /// The local instances, sorted by number.
     locals: RwLock<Arc<[Arc<LocalInstance>]>>,
-    /// Sorted by number, from `first_external` on.
+    /// The external instances, sorted by number, from `first_external` on.
     externals: RwLock<Arc<[Arc<ExternalInstance>]>>,
     /// The lowest number that an external instance may have.
     first_external: usize,
@@ -89,8 +89,8 @@ pub struct InstanceTable {
     /// How often this process has established a point, including again at the same relay.
     established_total: AtomicU64,
     /// The handle on the stored points of the onion address. After a reload, the old and the new
-    /// generation of the service share those points. For that, this field of the new generation is
-    /// overwritten once, before any core runs the new generation.
+    /// generation of the service share those points. For that, the new generation overwrites this
+    /// field once, before any core runs it.
     pub(crate) point_store: Mutex<PointStoreHandle>,
     /// The keys of points that are established, but were never published. No client knows such a
     /// point. So an INTRODUCE2 that arrives there comes from the point's relay, or from an attacker
@@ -104,7 +104,7 @@ pub struct InstanceTable {
     pub(crate) wear: ReplacementSchedule,
     /// When an instance was last replaced by a standby.
     swapped_at: Mutex<Option<Instant>>,
-    /// What the cluster requires of the descriptors. Written and read by the control core.
+    /// The cluster's requirements for the descriptors. Written and read by the control core.
     cluster_terms: Mutex<ClusterTerms>,
 }
 

@@ -128,10 +128,10 @@ impl Instance {
         );
         let slots = usize::from(settings.intro_points_per_instance);
         let leaving = leaving.inspect(|()| {
-            // From `Stage::Leaves` on, the instance is being removed. Tell the point store
-            // (`point_store`) never to establish the instance's points again. If instead the
-            // process ends or a reload replaces the service, the points stay stored, and the next
-            // process or configuration reuses them.
+            // From `Stage::Leaves` on, the instance is being removed. Tell the point store never to
+            // establish the instance's points again. If instead the process ends or a reload
+            // replaces the service, the points stay stored, and the next process or generation
+            // reuses them.
             if self.local.entry.stage() >= Stage::Leaves {
                 table.point_store().follow_role(self.local.entry.number, Role::Closed);
             }
@@ -144,18 +144,7 @@ impl Instance {
             async move {
                 let time_to_close = async {
                     leaving.await;
-                    let locals = self.service.local_instances();
-                    // The instances that close at the same speed as this one. They close the points
-                    // of their first slots one after another, then those of the second, and so on.
-                    let closing_instances = locals.iter().filter(|local| {
-                        local.keeps_points() && closes_slowly(local) == closes_slowly(&self.local)
-                    });
-                    let rank =
-                        closing_instances.clone().position(|local| Arc::ptr_eq(local, &self.local));
-                    let count = closing_instances.count().max(1);
-                    let rank = rank.unwrap_or(0);
-                    let position = usize::from(slot) * count + rank;
-                    runtime::sleep(self.close_delay(position, slots * count)).await;
+                    runtime::sleep(self.slot_close_delay(slot.into(), slots)).await;
                 };
                 tokio::select! {
                     () = points.maintain_slot(slot, inherited) => {}
@@ -182,6 +171,20 @@ impl Instance {
             }
         };
         tokio::join!(join_all(slot_loops), lingering_loop);
+    }
+
+    /// Returns the delay before the point of `slot` closes. Each instance has `slots` slots.
+    ///
+    /// The instances that close at the same speed take turns: they close the points of their first
+    /// slots one after another, then those of their second slots, and so on.
+    fn slot_close_delay(&self, slot: usize, slots: usize) -> Duration {
+        let mut closing = self.service.local_instances().to_vec();
+        closing.retain(|local| {
+            local.keeps_points() && closes_slowly(local) == closes_slowly(&self.local)
+        });
+        let rank = closing.iter().position(|local| Arc::ptr_eq(local, &self.local)).unwrap_or(0);
+        let count = closing.len().max(1);
+        self.close_delay(slot * count + rank, slots * count)
     }
 
     /// Returns the delay before a point closes. `point_count` is the number of points that close,

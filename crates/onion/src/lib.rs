@@ -13,7 +13,7 @@
 //! | question | module |
 //! |---|---|
 //! | Where is an introduction verified (replay, MAC, proof of work)? | [`admission::accept`] |
-//! | How do points survive a core's restart, a reload and an upgrade? | `intro_point::store` |
+//! | How do points survive a reload, and the end of a core or a process? | `intro_point::store` |
 //! | Which core serves a client, and over which circuit? | [`rendezvous`] |
 //! | What does a descriptor contain, and when is it uploaded? | [`descriptor`], [`publish`] |
 //! | Which instances does a service have, and whose points are published? | [`instance_table`] |

@@ -26,9 +26,9 @@
 //! in reaction to a flood. Each slot then generates new keys, but keeps its relay and its lifetime.
 //!
 //! A slot begins with its stored point, if the point store has one. That point may come from an
-//! earlier process, or from an older generation of the service.
-//! A generation *yields* its points when a newer generation or
-//! process takes them over. A *claim* marks a stored point as used by a generation.
+//! earlier process, or from the generation of the service that ran before a reload. A generation
+//! *yields* its points when a newer generation or another process takes them over. A *claim* marks
+//! a stored point as used by a generation.
 //!
 //! A slot reports to the service's instance table, from which descriptors are built. It reports
 //! when its point comes up, and when the first attempt to re-establish a lost point has failed. No
@@ -147,8 +147,8 @@ impl PointManager {
         })
     }
 
-    /// Claim the point that a slot had before a reload, an upgrade, or a restart of the process or
-    /// of this core.
+    /// Claim the point that a slot had in an older generation, in another process, or before a
+    /// restart of this core.
     pub(crate) fn inherit(&self, slot: u8) -> Option<SlotPoint> {
         let instance = self.local.entry.number;
         let claim =
@@ -245,8 +245,9 @@ impl PointManager {
         (PointEvent::Lost(clock::since(up_since)), Some(chosen))
     }
 
-    /// Has one point replaced if none of the instance is up any more. While the points were down,
-    /// clients may have found them all failing, and C tor's client avoids those for two minutes.
+    /// If all points of the instance are down, asks the store to replace one of them, once for each
+    /// outage. Clients may have found all these points failing, and C tor's client avoids a failed
+    /// point for two minutes.
     fn note_outage_once(&self) {
         let instance = self.local.entry.number;
         if self.store.phase() == GenerationPhase::Active

@@ -9,8 +9,8 @@
 //!                                     the untried points <-- first byte <-- stream <-----'
 //! ```
 //!
-//! arti's onion client reports only its last errors, and nothing of a success. So this module makes
-//! the steps itself, with circuits from the same pool and with arti's handshakes.
+//! arti's onion client reports only its last errors, and no step of a successful visit. So this
+//! module performs the steps itself, with circuits from the same pool and with arti's handshakes.
 
 mod hsdirs;
 mod rendezvous;
@@ -46,9 +46,9 @@ pub struct ProbeOptions {
     pub began: Instant,
 }
 
-/// Waits for a while until the directory of a Tor stack that has just started is current and
-/// complete. arti calls a directory usable earlier, but a ring without some of its relays leads to
-/// the wrong HSDirs.
+/// Waits, with a time limit, until the directory of a newly started Tor stack is current and
+/// complete. arti considers a directory usable before that, but a hash ring that lacks some relays
+/// leads to the wrong HSDirs.
 pub async fn wait_for_directory(pool: &CircuitPool, target: &ProbeTarget) {
     let is_complete = || {
         pool.directory().netdir(Timeliness::Timely).is_ok_and(|netdir| {
@@ -85,7 +85,8 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
         Err(failure) => Err(failure),
     };
     let time_to_outcome = clock::since(began);
-    // A service that asks for an effort is overloaded, and each point would cost a solution.
+    // Check the untried points too, unless the service suggests an effort. Such a service is
+    // overloaded, and each check would cost a solution.
     if effort.unwrap_or(0) == 0 {
         let untried = futures::stream::iter(points.iter().copied().skip(attempts));
         let check = |point| check_point(&service, &log, point).boxed_local();
@@ -94,7 +95,7 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
     log.report(target, time_to_outcome, outcome)
 }
 
-/// Returns the report of a probe that has got no Tor directory, for this `cause`.
+/// Returns the report of a probe that could not get a Tor directory. `cause` says why.
 pub fn without_directory(target: &ProbeTarget, began: Instant, cause: String) -> ProbeReport {
     let log = StepLog::new(began, target.time_limit());
     let failed = Err(ProbeStepError::Failed(cause));
@@ -102,9 +103,11 @@ pub fn without_directory(target: &ProbeTarget, began: Instant, cause: String) ->
     log.report(target, clock::since(began), outcome)
 }
 
-/// Calls `attempt` with the index of one point after the other and with an effort, until a call
-/// succeeds. `points` is at least 1, and `effort` is `None` without a puzzle. Returns the success,
-/// or the first failure of those that came furthest, and the number of calls.
+/// Tries the introduction points in turn, until an attempt succeeds. `attempt` gets the index of a
+/// point and the effort to use. `points` is at least 1, and `effort` is `None` without a puzzle.
+///
+/// Returns the result and the number of attempts. If all attempts fail, the result is the first
+/// failure at the furthest step that any attempt has reached.
 async fn try_points<T, F: Future<Output = Result<T, StepFailure>>>(
     log: &StepLog,
     points: usize,
@@ -121,7 +124,8 @@ async fn try_points<T, F: Future<Output = Result<T, StepFailure>>>(
             Ok(joined) => return (Ok(joined), attempts),
             Err(failure) => failure,
         };
-        // The service has got the introduction, and may have served higher bids.
+        // The introduction has reached the service, which may have preferred clients with a higher
+        // effort. So double the effort.
         if failure.step == ProbeStepKind::Rendezvous {
             let least = limits::CLIENT_PROBE_RETRY_EFFORT_MIN;
             effort = effort.map(|last| (2 * last).clamp(least, limits::CLIENT_PROBE_EFFORT_MAX));
@@ -137,7 +141,8 @@ async fn try_points<T, F: Future<Output = Result<T, StepFailure>>>(
     }
 }
 
-/// Makes a rendezvous through a point, without a stream, and notes all its steps as one.
+/// Checks that a point leads to a rendezvous, without opening a stream. Records all steps of that
+/// check as one step in `log`.
 async fn check_point(service: &ProbedService<'_>, log: &StepLog, point: NumberedPoint<'_>) {
     if log.is_over() {
         return;

@@ -17,9 +17,9 @@
 //! its [`InstanceTable`]. No lock in the components is held across an await, and none is taken for
 //! each byte or cell.
 //!
-//! A [`Service`] is one generation: after a reload, a second one can serve the same onion address.
-//! In a cluster, a node can pass a client's
-//! rendezvous request to another node; this is called a *referral*.
+//! A [`Service`] has one configuration: after a reload, a newer generation serves the same onion
+//! address beside it. In a cluster, a node can pass a client's rendezvous request to another node;
+//! this is called a *referral*.
 
 pub(crate) mod check_requests;
 pub mod clients;
@@ -240,19 +240,20 @@ impl Service {
         self.clients.with(|address| address.revocations())
     }
 
-    /// Returns the client list that the new process of an upgrade sends to the old process; `None`
+    /// Exports the client list for another process that serves the same address; `None`
     /// for a public service.
     pub fn clients_update(&self) -> Option<ClientsUpdate> {
-        self.clients.with(|address| address.update_for_old_process())
+        self.clients.with(|address| address.export())
     }
 
-    /// In the old process of an upgrade, revokes the clients that the new process has revoked.
-    /// Writes no file.
+    /// Imports the client list that another process has exported, and so revokes the clients that
+    /// it has revoked. Writes no file.
     pub fn follow_clients(&self, update: &ClientsUpdate) {
-        self.clients.with(|address| address.merge_from_new_process(update));
+        self.clients.with(|address| address.import(update));
     }
 
-    /// As [`Self::follow_clients`], but reads the new process's client list from its file. Blocks.
+    /// As [`Self::follow_clients`], but reads the other process's client list from its file.
+    /// Blocks.
     pub fn follow_client_book(&self) -> Result<(), ClientsError> {
         self.clients.with(|address| address.merge_stored_list())
     }

@@ -21,7 +21,7 @@ pub enum ExternalState {
     /// The instance has not reported an introduction point yet.
     #[default]
     Starting,
-    /// Its points are in the descriptor, or will be soon.
+    /// The instance's points are in the descriptor, or will be soon.
     Serving,
     /// The instance accepts no new client.
     Draining,
@@ -36,9 +36,9 @@ pub enum ExternalState {
 pub struct DescriptorStatus {
     /// Number of the time period.
     pub period: u64,
-    /// Its revision counter.
+    /// The descriptor's revision counter.
     pub revision: u64,
-    /// Introduction points in it.
+    /// The number of distinct introduction points in all variants.
     pub intro_points: usize,
     /// Size in bytes.
     pub size_bytes: usize,
@@ -46,7 +46,7 @@ pub struct DescriptorStatus {
     pub hsdirs_ok: usize,
     /// The number of HSDirs that should store the descriptor.
     pub hsdirs_total: usize,
-    /// When its uploads began.
+    /// When the descriptor's uploads began.
     pub published_at: SystemTime,
     /// When the next descriptor will be built, unless the points change earlier.
     pub replaced_at: Option<SystemTime>,
@@ -103,7 +103,7 @@ impl DescriptorStatus {
 pub struct KeysStatus {
     /// Whether descriptors can be signed.
     pub state: KeysState,
-    /// What the operator has to do, if anything.
+    /// The action that the operator has to take, if any.
     pub reason: Option<String>,
 }
 
@@ -140,7 +140,7 @@ pub struct PublisherStatus {
     pub alarm: Option<String>,
     /// Foreign descriptors found so far: signed with our key, and not published by us.
     pub foreign_total: u64,
-    /// The number of partial checks so far. A partial check (a *look*) asks only some HSDirs.
+    /// The number of partial checks so far. A partial check asks only some HSDirs.
     pub looks_total: u64,
     /// When the last partial check ended (RFC 3339, UTC).
     pub looked_at: Option<String>,

@@ -5,10 +5,10 @@
 //! when its rendezvous begins. So a message that was refused is checked again if the point's relay
 //! resends it, but the service serves each message at most once.
 //!
-//! Runs on the core whose point received the message or, in a flood, on any core (`backlogs`). If
-//! this node cannot serve the rendezvous, the request goes to another node of the cluster
-//! ([`crate::rendezvous::referral`]). With proof of work, requests wait in a queue that is ordered
-//! by their effort (`admission::pow`).
+//! Runs on the core whose point received the message or, in a flood, on any core
+//! (`shared_backlogs`). If this node cannot serve the rendezvous, the request goes to another node
+//! of the cluster ([`crate::rendezvous::referral`]). With proof of work, requests wait in a queue
+//! that is ordered by their effort (`admission::pow`).
 //!
 //! This module decrypts and parses untrusted input from clients. A batch of messages is decrypted
 //! together, and then each is parsed alone; a panic there loses that message alone. The exception

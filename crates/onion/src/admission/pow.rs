@@ -157,7 +157,7 @@ impl PowDefence {
         payload: &IntroduceHandshakePayload,
     ) -> Result<Option<QueuePlace>, IntroductionError> {
         let proof = v1::proof(payload).filter(|proof| proof.effort() > 0);
-        let mut unverified = proof.and_then(|proof| self.with_its_seed(proof));
+        let mut unverified = proof.and_then(|proof| self.pair_with_seed(proof));
         let claimed = unverified.as_ref().map_or(0, |claim| claim.proof.effort());
         let priority = Priority::of_claim(claimed, self.suggested_effort());
         if self.queue.refuses(priority, 1) {
@@ -285,7 +285,7 @@ impl PowDefence {
     }
 
     /// Pairs a solution with its seed. Returns `None` if this process does not know the seed.
-    fn with_its_seed(&self, proof: ClaimedProof) -> Option<SolutionClaim> {
+    fn pair_with_seed(&self, proof: ClaimedProof) -> Option<SolutionClaim> {
         let seeds = self.seeds.read();
         let Some(seed) = seeds.iter().find(|seed| seed.head == proof.seed_head()) else {
             self.invalid_total.fetch_add(1, Relaxed);

@@ -1,6 +1,6 @@
 //! Shares the decryption of introductions among the cores of a service. Each instance has a
 //! *backlog*: its queue of INTRODUCE2 messages that are not yet decrypted. A flood can aim at one
-//! point, and a backlog that overflows drops honest clients with it. So a core whose own backlog is
+//! point, and a backlog that overflows drops honest clients too. So a core whose own backlog is
 //! empty takes batches of messages from the longest backlog.
 
 use std::sync::{Arc, Weak};
@@ -41,7 +41,7 @@ impl SharedBacklogs {
                 0 => self.longest(),
                 _ => Some((instance, Arc::clone(own_backlog))),
             };
-            let Some((receiver, backlog)) = next else {
+            let Some((owner, backlog)) = next else {
                 tokio::select! {
                     () = own_backlog.addition() => {}
                     () = self.help_needed.notified() => {}
@@ -52,8 +52,9 @@ impl SharedBacklogs {
             if backlog.waiting() > INTRODUCTIONS_BATCH {
                 self.help_needed.notify_one();
             }
-            accept(receiver, backlog.counters(), &batch);
-            // Only this core can receive its points' next messages; any core can decrypt them.
+            accept(owner, backlog.counters(), &batch);
+            // After a full batch, let the core do its I/O next. Only this core can receive its
+            // points' next messages, whereas any core can decrypt them.
             if batch.len() == INTRODUCTIONS_BATCH {
                 runtime::executor::end_batch_early();
             }

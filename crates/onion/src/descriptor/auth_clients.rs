@@ -3,8 +3,8 @@
 //! service has sixteen fake lines and no cookie.
 //!
 //! C tor keeps these lines for a whole time period. So they are derived from a secret of the period
-//! and from the list of clients, and are the same in every revision and on every node. Another list
-//! gives another cookie, so a removed client cannot read later descriptors.
+//! and from the list of clients, and are the same in every revision and on every node. A different
+//! list gives a different cookie, so a removed client cannot read later descriptors.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -35,7 +35,8 @@ struct AuthLine {
 }
 
 impl AuthClients {
-    /// `clients` is `None` for a public service. A private service is its own client too.
+    /// Derives the lines and the cookie. `clients` is `None` for a public service. A private
+    /// service also gets a line for itself, so that it can read its own descriptors.
     pub(super) fn derive(
         period: &PublicPeriod,
         credentials: &PeriodCredentials,

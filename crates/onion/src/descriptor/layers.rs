@@ -1,8 +1,8 @@
 //! Encrypts a descriptor's two layers, and signs the result (rend-spec-v3, sections 2.4 and 2.5).
 //!
-//! The bytes have the form that C tor 0.4.9 gives them, also where the specification leaves a
-//! choice: HSDirs and clients could otherwise tell which program has built the descriptor. arti's
-//! builder chooses differently, and is therefore not used.
+//! The bytes are laid out as C tor 0.4.9 does it, even where the specification leaves a choice:
+//! HSDirs and clients could otherwise tell which program has built the descriptor. arti's builder
+//! chooses differently, and is therefore not used.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};

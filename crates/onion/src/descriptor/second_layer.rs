@@ -19,8 +19,8 @@ use super::point_text::write_specifiers;
 use crate::limits::DESCRIPTOR_CERT_LIFETIME_SECONDS;
 use crate::puzzle::Puzzle;
 
-/// Returns the lines before the points. `sendme_increment` offers congestion control, which doubles
-/// a client's throughput.
+/// Returns the lines before the points. With a `sendme_increment`, they offer congestion control,
+/// which doubles a client's throughput.
 pub(super) fn head(
     is_single_onion: bool,
     sendme_increment: Option<u8>,
@@ -57,13 +57,15 @@ pub(super) fn points<'a>(
     points.sort_by_cached_key(|point| -> [u8; 32] {
         keyed.clone().chain(point.ipt_sid_key().as_bytes()).finalize_fixed().into()
     });
-    // C tor counts from the last full hour here, and from the next one for the signing key.
+    // As in C tor, the lifetime of the points' certificates counts from the last full hour. (That
+    // of the signing key's certificate counts from the next full hour.)
     let hour = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs() / 3600;
     let expires = Duration::from_secs(hour * 3600 + DESCRIPTOR_CERT_LIFETIME_SECONDS);
     let expires = SystemTime::UNIX_EPOCH + expires;
     points.into_iter().map(|one| point(one, credentials.signing_key(), expires)).collect()
 }
 
+/// Returns the lines of one point, with two certificates that are valid until `expires`.
 fn point(
     point: &IntroPointDesc,
     signing_key: &ed25519::Keypair,

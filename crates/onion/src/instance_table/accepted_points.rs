@@ -21,8 +21,8 @@ pub(super) struct AcceptedPoints {
     own: Vec<u32>,
     /// The points that other nodes have published.
     of_peers: Vec<u32>,
-    /// The last of these lists that had a point, and when it was first reported. HSDirs keep those
-    /// descriptors while an upload is under way, and when no node can publish.
+    /// The latest non-empty value of `own` or `of_peers`, and when it was first reported. HSDirs
+    /// keep those descriptors while an upload is under way, and when no node can publish.
     last: Option<(Vec<u32>, Instant)>,
 }
 

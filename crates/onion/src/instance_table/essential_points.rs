@@ -1,10 +1,10 @@
 //! Decides which introduction points a service sets up first: the *essential* points. There are as
 //! many essential points as fit into one descriptor.
 //!
-//! Setting up all points can take minutes while circuit builds are rate-limited: in an upgrade each
-//! point takes 1.4 s, and 127 instances have 381 points. The essential points are enough to keep
-//! all cores busy, because an instance without points still serves clients that other instances
-//! pass to it.
+//! Setting up all points can take minutes while circuit builds are rate-limited: each point can
+//! then take 1.4 s, and 127 instances have 381 points. The essential points are enough to keep all
+//! cores busy, because an instance without points still serves clients that other instances pass to
+//! it.
 
 use std::sync::Arc;
 

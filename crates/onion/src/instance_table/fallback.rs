@@ -1,14 +1,19 @@
-//! Decides whose points the descriptors list while no instance with a share has points. In a
-//! cluster the choice is between machines, and the first row that has points wins:
+//! Decides whose points the descriptors list when the usual choice is empty: no instance that
+//! should be published (that has a *share*) has a point. The publisher calls this module for each
+//! build of descriptors.
 //!
-//! | machines | when |
+//! A cluster *selects* the machines that are published, and the other machines are *standbys*. A
+//! machine takes no clients while it has no working backend. The descriptors list the machines of
+//! the first row in which some machine has points:
+//!
+//! | machines | a case in which this row wins |
 //! |---|---|
 //! | selected, and taking clients | only their standby instances have points |
-//! | standbys that take clients | the cluster has not replaced its selected machines |
+//! | standbys that take clients | the cluster has not replaced its selected machines yet |
 //! | selected, and taking no clients | no machine has a backend |
 //! | standbys that take no clients | no other machine has points |
 //!
-//! So no standby is revealed while every machine reports that it has no backend.
+//! With this order, an outage of all backends reveals no standby to an attacker.
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -16,7 +21,7 @@ use super::InstanceTable;
 use crate::descriptor::spread::InstancePoints;
 use crate::status::Engine;
 
-/// A row of the module's table; the first is the least.
+/// A row of the module's table. An earlier row compares as smaller.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct FallbackRank {
     takes_no_clients: bool,
@@ -47,7 +52,8 @@ impl InstanceTable {
         with_points().map(|entry| self.fallback_rank(entry.instance)).min()
     }
 
-    /// Every instance that is no other node counts as part of this machine.
+    /// Returns the row of the instance's machine. Remote instances and C tor daemons count as part
+    /// of this machine.
     fn fallback_rank(&self, instance: usize) -> FallbackRank {
         let externals = self.external_instances();
         let external = externals.iter().find(|external| external.number == instance);

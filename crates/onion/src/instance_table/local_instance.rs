@@ -30,7 +30,8 @@ pub struct LocalInstance {
     pub(super) points: Mutex<Arc<Vec<IntroPointDesc>>>,
     /// Whether the instance runs; if not, it gets no work.
     alive: AtomicBool,
-    /// Whether no guard of the instance's Tor stack builds circuits. Written by the control core.
+    /// Whether circuits fail through every guard of the instance's Tor stack. Written by the
+    /// control core.
     lacks_guards: AtomicBool,
     /// Whether the instance still has open introduction points. Written by its core.
     keeps_points: AtomicBool,
@@ -80,7 +81,7 @@ impl LocalInstance {
     }
 
     /// Whether the instance is chosen to have introduction points. The setting `intro_instances`
-    /// limits how many instances are.
+    /// limits the number of such instances.
     #[doc(hidden)]
     pub fn is_point_holder(&self) -> bool {
         self.is_point_holder.load(Ordering::Relaxed)
@@ -124,7 +125,7 @@ impl LocalInstance {
         self.is_draining() || self.lacks_guards.load(Ordering::Relaxed)
     }
 
-    /// Records whether no guard of the instance's Tor stack builds circuits.
+    /// Records whether circuits fail through every guard of the instance's Tor stack.
     #[doc(hidden)]
     pub fn set_lacks_guards(&self, lacks_guards: bool) {
         self.lacks_guards.store(lacks_guards, Ordering::Relaxed);

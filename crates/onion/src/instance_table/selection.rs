@@ -24,7 +24,7 @@ impl InstanceTable {
     /// be selected. But while no instance with a share has points, even a standby's points are
     /// published.
     pub(super) fn is_published(&self, local: &LocalInstance) -> bool {
-        local.role() == Role::Named && self.is_named_here() || !self.has_published_points()
+        (local.role() == Role::Named && self.is_named_here()) || !self.has_published_points()
     }
 
     /// Whether an instance with a share has points.

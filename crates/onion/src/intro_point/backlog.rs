@@ -25,7 +25,7 @@ use crate::limits;
 /// One instance's queue. The circuits of the instance's points add to it, and the instance's task
 /// takes from it. The tasks of other instances take from it too, while it is long.
 pub(crate) struct Backlog {
-    /// The oldest first.
+    /// The introductions, the oldest first.
     waiting: Mutex<VecDeque<Introduction>>,
     /// The length of `waiting`, for the cores that look for the longest backlog.
     length: AtomicUsize,

@@ -65,8 +65,8 @@ struct PointStore {
     active_generation: AtomicU64,
     /// Whether this process holds the state directory, and has read the files since it took over.
     is_owner: Arc<AtomicBool>,
-    /// Whether taking the points over is deferred: in an upgrade, the old process keeps serving
-    /// them until this process has published a descriptor.
+    /// Whether taking the points over is deferred: the process that serves them now keeps doing so,
+    /// until this process has published a descriptor.
     is_deferred: AtomicBool,
     /// Wakes the tasks of the point slots.
     changed: watch::Sender<()>,
@@ -92,7 +92,7 @@ impl std::fmt::Debug for PointStoreHandle {
 }
 
 impl PointStoreHandle {
-    /// Creates a generation with a new, empty store.
+    /// Creates the handle of a new generation, with an empty store.
     pub(crate) fn new(slots_per_instance: u8) -> PointStoreHandle {
         static NEXT_GENERATION: AtomicU64 = AtomicU64::new(1);
         PointStoreHandle {
@@ -126,15 +126,15 @@ impl PointStoreHandle {
         self.store.is_owner.store(true, Ordering::Relaxed);
     }
 
-    /// If `is_deferred`, lets the old process of an upgrade keep serving the points, provided that
-    /// it serves any. Otherwise this process takes the points over.
+    /// If `is_deferred`, lets another process keep serving the points, provided that it serves any.
+    /// Otherwise this process takes the points over.
     pub(crate) fn set_deferred(&self, is_deferred: bool) {
-        let old_has_points = self.all().iter().any(|point| point.state().is_of_other_process);
-        self.store.is_deferred.store(is_deferred && old_has_points, Ordering::Relaxed);
+        let other_has_points = self.all().iter().any(|point| point.state().is_of_other_process);
+        self.store.is_deferred.store(is_deferred && other_has_points, Ordering::Relaxed);
         self.note_change();
     }
 
-    /// Takes over the deferred points from an old process that has died or hangs. Clients have
+    /// Takes over the deferred points from another process that has died or hangs. Clients have
     /// found those points down, so each instance replaces one, as after a crash.
     pub(crate) fn take_abandoned(&self) {
         if !self.store.is_deferred.load(Ordering::Relaxed) {
@@ -245,7 +245,7 @@ impl PointStoreHandle {
     /// `is_replaced`. They do not end, because the instance may be published again.
     pub(crate) fn follow_role(&self, instance: u16, role: Role) {
         // Only the newest started generation applies roles. It does so even after it has handed the
-        // files to a new process, because the upgrade may fail.
+        // files to another process, because it may get them back.
         if self.store.active_generation.load(Ordering::Acquire) != self.generation {
             return;
         }

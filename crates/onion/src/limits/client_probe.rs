@@ -12,13 +12,14 @@ pub(crate) const CLIENT_PROBE_STEP_SECONDS_MAX: u64 = 20;
 /// How long the other HSDirs are waited for after the first one has sent a descriptor.
 pub(crate) const CLIENT_PROBE_LATE_HSDIR_SECONDS_MAX: u64 = 5;
 
-/// A probe gives up once it has tried each introduction point, and has made this many attempts.
+/// A probe that keeps failing makes at least this many attempts, and at least one at each
+/// introduction point.
 pub(crate) const CLIENT_PROBE_ATTEMPTS: usize = 6;
 
 /// Introduction points that are checked at a time, once the probe's result is known.
 pub(crate) const CLIENT_PROBE_POINTS_AT_ONCE_MAX: usize = 4;
 
-/// The least effort of a solution after an introduction that the service has not answered
+/// The lowest effort of a solution after an introduction that the service has not answered
 /// (hspow-spec, "Client timeout").
 pub(crate) const CLIENT_PROBE_RETRY_EFFORT_MIN: u32 = 8;
 

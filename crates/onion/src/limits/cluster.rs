@@ -49,8 +49,8 @@ pub const ISLAND_PROBES_MAX: usize = 4;
 /// The time between two partition probes is random, from this to 1.5 times this.
 pub const ISLAND_POLL_SECONDS: u64 = 600;
 
-/// After a change that the descriptors should have, a partition probe begins at once, but no sooner
-/// than this after the last one.
+/// When the content of the descriptors changes, the next partition probe is brought forward. It
+/// begins no sooner than this after the last one.
 pub(crate) const ISLAND_CHANGE_SECONDS: u64 = 15;
 
 /// How many of its latest descriptors a node recognizes as its own. This covers four rounds of two
@@ -58,7 +58,7 @@ pub(crate) const ISLAND_CHANGE_SECONDS: u64 = 15;
 pub(crate) const ISLAND_OWN_DESCRIPTORS_MAX: usize = 4 * 2 * DOCUMENTS_PER_PERIOD_MAX;
 
 /// While no selected node can serve, the publisher waits this long before it lists standby nodes.
-/// By then an upgraded node is back, or the leader has selected as many standbys as it needs.
+/// By then a restarted node is back, or the leader has selected as many standbys as it needs.
 pub(crate) const STANDBY_FALLBACK_SECONDS: u64 = 10;
 
 /// The number of HSDirs that a partition probe asks for each time period.

@@ -91,7 +91,7 @@ pub(crate) const POW_PAYING_PERCENT_MAX: u64 = 80;
 /// The longest hold time, unless [`POW_HOLD_CHEAP_SECONDS`] applies.
 pub(crate) const POW_HOLD_SECONDS_MAX: u64 = 16 * 60;
 
-/// A new process ignores a stored effort that is older than this.
+/// A stored effort that is older than this is ignored.
 pub(crate) const POW_STORED_SECONDS_MAX: u64 = 15 * 60;
 
 /// How long descriptors list one seed.

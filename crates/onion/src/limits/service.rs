@@ -96,8 +96,8 @@ pub const POINT_CLOSE_GAP_MS: u64 = 30;
 pub(crate) const POINTS_USELESS_CLOSE_MS_MAX: u64 = 3_000;
 
 /// A flood defence closes old points only once a descriptor with the new points counts as accepted.
-/// For this long after a round begins, that takes all HSDirs that clients ask. Afterwards, half of
-/// those HSDirs are enough.
+/// For this long after a round begins, all HSDirs that clients ask must have accepted the
+/// descriptor. Afterwards, half of those HSDirs are enough.
 pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
 
 /// The most rendezvous requests that wait for one core; a further request is refused.
@@ -114,13 +114,14 @@ pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 /// other cores only while it uses less than `limit / HOME_SHARE_DIVISOR` of each.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
-/// The part of a client's work that the core of its link does, whichever core serves the client:
-/// TLS, the socket, and sorting cells. It is about an eighth of a handshake and a quarter of a
-/// byte.
+/// The part of a client's work that falls to the core which owns the link, whichever core serves
+/// the client: TLS, the socket, and sorting cells. That part is about an eighth of the work for a
+/// handshake, and a quarter of the work for a transferred byte.
 pub(crate) const LINK_WORK_SHARE: f64 = 1.0 / 6.0;
 
 /// Introductions that a core decrypts together, before it yields to other tasks: as many as the
-/// widest vectors hold. If a backlog is longer than this, other cores help to decrypt it.
+/// widest SIMD registers process at once. If a backlog is longer than this, other cores help to
+/// decrypt it.
 pub(crate) const INTRODUCTIONS_BATCH: usize = 8;
 
 /// The most open rendezvous circuits on one core with arti's circuit engine: at `CIRCUIT_BYTES`

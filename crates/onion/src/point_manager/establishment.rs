@@ -1,9 +1,10 @@
 //! Establishes an introduction point on a new circuit, takes over its existing circuit after a
 //! reload, or moves it to a circuit on a better path.
 //!
-//! A *claim* is a generation's handle on a stored point, with the point's keys and relay. A
-//! *slot* holds one of the points that an instance publishes. A *lingering* point has no slot, and
-//! stays open only for clients with an older descriptor.
+//! During a reload, the old generation of a service runs beside the new one. A *claim* is a
+//! generation's handle on a stored point, with the point's keys and relay. A *slot* holds one of
+//! the points that an instance publishes. A *lingering* point has no slot, and stays open only for
+//! clients with an older descriptor.
 
 use std::sync::Arc;
 
@@ -73,7 +74,8 @@ impl PointManager {
         Ok(point)
     }
 
-    /// Waits until `point` should leave its path, and returns a circuit to its `relay` on another.
+    /// Waits until a better path than that of `point` exists, and returns a circuit to `relay` on
+    /// that path.
     pub(super) async fn better_circuit(
         &self,
         slot: u8,

@@ -21,7 +21,7 @@ impl PointManager {
         let mut was_yielded = false;
         loop {
             let phase = self.store.phase();
-            // In the phase `Yielded`, a newer configuration or process takes the points over.
+            // In the phase `Yielded`, a newer generation or another process takes the points over.
             // Forget the points that were taken over. Do so in each pass during that phase, and in
             // the first pass after the phase.
             let is_yielded = phase == GenerationPhase::Yielded;

@@ -63,8 +63,8 @@ impl<C> LingeringPoints<C> {
         usable.any(|point| point.keys.session_id() == *key)
     }
 
-    /// Drops the points whose circuits are closed, without calling `close_for_good`. Used in a
-    /// reload or an upgrade, when a new configuration or process has taken these points over.
+    /// Drops the points whose circuits are closed, without calling `close_for_good`. Used when a
+    /// newer generation of the service or another process has taken these points over.
     pub(super) fn forget_closed(&self) {
         self.points.lock().retain(|point| !(self.is_closed)(&point.circuit));
     }

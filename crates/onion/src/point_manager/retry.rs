@@ -24,8 +24,8 @@ pub(super) enum PointEvent {
     /// The point is due for replacement, for example because its lifetime or its limit of
     /// introductions is used up.
     Spent,
-    /// A new configuration (in a reload) or a new process (in an upgrade) has taken the point over,
-    /// or is about to.
+    /// A newer generation of the service (after a reload) or another process has taken the point
+    /// over, or is about to.
     Yielded,
     /// The back-off wait has elapsed.
     Waited,

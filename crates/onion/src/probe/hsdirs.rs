@@ -1,4 +1,5 @@
-//! The first steps of a probe: asks all HSDirs that clients ask, at once, and decrypts each answer.
+//! The first steps of a probe: requests the descriptor from every HSDir that a client might use,
+//! all at the same time, and decrypts each answer.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -30,7 +30,8 @@ use super::report::{ProbeStepError, ProbeStepKind, StepFailure, StepLog, StepRes
 use crate::descriptor::period::ReadKeys;
 use crate::puzzle::v1;
 
-/// Held while a probe solves a puzzle, so that all probes of a process use one CPU together.
+/// Held while a probe solves a puzzle, so that the probes of a process never use more than one CPU
+/// for that.
 static SOLVING: Mutex<()> = Mutex::const_new(());
 
 /// An introduction point with its place in the descriptor, from 1.
@@ -53,7 +54,7 @@ struct EstablishedCircuit {
     onion_key: curve25519::PublicKey,
     /// The rendezvous point's addresses and identities.
     specifiers: Vec<EncodedLinkSpec>,
-    /// Gets the service's half of the handshake.
+    /// Receives the service's half of the handshake.
     joined: oneshot::Receiver<Rendezvous2>,
 }
 
@@ -86,8 +87,8 @@ impl MsgHandler for RendezvousMessages {
 }
 
 impl ProbedService<'_> {
-    /// Makes the steps from the puzzle to the rendezvous, and returns the circuit to the service.
-    /// An `effort` of 0 skips the puzzle.
+    /// Performs the steps from the puzzle to the rendezvous, and returns the circuit to the
+    /// service. An `effort` of 0 skips the puzzle.
     pub(super) async fn join(
         &self,
         log: &StepLog,

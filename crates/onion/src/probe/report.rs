@@ -76,7 +76,7 @@ impl StepLog {
         StepLog { began, deadline: began + time_limit, steps: RefCell::default() }
     }
 
-    /// Returns an empty log whose steps end when those of this log have to.
+    /// Returns an empty log with the same deadline as this log.
     pub(super) fn with_same_deadline(&self) -> StepLog {
         StepLog { began: self.began, deadline: self.deadline, steps: RefCell::default() }
     }
@@ -86,7 +86,7 @@ impl StepLog {
         clock::now() >= self.deadline
     }
 
-    /// Runs a step within its time limit, and notes it. A puzzle may take all remaining time.
+    /// Runs a step within its time limit, and records it. A puzzle may take all remaining time.
     pub(super) async fn run<T>(
         &self,
         step: ProbeStepKind,
@@ -105,7 +105,7 @@ impl StepLog {
         self.note(step, number, began, result)
     }
 
-    /// Notes a step that has lasted from `began` until now.
+    /// Records a step that has lasted from `began` until now.
     pub(super) fn note<T>(
         &self,
         step: ProbeStepKind,
@@ -148,7 +148,7 @@ pub(super) fn failed(error: impl std::error::Error) -> ProbeStepError {
     ProbeStepError::Failed(rustbalance_tor::config::report(&error))
 }
 
-/// Makes a text fit for a terminal and for a monitor's mail: short, without control characters, and
+/// Makes a text safe to print or to mail: short, without control characters, and
 /// without the identity of a guard or another relay.
 fn printable(text: &str) -> String {
     let is_plain = |character: char| character == ' ' || character.is_ascii_graphic();

@@ -11,7 +11,8 @@ use super::target::ProbeTarget;
 /// The bytes of an HTTP answer up to the end of its status.
 const STATUS_BYTES: usize = "HTTP/1.1 200".len();
 
-/// Makes the steps on the circuit to the service. Returns the HTTP status, if there is one.
+/// Opens the stream and, if the target has a path, sends the request. Returns the HTTP status, if
+/// there is one.
 pub(super) async fn request(
     log: &StepLog,
     tunnel: &ClientOnionServiceDataTunnel,

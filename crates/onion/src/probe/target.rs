@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 
-/// The port of an address that names none.
+/// The default port.
 const HTTP_PORT: u16 = 80;
 
 /// The service, the request and the time limit of a probe.
@@ -33,18 +33,19 @@ pub struct ProbeAddress {
     pub(super) port: u16,
 }
 
-/// The path of an HTTP request. It cannot end the request's line or add a header.
+/// The path of an HTTP request. It has only visible ASCII characters, so it cannot end the
+/// request's line or add a header.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ProbePath(String);
 
-/// Why a text is no [`ProbeAddress`] or no [`ProbePath`].
+/// Why a text is not a valid [`ProbeAddress`] or [`ProbePath`].
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeTargetError {
-    /// The part before the port is no onion address.
+    /// The part before the port is not an onion address.
     #[error("{0}; write ADDRESS.onion or ADDRESS.onion:PORT")]
     Address(#[from] OnionAddressError),
-    /// The port is no number, or out of range.
+    /// The port is not a number, or out of range.
     #[error("write a port from 1 to 65535 after the colon")]
     Port,
     /// The path is not one that a request can carry.

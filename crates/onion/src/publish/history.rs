@@ -13,8 +13,8 @@
 //! When the file has [`limits::PUBLISHED_FILE_GROWTH`] times as many digests as the list in memory,
 //! it is replaced by a compacted file.
 //!
-//! The file is not kept open. During an upgrade only one of the two processes publishes, and the
-//! other reads the file again before it begins to publish.
+//! The file is not kept open. If two processes share the state directory, only one of them
+//! publishes, and the other reads the file again before it begins to publish.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};

@@ -89,7 +89,7 @@ pub struct Publisher {
     fence: Option<Arc<dyn Fence>>,
     /// Notified of each upload.
     observer: Option<UploadObserver>,
-    /// Circuits of another Tor stack, while the first stack has no guard.
+    /// Provides circuits of another Tor stack while the first stack has no guard.
     spare_pool: Option<SparePool>,
     /// The service's keys; the vault may replace them.
     keys: watch::Receiver<Arc<ServiceKeys>>,
@@ -127,8 +127,8 @@ pub struct Publisher {
     verifier: Verifier,
     /// Checks whether other nodes still publish, while most of the cluster does not answer.
     partition_probe: PartitionProbe,
-    /// Set while only standby nodes could be published: when the publisher stops waiting for the
-    /// cluster's selection, and lists them.
+    /// Set while only standby nodes could be published. From this time on, the publisher no longer
+    /// waits for the cluster's selection, and lists the standby nodes.
     standbys_listed_from: Option<Instant>,
     /// Bounds the downloads from HSDirs that run at the same time.
     download_slots: Arc<Semaphore>,
@@ -313,8 +313,8 @@ impl Publisher {
         actions
     }
 
-    /// Whether the publish permit is with another process, another node, or a reloaded copy of the
-    /// service.
+    /// Whether the publish permit is with another process, another node, or a newer generation of
+    /// the service.
     fn has_other_publisher(&self) -> bool {
         self.service.publish_right.is_elsewhere()
     }

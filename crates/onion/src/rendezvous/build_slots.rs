@@ -22,6 +22,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::limits;
 
+/// The build slots of one instance.
 pub(crate) struct BuildSlots {
     free: Arc<Semaphore>,
     /// The taken slots by number, so the oldest first.

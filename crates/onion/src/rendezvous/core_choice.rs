@@ -3,7 +3,9 @@
 //!
 //! A client's *home* is the instance on the core that owns the link (the TLS connection) which the
 //! client's circuit will use. There the cells stay on one core, and no second core has to wake up.
-//! A core is *free* while it has CPU time and room to spare. The first of these serves the client:
+//! A core is *free* while it has CPU time and room to spare. A *stem* is a circuit that was built
+//! in advance, and lacks only the hop to the rendezvous point. The first of these serves the
+//! client:
 //!
 //! 1. the home, if it is free and has a stem ready;
 //! 2. any free core with a stem ready, which saves the client a whole build;
@@ -19,7 +21,7 @@ use rand::seq::IndexedRandom as _;
 use crate::instance_table::LocalInstance;
 use crate::limits;
 
-/// What the choice needs to know of the cores, each by its number.
+/// The facts about the cores on which the choice depends. The two functions take a core's number.
 pub(super) struct CoreFacts<Busy, Share> {
     /// The most circuits that an instance builds at a time.
     pub(super) building_max: usize,
@@ -79,7 +81,8 @@ impl<Busy: Fn(u16) -> bool, Share: Fn(u16) -> f64> CoreFacts<Busy, Share> {
         let weighted = candidates.filter(|local| takes_clients(local)).map(|local| {
             let share =
                 if self.has_guards { (self.guard_link_share)(local.entry.core) } else { 0.0 };
-            // The part of an average core's work that the links leave to this core.
+            // The part of this core's capacity that is left after the work for its links. Dividing
+            // by that part makes a core with many links look more loaded.
             let left = 1.0 - limits::LINK_WORK_SHARE * share * locals.len() as f64;
             (local, (local.load() + 1) as f64 / left.max(f64::EPSILON))
         });

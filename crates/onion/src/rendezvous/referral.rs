@@ -42,7 +42,8 @@ pub struct Referrals {
     pub(super) waiting: Mailbox<RendezvousRequest>,
     /// Whether another node can serve clients.
     is_open: Arc<AtomicBool>,
-    /// Whether other nodes serve this node's clients if they can, because a step fails here.
+    /// Whether this node passes all its clients to other nodes if possible, because it cannot serve
+    /// them itself, for example without a guard or a backend.
     prefers_others: Arc<AtomicBool>,
 }
 

@@ -3,8 +3,7 @@
 //!
 //! Either our native circuit engine or arti carries the circuit. In this crate only this module
 //! knows which: `rendezvous_circuit` builds the circuit, and `carrier` gives both engines the same
-//! interface. Other kinds of circuits are in the crate `tor`: those of introduction points and to
-//! HSDirs in `circuits`, those to other onion services in `OnionClient`.
+//! interface. All other kinds of circuits are in the crate `tor`.
 
 mod carrier;
 mod rendezvous_circuit;

@@ -9,8 +9,8 @@
 //! client directory is updated to match the list, if the directory is writable. Of two entries with
 //! the same name the later one wins, so nodes that exchange their lists end with the same clients.
 //!
-//! A process has one list for each onion address ([`address`]). All generations of the service
-//! share the list.
+//! A process has one list for each onion address ([`address`]). After a reload, the old and the new
+//! generation of the service share that list.
 
 mod address;
 mod generation;
@@ -63,8 +63,7 @@ pub enum ClientsError {
     Book(PathBuf, #[source] io::Error),
 }
 
-/// The clients of a service with client authorization, as the new process of an upgrade sends them
-/// to the old process.
+/// The client list of a private service, exported for another process that serves the same address.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientsUpdate {
     service_name: String,

@@ -1,6 +1,7 @@
 //! Remembers which descriptors this node has built itself, as opposed to other nodes of its
-//! cluster. A node without a majority may replace its own descriptors at the HSDirs: they show that
-//! no other node has published since. The publisher writes this state, and commands read it.
+//! cluster. A node that has lost contact with most of its cluster may still replace descriptors
+//! that it has built itself: if the HSDirs hold those, no other node has published since. The
+//! publisher writes this state, and admin commands read it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,9 +13,10 @@ use crate::limits::ISLAND_OWN_DESCRIPTORS_MAX;
 /// The descriptors that this process has built last for one onion address.
 #[derive(Debug, Default)]
 pub(crate) struct OwnDescriptors {
-    /// Their digests, the oldest first.
+    /// The descriptors' digests, the oldest first.
     digests: Mutex<VecDeque<u128>>,
-    /// Whether the last partition probe has found that this node may replace what HSDirs have.
+    /// Whether the last partition probe has found that the HSDirs hold descriptors which this node
+    /// may replace.
     are_at_hsdirs: AtomicBool,
 }
 

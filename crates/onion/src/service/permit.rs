@@ -4,8 +4,8 @@
 //!
 //! | reason | applies while | set by |
 //! |---|---|---|
-//! | [`Reason::HandedOver`] | another process takes over | `node::admin_handler` |
-//! | [`Reason::Replaced`] | a reconfigured copy of the service takes over | `components` |
+//! | [`Reason::HandedOver`] | another process takes over | `node::lifecycle` |
+//! | [`Reason::Replaced`] | a newer generation of the service takes over | `components` |
 //! | [`Reason::NotJoined`] | the process has not joined its cluster | `components::cluster` |
 //! | [`Reason::Alone`] | more than half of the cluster does not answer | `components::cluster` |
 //! | [`Reason::NotDrawn`] | another node of the cluster publishes | `components::cluster` |
@@ -28,9 +28,9 @@ use tokio::sync::{Notify, watch};
 /// declared first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// Another process takes over, as in an upgrade.
+    /// Another process takes over.
     HandedOver,
-    /// A reconfigured copy of the service, in this process, takes over.
+    /// After a reload, a newer generation of the service takes over.
     Replaced,
     /// The process is configured for a cluster, but has not joined one.
     NotJoined,

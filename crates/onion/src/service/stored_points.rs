@@ -1,4 +1,4 @@
-//! Keeps a service's introduction points across a reload, a restart or an upgrade, so that clients
+//! Keeps a service's introduction points across a reload and across processes, so that clients
 //! with a cached descriptor still reach the service. The crates `components` and `node` call these
 //! methods. The file also connects [`Service`] to the [`PointWriter`], which stores the points on
 //! disk.
@@ -60,14 +60,14 @@ impl Service {
         !self.point_store().published_instances().is_empty()
     }
 
-    /// Sets who serves the inherited points during an upgrade. With `is_deferred`, the old process
-    /// goes on serving them, and this process only publishes them. Otherwise this process serves
-    /// them.
+    /// Sets which process serves the inherited points. With `is_deferred`, the process that serves
+    /// them now goes on doing so, and this process only publishes them. Otherwise this process
+    /// serves them.
     pub fn set_points_deferred(&self, is_deferred: bool) {
         self.point_store().set_deferred(is_deferred);
     }
 
-    /// Takes the deferred points over from an old process that has died or hangs, and replaces one
+    /// Takes the deferred points over from another process that has died or hangs, and replaces one
     /// point of each instance.
     pub fn take_abandoned_points(&self) {
         self.point_store().take_abandoned();

@@ -101,8 +101,8 @@ impl PowControl {
             self.stored_effort = StoredEffort::read(&self.directory, now_seconds);
             FloodControl::resume(pow, self.stored_effort, now)
         });
-        // Whether this configuration of the service is in charge of the points. In a reload or an
-        // upgrade, another configuration or process may be in charge.
+        // Whether this generation of the service is in charge of the points. Another generation, or
+        // another process with the same state directory, may be in charge instead.
         let is_active = table.point_store().phase() == GenerationPhase::Active;
         flood.poll(settings, table, pow, is_active && has_all_keys, now);
         let current = flood.to_stored(pow, now_seconds);
@@ -161,8 +161,9 @@ impl PowControl {
     fn add_seed(&mut self, period: &PeriodKeys, slot: &SlotSeed) {
         if self.seeds.iter().all(|(seed, _)| seed.head != slot.head()) {
             let seed = LiveSeed::new(period.public.blinded.id(), slot, self.mask);
-            // A name begins with the time from which the file may be removed. Descriptors show when
-            // the seed ends, so the mask delays that time.
+            // The file's name begins with the time from which the file may be removed. That time
+            // would identify the service, because descriptors show when the seed ends. So the mask
+            // adds a secret delay.
             let head = format!("{:08x}", u32::from_be_bytes(seed.head));
             let until = seed.until_seconds + self.mask.pad(&head) % crate::limits::POW_SEED_SECONDS;
             let name = format!("{until}-{}", self.mask.name(head));

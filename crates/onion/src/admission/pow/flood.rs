@@ -133,6 +133,7 @@ impl FloodControl {
         let locals = table.local_instances();
         let serving =
             locals.iter().filter(|local| local.is_alive() && !local.is_last_resort()).count();
+        // The upper bound of the rate grows with the number of independent paths to clients.
         let carriers =
             if settings.single_onion.is_some() { serving } else { serving.min(guard_set_count()) };
         pow.queue.with(|queue| {

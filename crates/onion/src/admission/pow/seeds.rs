@@ -80,7 +80,7 @@ pub(super) struct LiveSeed {
     /// Until when solutions are accepted, in seconds since the epoch.
     pub(super) until_seconds: u64,
     pub(super) verifier: SeedVerifier,
-    /// A nonce is masked before it is remembered.
+    /// Masks each nonce before it is remembered, and so before it is written to a file.
     pub(super) mask: FileMask,
     /// The nonces of the solutions that were accepted for this seed.
     pub(super) nonces: Mutex<SpentNonces>,

@@ -2,10 +2,10 @@
 //! point has served. The point's file begins with an encrypted record of the point's keys, and the
 //! tags follow that record.
 //!
-//! Tags are appended without fsync. During an upgrade, the old and the new process append to the
-//! same file, and the kernel orders their appends. After each append, a process reads what the
-//! other process has appended before it. If the same tag is there already, the other process serves
-//! the message. Everything here blocks, and no data core calls it.
+//! Tags are appended without fsync. Two processes that serve the same point append to the same
+//! file, and the kernel orders their appends. After each append, a process reads what the other
+//! process has appended before it. If the same tag is there already, the other process serves the
+//! message. Everything here blocks, and no data core calls it.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -20,8 +20,8 @@ use crate::limits::INTRODUCTIONS_SEEN_MAX;
 
 const TAG_BYTES: usize = 16;
 
-/// A longer log counts as damaged. The bound is twice a full replay cache, because both processes
-/// of an upgrade may have appended each tag.
+/// A longer log counts as damaged. The bound is twice a full replay cache, because two processes
+/// may have appended each tag.
 const LOG_BYTES_MAX: u64 = (2 * INTRODUCTIONS_SEEN_MAX * TAG_BYTES) as u64;
 
 // No tag spans two pages, so a reader never sees a partial tag.

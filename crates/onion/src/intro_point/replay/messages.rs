@@ -9,8 +9,8 @@
 //!                 '-----> TagWrite <-------------' may this process serve the message?
 //! ```
 //!
-//! So a crash forgets no message that was served, and of the two processes of an upgrade only one
-//! serves a message. The exception is a disk that stalls. Once a tag has waited for
+//! So a crash forgets no message that was served, and if two processes share the point, only one of
+//! them serves each message. The exception is a disk that stalls. Once a tag has waited for
 //! [`limits::TAG_WRITE_MS_MAX`], the point's clients are served without waiting, until
 //! [`limits::TAGS_UNWRITTEN_MAX`] tags are unwritten. A crash during the stall forgets those tags.
 
@@ -56,8 +56,8 @@ pub(crate) enum TagRefusal {
     DiskStalled,
 }
 
-/// The append of a message's tag to the replay log, and the end of the wait for that append. The
-/// default value waits for nothing.
+/// Lets a rendezvous wait until its message's tag is in the replay log. Holds the receiver of the
+/// result, and the deadline of the wait. The default value waits for nothing.
 #[derive(Debug, Default)]
 pub(crate) struct TagWrite(Option<Box<(oneshot::Receiver<bool>, Instant)>>);
 
@@ -75,18 +75,19 @@ struct TagCache {
 
 #[derive(Default)]
 struct SeenTags {
-    /// About [`limits::INTRODUCTIONS_SEEN_MAX`] at most.
+    /// The tags of all served messages: at most about [`limits::INTRODUCTIONS_SEEN_MAX`].
     tags: HashSet<MessageTag>,
     /// Whether the point has a log, for which new tags are queued.
     has_log: bool,
-    /// The oldest first. Only a thread that has locked the log removes an entry.
+    /// The tags that wait for the disk, the oldest first. Only a thread that has locked the log
+    /// removes an entry.
     unwritten: Vec<UnwrittenTag>,
 }
 
 struct UnwrittenTag {
     tag: MessageTag,
     queued_at: Instant,
-    /// Gets whether this process may serve the message.
+    /// Reports to the [`TagWrite`] whether this process may serve the message.
     may_serve: oneshot::Sender<bool>,
 }
 
@@ -204,7 +205,8 @@ impl SeenMessages {
     }
 }
 
-/// A data core may drop a point's keys, and closing an erased file writes to the disk.
+/// Closes the log on the thread `disk`: closing an erased file writes to the disk, and a data core,
+/// which may drop a point's keys, must not wait for that.
 impl Drop for SeenMessages {
     fn drop(&mut self) {
         if self.has_log() {
@@ -216,7 +218,7 @@ impl Drop for SeenMessages {
 
 impl TagWrite {
     /// Waits until the tag is in the log, or until the disk counts as stalled. Returns `false` if
-    /// the other process of an upgrade serves the message, or if the point can no longer detect a
+    /// another process serves the message, or if the point can no longer detect a
     /// replay.
     pub(crate) async fn allows_serving(&mut self) -> bool {
         let Some(write) = self.0.take() else { return true };
@@ -262,8 +264,8 @@ impl TagCache {
         self.add_logged(logged);
     }
 
-    /// Adds tags that were read from the log. An unwritten tag among them is from the other process
-    /// of an upgrade, which serves that message. The caller has locked the log.
+    /// Adds tags that were read from the log. An unwritten tag among them is from another process,
+    /// which serves that message. The caller has locked the log.
     fn add_logged(&self, logged: HashSet<MessageTag>) {
         let mut seen = self.seen.lock();
         for entry in seen.unwritten.extract_if(.., |entry| logged.contains(&entry.tag)) {

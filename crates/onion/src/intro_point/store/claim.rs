@@ -1,5 +1,6 @@
 //! A claim marks a stored introduction point as used by one generation of a service. During a
-//! reload, an old and a new generation share the stored points.
+//! reload, an old and a new generation share the stored points, so a point can have two claims.
+//! `point_manager` holds a claim for each point that it keeps open.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Keeps a file for each *inheritable* introduction point: a published point that a later process
 //! may take over. Runs on the control core.
 //!
-//! Each generation of a service has a
-//! writer, but only that of the newest (*active*) generation writes. The generation's publisher
-//! runs the writer, because a publisher starts only when its process holds the state directory and
-//! older generations have stopped publishing.
+//! After a reload, the old and the new generation of a service each have a writer, but only the
+//! writer of the newest (*active*) generation writes. The publisher runs the writer, because a
+//! publisher starts only when its process holds the state directory and older generations have
+//! stopped publishing.
 //!
 //! The files are encrypted with the service's keys. While those keys are locked, the writer only
 //! erases files.
@@ -168,7 +168,7 @@ impl PointWriter {
         // While this node was down, other nodes may have removed an authorized client that knows
         // the points. So a private service in a cluster ends the points that were down.
         let may_be_known = self.is_in_cluster && self.service.is_private();
-        // No point returns whose replay log cannot grow.
+        // A point that was down is also ended on a full disk, where its replay log cannot grow.
         let may_survive_outage = !may_be_known && !files.is_disk_full();
         let is_deferred = self.points.store.is_deferred.load(Ordering::Relaxed);
         let mut down_instances = BTreeSet::new();

@@ -53,7 +53,7 @@ struct Network {
     stack: Arc<TorStack>,
     /// Circuits of the control core.
     pool: CircuitPool,
-    /// Circuits of another Tor stack, while `stack` has no guard.
+    /// Provides circuits of another Tor stack while `stack` has no guard.
     spare_pool: Option<SparePool>,
     /// The service, whose permit to publish is checked again before each upload.
     service: Arc<Service>,
@@ -179,7 +179,8 @@ impl Network {
             }
         };
         match spare_core {
-            // A core that has just ended drops the task; the next round repeats an upload.
+            // If that core has just ended, the task is lost. The next round then repeats the
+            // upload.
             Some(core) => _ = runtime::core::spawn_on(core, task),
             None => runtime::spawn(task),
         }

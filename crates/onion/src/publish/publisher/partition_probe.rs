@@ -5,8 +5,9 @@
 //! 1. This machine waits for a time that grows with its index (*rank*) among the machines. It then
 //!    downloads each time period's descriptor from two of the HSDirs that clients use.
 //! 2. If a period has no descriptor, or only one that is about to expire, this machine publishes.
-//!    It also does if the descriptors are its *own*, and lack a change. Own descriptors were built
-//!    here, or list only points of the machines that this one reaches.
+//!    It also publishes if the descriptors are its *own* and lack its latest change. A descriptor
+//!    counts as its own if it was built here, or lists only points of machines that this one
+//!    reaches.
 //! 3. Otherwise it takes the other machines' introduction points from those descriptors, and asks
 //!    their relays whether the points still exist. If all are gone, this machine publishes. If one
 //!    exists or its relay is silent, it probes again later.
@@ -18,7 +19,7 @@
 //! above all that it has seen. Two machines that cannot reach each other therefore publish
 //! alternately, and never compete. When they reconnect, the cluster chooses one publisher.
 //!
-//! The probe's constants in `limits` are called `ISLAND_*`; an island is a minority partition. A
+//! A
 //! *live* period is a time period for which descriptors are published now.
 
 use std::time::{Duration, Instant};
@@ -73,7 +74,7 @@ pub(super) struct PartitionProbe {
     others_gone_at: Option<Instant>,
 }
 
-/// What one HSDir holds.
+/// The answer of one HSDir.
 struct HsdirFinding {
     /// The blinded key that was requested.
     key: HsBlindId,
@@ -309,7 +310,7 @@ impl Publisher {
         }
     }
 
-    /// Step 2 of the module documentation. Returns why this machine has to publish, once all HSDirs
+    /// Step 2: returns why this machine has to publish, once all HSDirs
     /// have answered.
     fn judge_hsdirs(&self) -> Option<&'static str> {
         let probe = &self.partition_probe;
@@ -321,7 +322,8 @@ impl Publisher {
         }
         // The other machines may be serving. Keep their points if this machine cannot serve.
         let would_harm = self.service.referrals.prefers_others() && !probe.other_points.is_empty();
-        // The old process of an upgrade has left its cluster, and finds its own descriptors too.
+        // A publisher that has handed the service over has left its cluster, and so counts as
+        // alone. It finds its own descriptors too, but must not replace them.
         let permit = &self.service.publish_right;
         let has_successor =
             permit.is_withheld(Reason::HandedOver) || permit.is_withheld(Reason::Replaced);
@@ -353,7 +355,7 @@ impl Publisher {
         self.partition_probe.hsdir_results.push(finding);
     }
 
-    /// Returns those of `points` that belong neither to this machine nor to one that it reaches.
+    /// Returns the `points` that belong neither to this machine nor to one that it reaches.
     fn points_of_others(&self, points: &[IntroPointDesc]) -> Vec<IntroPointDesc> {
         let instance_points = self.service.instance_points();
         let is_ours = |point: &IntroPointDesc| {
@@ -362,7 +364,8 @@ impl Publisher {
         points.iter().filter(|point| !is_ours(point)).cloned().collect()
     }
 
-    /// Queues the points of `others` in a descriptor for the probe of their relays.
+    /// Queues `others`, the points of other machines in one descriptor, so that their relays are
+    /// asked.
     ///
     /// Queues nothing if both of these hold:
     /// * This machine has recently published because the other machines' points were gone.

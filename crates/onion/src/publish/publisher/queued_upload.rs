@@ -20,7 +20,7 @@ pub(super) struct QueuedUpload(Arc<Mutex<DueUpload>>);
 pub(super) struct QueuedUploads(Vec<Arc<Mutex<DueUpload>>>);
 
 impl QueuedUpload {
-    /// Returns the notice that tells the publisher's observer that the upload has begun. The notice
+    /// Returns the notice, for the publisher's observer, that the upload has begun. The notice
     /// stays valid if the upload is replaced, because the HSDir and the time period stay the same.
     pub(super) fn notice(&self) -> Option<UploadNotice> {
         let upload = self.0.lock();

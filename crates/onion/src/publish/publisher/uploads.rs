@@ -187,17 +187,16 @@ impl Publisher {
         }
     }
 
-    /// Tells the service which points are in descriptors that the HSDirs have accepted. The list is
-    /// empty until each period's descriptor is on all HSDirs that clients use (`is_with_clients`).
-    /// Once every round is [`ACCEPTED_BY_ALL_SECONDS_MAX`] old, half of those HSDirs are enough
-    /// (`is_accepted`).
+    /// Reports to the service which points are in descriptors that the HSDirs have accepted. The
+    /// list is empty until each period's descriptor is on all HSDirs that clients use. Once every
+    /// round is [`ACCEPTED_BY_ALL_SECONDS_MAX`] old, half of those HSDirs are enough.
     pub(super) fn report_accepted(&self, now: Instant) {
         let status = self.status.borrow();
         let wait_for_all = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
         let is_half_enough =
             self.periods.rounds().all(|round| now >= round.began_at() + wait_for_all);
         let is_spread = |descriptor: &DescriptorStatus| {
-            descriptor.is_with_clients() || is_half_enough && descriptor.is_accepted()
+            descriptor.is_with_clients() || (is_half_enough && descriptor.is_accepted())
         };
         let mut point_ids = Vec::new();
         // `obstacle` says why nothing can be published now. `by_another` means that another machine

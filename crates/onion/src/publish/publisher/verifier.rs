@@ -79,7 +79,7 @@ pub(super) enum Remedy {
     ExceedCounter(HsBlindId, u64),
 }
 
-/// Which HSDirs a check asks.
+/// The HSDirs that a check asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     All,

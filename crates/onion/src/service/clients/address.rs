@@ -2,9 +2,10 @@
 //! address, and `Service` forwards its client operations to it. A service is *private* if it has
 //! client authorization, and otherwise *public*.
 //!
-//! All generations of the service encrypt their descriptors for the same clients, regardless of
-//! their own settings. Every change goes through [`AddressClients::change`], which updates the
-//! introduction points and circuits of all generations.
+//! After a reload, an old and a new generation of the service can run side by side. All generations
+//! encrypt their descriptors for the same clients, regardless of their own settings. Every change
+//! goes through [`AddressClients::change`], which updates the introduction points and circuits of
+//! all generations.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -161,9 +162,9 @@ impl AddressClients {
         self.revocations
     }
 
-    /// Returns the clients that the new process of an upgrade sends to the old process; `None` for
+    /// Returns the clients for another process that serves the address; `None` for
     /// a public service.
-    pub(crate) fn update_for_old_process(&self) -> Option<ClientsUpdate> {
+    pub(crate) fn export(&self) -> Option<ClientsUpdate> {
         Some(ClientsUpdate {
             service_name: self.service_name.clone(),
             directory: self.directory.clone()?,
@@ -171,10 +172,10 @@ impl AddressClients {
         })
     }
 
-    /// In the old process of an upgrade, merges the clients that the new process has sent. The new
-    /// process owns the files, so none is written. A public service becomes private until the next
-    /// reload, even if the upgrade fails.
-    pub(crate) fn merge_from_new_process(&mut self, update: &ClientsUpdate) {
+    /// Merges the clients that another process has exported. That process owns the files, so none
+    /// is written. A public service becomes private until the next reload, even if the other
+    /// process ends.
+    pub(crate) fn import(&mut self, update: &ClientsUpdate) {
         self.change(|address| {
             if address.directory.is_none() {
                 address.service_name.clone_from(&update.service_name);
@@ -182,7 +183,7 @@ impl AddressClients {
             }
             address.merge_in_memory(&update.entries);
         });
-        // If the service's name and directory were changed, the new process has started a new list.
+        // If the service's name and directory were changed, the other process has begun a new list.
         // That list can lack a client that this process has authorized, without a removal entry for
         // that client. Such a client has lost access, so replace the introduction points.
         let is_in_update = |key| update.entries.values().any(|entry| entry.key == Some(key));

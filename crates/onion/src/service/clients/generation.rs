@@ -1,7 +1,8 @@
 //! Gives a service access to the authorized clients of its onion address, and carries out
 //! revocations.
 //!
-//! All generations of the service share one client list. To revoke a client, each generation
+//! After a reload, the old and the new generation of the service share one client list. To revoke a
+//! client, each generation
 //! *retires* its introduction points: it replaces them, and the old points answer only for a grace
 //! period.
 
