@@ -266,7 +266,7 @@ fn check_instances(
         let can_serve = !is_local || service.service.local_percent() > 0;
         can_serve
             && !external.leaves()
-            && external.is_named()
+            && external.is_selected()
             && external.percent() > 0
             && !external.points().is_empty()
     };

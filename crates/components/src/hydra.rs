@@ -195,7 +195,7 @@ impl Hydra {
             let flooded = watch.detectors.iter().any(|(_, detector)| detector.is_flooded());
             // A flood does not count while proof of work replaces all points. Nor does it count if
             // this node is published, and its own swaps deal with the flood.
-            flooded && !watch.is_renewing && !(is_handled && service.service.is_named_here())
+            flooded && !watch.is_renewing && !(is_handled && service.service.is_selected_here())
         })
     }
 
@@ -259,7 +259,7 @@ impl ServiceWatch {
         let total: f64 = self.detectors.iter().map(|(_, detector)| detector.baseline()).sum();
         // A newly selected node has seen no clients yet, so it takes the other nodes' baseline.
         let peer_baseline = service.peer_state.baseline();
-        let is_selected = peer_baseline.is_some() && service.service.is_named_here();
+        let is_selected = peer_baseline.is_some() && service.service.is_selected_here();
         let is_newly_selected =
             !std::mem::replace(&mut self.is_selected, is_selected) && is_selected;
         // A new instance begins with the mean baseline of the others.

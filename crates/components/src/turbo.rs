@@ -180,8 +180,8 @@ impl Turbo {
                 match local.role() {
                     // `Named` means that descriptors are to list the instance's points. That
                     // happens only if this machine is selected for the descriptors
-                    // (`is_named_here`).
-                    Role::Named if shared.service.is_named_here() => {
+                    // (`is_selected_here`).
+                    Role::Named if shared.service.is_selected_here() => {
                         has_points && is_published(shared, number)
                     }
                     Role::Named | Role::Standby => has_points,

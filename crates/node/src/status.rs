@@ -350,9 +350,9 @@ fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, us
     let locals = service.local_instances();
     // Whether this machine's own instances are selected for the descriptors. A node of a cluster is
     // left out if it lacks a protection that the cluster requires.
-    let is_selected_here = service.is_named_here() && !service.cluster_terms().is_left_out;
+    let is_selected_here = service.is_selected_here() && !service.cluster_terms().is_left_out;
     let externals = service.external_instances();
-    let is_selected = |external: &Arc<ExternalInstance>| service.names_external(external);
+    let is_selected = |external: &Arc<ExternalInstance>| service.is_external_selected(external);
     let selected_externals = || externals.iter().filter(|external| is_selected(external));
     let is_published =
         |local: &&Arc<LocalInstance>| local.role() == Role::Named && is_selected_here;
@@ -512,7 +512,7 @@ fn external_status(
     draining: bool,
     listen: Option<ListenStatus>,
 ) -> InstanceStatus {
-    let report = external.now();
+    let report = external.last_report();
     let from_listener = |field: fn(&ListenStatus) -> u64| listen.as_ref().map(field);
     let state = match report.state {
         _ if draining || external.leaves() => InstanceState::Draining,

@@ -19,6 +19,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::{self, Descriptor, DescriptorError, Offer};
+use crate::instance_table::external_instance::ExternalReport;
 use crate::instance_table::{LocalInstance, OwnPoints};
 use crate::service::permit::Reason;
 use crate::status::ExternalState;
@@ -88,6 +89,40 @@ impl Service {
     }
 }
 
+#[doc(hidden)]
+impl Service {
+    pub fn is_named_here(&self) -> bool {
+        self.is_selected_here()
+    }
+
+    pub fn set_named_here(&self, named: bool) {
+        self.set_selected_here(named);
+    }
+
+    pub fn names_machine_of(&self, instance: usize) -> bool {
+        self.is_machine_selected(instance)
+    }
+
+    pub fn names_external(&self, external: &ExternalInstance) -> bool {
+        self.is_external_selected(external)
+    }
+
+    pub fn set_external_named(&self, external: &ExternalInstance, named: bool) {
+        self.set_external_selected(external, named);
+    }
+}
+
+#[doc(hidden)]
+impl ExternalInstance {
+    pub fn is_named(&self) -> bool {
+        self.is_selected()
+    }
+
+    pub fn now(&self) -> ExternalReport {
+        self.last_report()
+    }
+}
+
 /// Defines methods of `Service` that forward to the methods of the same name on its field `table`.
 /// `Service` dereferences to that table, but `Deref` does not apply to calls of the form
 /// `Service::name(..)`.
@@ -112,9 +147,7 @@ forward_to_table! {
     has_points_everywhere() -> bool;
     is_found_here() -> bool;
     is_in_grace(now: Instant) -> bool;
-    is_named_here() -> bool;
     local_percent() -> u8;
-    names_machine_of(instance: usize) -> bool;
     note_core_down(core: u16);
     open_circuits() -> usize;
     own_points() -> OwnPoints;
@@ -122,7 +155,6 @@ forward_to_table! {
     retire_points(grace_ends: Instant);
     set_given_up(local: &LocalInstance, why: Option<&'static str>) -> bool;
     set_local_percent(percent: u8);
-    set_named_here(named: bool);
     set_roles(roles: &[(Arc<LocalInstance>, Role)]);
 }
 
@@ -153,9 +185,9 @@ renamed! { Service:
     guests = external_instances() -> Arc<[Arc<ExternalInstance>]>;
     add_guest = add_external(config: ExternalConfig) -> Arc<ExternalInstance>;
     remove_guest = remove_external(external: &Arc<ExternalInstance>);
-    names_guest = names_external(external: &ExternalInstance) -> bool;
+    names_guest = is_external_selected(external: &ExternalInstance) -> bool;
     set_guest_leaves = set_external_leaves(external: &ExternalInstance, leaves: bool);
-    set_guest_named = set_external_named(external: &ExternalInstance, named: bool);
+    set_guest_named = set_external_selected(external: &ExternalInstance, named: bool);
     set_guest_percent = set_external_percent(external: &ExternalInstance, percent: u8);
     set_guest_points = set_external_points(
         external: &ExternalInstance, points: Vec<IntroPointDesc>, increment: Option<NonZeroU8>

@@ -2,9 +2,9 @@
 //!
 //! An *instance* is a set of introduction points that carries part of a service. A *local* instance
 //! runs on a data core of this process. An *external* instance is a managed C tor daemon, a remote
-//! instance or another node. An instance's *share* is its part of the points in the descriptors. In
-//! identifiers, *named* means selected for the descriptors. A *standby* has points, but is not
-//! selected. A *holder* is a local instance that is chosen to have points at all.
+//! instance or another node. An instance's *share* is its part of the points in the descriptors.
+//! The descriptors list the instances that are *selected* (`Role::Named`). A *standby* has points,
+//! but is not selected. A *holder* is a local instance that is chosen to have points at all.
 //!
 //! | shared state | written by | read by |
 //! |---|---|---|
@@ -196,7 +196,7 @@ impl InstanceTable {
     /// if no other instance exists. If this node lacks a protection that the cluster requires, such
     /// as proof of work, only other nodes are listed.
     pub(crate) fn instance_points(&self) -> Vec<InstancePoints<IntroPointDesc>> {
-        let local_percent = if self.is_named_here() { self.local_percent() } else { 0 };
+        let local_percent = if self.is_selected_here() { self.local_percent() } else { 0 };
         let entry = |instance, points, weight: u16, percent: u8| {
             let share = u32::from(weight) * u32::from(percent);
             InstancePoints { instance, points, share }
@@ -208,7 +208,7 @@ impl InstanceTable {
         let external = |external: &Arc<ExternalInstance>| {
             let percent_max =
                 if external.config.engine == Engine::Ctor { local_percent } else { 100 };
-            let has_share = !external.leaves() && external.is_named();
+            let has_share = !external.leaves() && external.is_selected();
             let percent = if has_share { external.percent().min(percent_max) } else { 0 };
             entry(external.number, external.points(), external.config.weight, percent)
         };
@@ -279,7 +279,7 @@ impl InstanceTable {
     pub(crate) fn offer(&self, params: &NetParameters) -> Offer {
         let increment = sendme_increment(params);
         let supports = |external: &Arc<ExternalInstance>| {
-            let report = external.now();
+            let report = external.last_report();
             let offered = report.congestion_control.map(NonZeroU8::get);
             // For another node, only check that it offers congestion control: if it does, it uses
             // the same increment as this node.
@@ -369,7 +369,7 @@ impl InstanceTable {
     /// `locals`.
     fn has_points_at(&self, locals: &[Arc<LocalInstance>]) -> bool {
         let is_pending = |external: &Arc<ExternalInstance>| {
-            let report = external.now();
+            let report = external.last_report();
             report.points.is_empty() && report.state != ExternalState::Failed
         };
         let is_ready = |local: &Arc<LocalInstance>| {

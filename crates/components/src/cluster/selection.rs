@@ -81,9 +81,9 @@ pub(super) fn apply(
             let may_be_standby = state.as_ref().is_some_and(|state| {
                 !state.members().contains_key(&id) && !state.selection().named.is_empty()
             });
-            service.set_external_named(external, selected(id) && !may_be_standby);
+            service.set_external_selected(external, selected(id) && !may_be_standby);
         }
-        None => service.set_named_here(node.is_none_or(|node| selected(node.member().id()))),
+        None => service.set_selected_here(node.is_none_or(|node| selected(node.member().id()))),
     }
 }
 
@@ -161,7 +161,7 @@ fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
     let own_descriptors = &publisher.descriptors;
     let is_done = |descriptor: &DescriptorStatus| {
         descriptor.is_accepted()
-            && descriptor.named().all(|instance| service.service.names_machine_of(instance))
+            && descriptor.named().all(|instance| service.service.is_machine_selected(instance))
     };
     let mut latest =
         publisher.live_keys.iter().filter_map(|key| state.published().of(Name32(*key)));

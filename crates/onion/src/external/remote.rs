@@ -191,7 +191,7 @@ impl Remote {
     /// Report the instance's publishable points to the service, or the reason why it has none.
     /// `failures` is the number of fetches that have failed in a row.
     fn report(&self, view: &RemoteView, failures: u32) {
-        let previous_state = self.external.now().state;
+        let previous_state = self.external.last_report().state;
         let name = &self.config.name;
         match view.publishable_points(failures, clock::now()) {
             Ok((points, congestion_control)) => {

@@ -57,7 +57,7 @@ fn the_publisher_hears_of_new_points_and_of_no_others() {
     let mut some = points(3);
     service.set_external_points(external, some.clone(), None);
     assert!(is_told(&service));
-    assert_eq!(external.now().state, ExternalState::Serving);
+    assert_eq!(external.last_report().state, ExternalState::Serving);
     some.rotate_left(1);
     service.set_external_points(external, some.clone(), None);
     assert!(!is_told(&service), "the same in another order");
@@ -109,7 +109,10 @@ fn one_that_has_failed_has_no_points_and_nobody_waits_for_it() {
     assert!(is_told(&service), "its points leave");
     assert!(!service.has_points() && !service.has_points_everywhere());
     service.set_external_points(first, points(2), None);
-    assert_eq!((first.now().state, first.now().points.len()), (ExternalState::Serving, 2));
+    assert_eq!(
+        (first.last_report().state, first.last_report().points.len()),
+        (ExternalState::Serving, 2)
+    );
 }
 
 #[test]

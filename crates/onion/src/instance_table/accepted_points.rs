@@ -140,9 +140,9 @@ mod tests {
         };
         let lists: [&[u32]; 5] = [&[], &[old], &[old, new], &[foreign], &[new, foreign]];
         assert_eq!(lists.map(is_replaced), [false, false, false, false, true]);
-        service.set_named_here(false);
+        service.set_selected_here(false);
         assert_eq!(lists.map(is_replaced), [false, false, false, true, true]);
-        service.set_named_here(true);
+        service.set_selected_here(true);
         service.set_given_up(&service.local_instances()[0], Some("overloaded"));
         assert_eq!(lists.map(is_replaced), [false, false, false, true, true]);
     }

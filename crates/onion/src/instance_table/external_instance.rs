@@ -85,7 +85,7 @@ impl ExternalInstance {
     }
 
     /// Whether the instance is selected for the descriptors.
-    pub fn is_named(&self) -> bool {
+    pub fn is_selected(&self) -> bool {
         self.is_selected.load(Ordering::Relaxed)
     }
 
@@ -95,7 +95,7 @@ impl ExternalInstance {
     }
 
     /// Returns the last report.
-    pub fn now(&self) -> ExternalReport {
+    pub fn last_report(&self) -> ExternalReport {
         self.report.lock().clone()
     }
 

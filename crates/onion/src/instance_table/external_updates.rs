@@ -102,7 +102,7 @@ impl InstanceTable {
             instances: u16::try_from(lists.len()).unwrap_or(u16::MAX),
             percent: self.local_percent(),
             congestion_control: daemons.iter().all(|daemon| {
-                let report = daemon.now();
+                let report = daemon.last_report();
                 report.points.is_empty() || report.congestion_control.is_some()
             }),
             lacks_points,

@@ -58,8 +58,10 @@ impl InstanceTable {
         let externals = self.external_instances();
         let external = externals.iter().find(|external| external.number == instance);
         let (percent, is_selected) = match external {
-            Some(node) if node.config.engine == Engine::Node => (node.percent(), node.is_named()),
-            _ => (self.local_percent(), self.is_named_here()),
+            Some(node) if node.config.engine == Engine::Node => {
+                (node.percent(), node.is_selected())
+            }
+            _ => (self.local_percent(), self.is_selected_here()),
         };
         FallbackRank { takes_no_clients: percent == 0, is_standby: !is_selected }
     }

@@ -2,8 +2,7 @@
 //! select instances and machines for the descriptors, and *retire* points: a retired point is
 //! replaced, and still answers for a grace period.
 //!
-//! In identifiers, *named* and *names* mean selected for the descriptors, and *here* means on this
-//! machine. A *standby* has points, but is not selected. An instance's *share* is its part of the
+//! A *standby* has points, but is not selected. An instance's *share* is its part of the
 //! points in the descriptors.
 
 use std::sync::Arc;
@@ -24,7 +23,7 @@ impl InstanceTable {
     /// be selected. But while no instance with a share has points, even a standby's points are
     /// published.
     pub(super) fn is_published(&self, local: &LocalInstance) -> bool {
-        (local.role() == Role::Named && self.is_named_here()) || !self.has_published_points()
+        (local.role() == Role::Named && self.is_selected_here()) || !self.has_published_points()
     }
 
     /// Whether an instance with a share has points.
@@ -34,7 +33,7 @@ impl InstanceTable {
 
     /// Wakes the publisher after `external` has changed, if the change can affect the descriptors.
     pub(super) fn wake_publisher_for(&self, external: &ExternalInstance) {
-        if external.is_named() || !self.has_published_points() {
+        if external.is_selected() || !self.has_published_points() {
             self.points_changed.notify_one();
         }
     }
@@ -43,21 +42,21 @@ impl InstanceTable {
     /// is selected, or if no selected external instance has points.
     pub fn is_found_here(&self) -> bool {
         let is_published = |external: &Arc<ExternalInstance>| {
-            external.is_named()
+            external.is_selected()
                 && !external.leaves()
                 && external.percent() > 0
                 && !external.points().is_empty()
         };
-        self.is_named_here() || !self.external_instances().iter().any(is_published)
+        self.is_selected_here() || !self.external_instances().iter().any(is_published)
     }
 
     /// Whether the instances on this machine are selected for the descriptors, and do not stand by.
-    pub fn is_named_here(&self) -> bool {
+    pub fn is_selected_here(&self) -> bool {
         self.is_selected_here.load(Ordering::Relaxed)
     }
 
     /// Select the instances on this machine for the descriptors, or have them stand by.
-    pub fn set_named_here(&self, is_selected: bool) {
+    pub fn set_selected_here(&self, is_selected: bool) {
         if self.is_selected_here.swap(is_selected, Ordering::Relaxed) != is_selected {
             self.points_changed.notify_one();
         }
@@ -65,15 +64,16 @@ impl InstanceTable {
 
     /// Whether an external instance is selected. A C tor daemon runs on this machine, so it counts
     /// as selected only if this machine is selected too.
-    pub fn names_external(&self, external: &ExternalInstance) -> bool {
-        external.is_named() && (self.is_named_here() || external.config.engine != Engine::Ctor)
+    pub fn is_external_selected(&self, external: &ExternalInstance) -> bool {
+        external.is_selected()
+            && (self.is_selected_here() || external.config.engine != Engine::Ctor)
     }
 
     /// Whether the machine that runs `instance` is selected; `false` if the instance was removed.
-    pub fn names_machine_of(&self, instance: usize) -> bool {
+    pub fn is_machine_selected(&self, instance: usize) -> bool {
         match self.external_instances().iter().find(|external| external.number == instance) {
-            Some(external) => self.names_external(external),
-            None => self.is_named_here() && self.local_instance(instance).is_some(),
+            Some(external) => self.is_external_selected(external),
+            None => self.is_selected_here() && self.local_instance(instance).is_some(),
         }
     }
 
@@ -85,7 +85,7 @@ impl InstanceTable {
 
     /// Whether this machine is no longer selected, and its retired points still answer.
     pub fn is_in_grace(&self, now: Instant) -> bool {
-        !self.is_named_here() && now < *self.grace_ends.borrow()
+        !self.is_selected_here() && now < *self.grace_ends.borrow()
     }
 
     /// Whether the grace period of the most recently retired points ends between `from` and `to`.
@@ -100,7 +100,7 @@ impl InstanceTable {
     }
 
     /// Select an external instance for the descriptors, or have it stand by.
-    pub fn set_external_named(&self, external: &ExternalInstance, is_selected: bool) {
+    pub fn set_external_selected(&self, external: &ExternalInstance, is_selected: bool) {
         if external.set_selected(is_selected) {
             self.points_changed.notify_one();
         }

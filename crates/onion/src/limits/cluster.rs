@@ -1,7 +1,7 @@
 //! Limits for a service that runs on several nodes of a cluster.
 //!
-//! The `ISLAND_*` constants belong to the *partition probe*. A node that has lost contact with most
-//! of the cluster runs this probe to learn whether the other nodes still serve clients. It
+//! The `PARTITION_*` constants belong to the *partition probe*. A node that has lost contact with
+//! most of the cluster runs this probe to learn whether the other nodes still serve clients. It
 //! downloads their descriptor from HSDirs, and asks the relays that the descriptor lists whether
 //! the introduction points still exist. If the descriptor or the points are gone, or the descriptor
 //! is its own and outdated, the node publishes a descriptor itself.
@@ -29,49 +29,49 @@ pub const ANNOUNCE_REFUSED_SECONDS: u64 = 5;
 /// when the second probes, both publish, and HSDirs keep one of the two working descriptors. A
 /// longer wait would avoid the second upload. But a surviving node waits this long for each dead
 /// node of a lower rank.
-pub const ISLAND_RANK_SECONDS: u64 = 4;
+pub const PARTITION_RANK_SECONDS: u64 = 4;
 
 /// After a node has published because the other nodes' points were gone, it does not ask about
 /// their points for this long. The pause applies only while the descriptor on the HSDirs lists a
 /// point of this node, or of a node that it still reaches.
-pub const ISLAND_LEFT_OUT_SECONDS: u64 = 3600;
+pub const PARTITION_LEFT_OUT_SECONDS: u64 = 3600;
 
 /// The pause before the relays of the other nodes' points are asked again. The pause grows by this
 /// much each time, until the next partition probe. Asking again is needed because a relay may take
 /// a minute to notice that a point is gone.
 ///
 /// Also the first pause before other HSDirs are tried, if none has answered.
-pub const ISLAND_PROBE_SECONDS: u64 = 5;
+pub const PARTITION_PROBE_SECONDS: u64 = 5;
 
 /// The most relays that are asked about the other nodes' points at the same time.
-pub const ISLAND_PROBES_MAX: usize = 4;
+pub const PARTITION_PROBES_MAX: usize = 4;
 
 /// The time between two partition probes is random, from this to 1.5 times this.
-pub const ISLAND_POLL_SECONDS: u64 = 600;
+pub const PARTITION_POLL_SECONDS: u64 = 600;
 
 /// When the content of the descriptors changes, the next partition probe is brought forward. It
 /// begins no sooner than this after the last one.
-pub(crate) const ISLAND_CHANGE_SECONDS: u64 = 15;
+pub(crate) const PARTITION_CHANGE_SECONDS: u64 = 15;
 
 /// How many of its latest descriptors a node recognizes as its own. This covers four rounds of two
 /// time periods; a node that loses its majority builds one or two rounds that no HSDir gets.
-pub(crate) const ISLAND_OWN_DESCRIPTORS_MAX: usize = 4 * 2 * DOCUMENTS_PER_PERIOD_MAX;
+pub(crate) const PARTITION_OWN_DESCRIPTORS_MAX: usize = 4 * 2 * DOCUMENTS_PER_PERIOD_MAX;
 
 /// While no selected node can serve, the publisher waits this long before it lists standby nodes.
 /// By then a restarted node is back, or the leader has selected as many standbys as it needs.
 pub(crate) const STANDBY_FALLBACK_SECONDS: u64 = 10;
 
 /// The number of HSDirs that a partition probe asks for each time period.
-pub const ISLAND_HSDIRS_ASKED: usize = 2;
+pub const PARTITION_HSDIRS_ASKED: usize = 2;
 
 /// If a partition probe finds only a descriptor that is older than this, the node publishes its
 /// own. A working publisher would have replaced that descriptor after two hours, and HSDirs drop it
 /// after `DESCRIPTOR_LIFETIME_MINUTES`.
-pub const ISLAND_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
+pub const PARTITION_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
 
 /// How long a node keeps trying to upload its descriptors after a partition probe. Then it probes
 /// again.
-pub const ISLAND_ROUND_SECONDS_MAX: u64 = 120;
+pub const PARTITION_ROUND_SECONDS_MAX: u64 = 120;
 
 /// The most clients of one service that wait to be *referred*: passed to another node, which serves
 /// them. A further client is served by this node, or dropped.
@@ -97,7 +97,7 @@ pub const INTRODUCTION_RELAYS_MAX: usize = 16_384;
 // all its points.
 const _: () = assert!(2 * INTRO_POINTS_MAX as usize <= POINTS_LINGERING_MAX);
 const _: () = assert!(
-    ISLAND_DESCRIPTOR_AGE_SECONDS + 2 * ISLAND_POLL_SECONDS + ISLAND_ROUND_SECONDS_MAX
+    PARTITION_DESCRIPTOR_AGE_SECONDS + 2 * PARTITION_POLL_SECONDS + PARTITION_ROUND_SECONDS_MAX
         < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60
 );
-const _: () = assert!(ISLAND_DESCRIPTOR_AGE_SECONDS > REPUBLISH_SECONDS_MAX);
+const _: () = assert!(PARTITION_DESCRIPTOR_AGE_SECONDS > REPUBLISH_SECONDS_MAX);

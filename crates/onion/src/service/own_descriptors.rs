@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustbalance_types::sync::Mutex;
 
-use crate::limits::ISLAND_OWN_DESCRIPTORS_MAX;
+use crate::limits::PARTITION_OWN_DESCRIPTORS_MAX;
 
 /// The descriptors that this process has built last for one onion address.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl OwnDescriptors {
     pub(crate) fn record(&self, new: impl Iterator<Item = u128>) {
         let mut digests = self.digests.lock();
         digests.extend(new);
-        let surplus = digests.len().saturating_sub(ISLAND_OWN_DESCRIPTORS_MAX);
+        let surplus = digests.len().saturating_sub(PARTITION_OWN_DESCRIPTORS_MAX);
         digests.drain(..surplus);
     }
 

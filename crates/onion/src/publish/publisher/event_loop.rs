@@ -216,7 +216,7 @@ impl Network {
                     let pool = self.pool.clone();
                     async move { probe(&pool, &point, may_limit).await }
                 });
-                let presences = presences.buffer_unordered(limits::ISLAND_PROBES_MAX);
+                let presences = presences.buffer_unordered(limits::PARTITION_PROBES_MAX);
                 // Stop at the first point that still exists, or whose relay does not answer.
                 let are_gone = presences.all(async |presence| presence == Presence::Gone).await;
                 ProbeResult::Points { number, are_gone }

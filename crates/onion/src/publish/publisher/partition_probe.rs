@@ -110,7 +110,7 @@ impl PartitionProbe {
 
     pub(super) fn next_due(&self) -> Option<Instant> {
         if let Some(since) = self.publishes_since {
-            return Some(since + Duration::from_secs(limits::ISLAND_ROUND_SECONDS_MAX));
+            return Some(since + Duration::from_secs(limits::PARTITION_ROUND_SECONDS_MAX));
         }
         let ask_points_at = self.ask_points_at.filter(|_| self.has_points_to_ask());
         self.due.into_iter().chain(ask_points_at).min()
@@ -131,13 +131,13 @@ impl PartitionProbe {
     ) -> bool {
         let due = *self.due.get_or_insert_with(|| {
             let rank = fence.map_or(0, |fence| fence.rank());
-            let wait = [rank, rank + 1].map(|rank| rank * limits::ISLAND_RANK_SECONDS);
+            let wait = [rank, rank + 1].map(|rank| rank * limits::PARTITION_RANK_SECONDS);
             now + random_seconds(rng, wait) + pause_after(self.unanswered)
         });
         if due > now {
             return false;
         }
-        let pause = [limits::ISLAND_POLL_SECONDS, limits::ISLAND_POLL_SECONDS * 3 / 2];
+        let pause = [limits::PARTITION_POLL_SECONDS, limits::PARTITION_POLL_SECONDS * 3 / 2];
         self.due = Some(now + random_seconds(rng, pause));
         self.number += 1;
         self.began_at = Some(now);
@@ -173,8 +173,8 @@ fn random_seconds(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration 
 /// pause starts at zero, and roughly doubles each time, up to the regular interval between probes.
 fn pause_after(unanswered: u32) -> Duration {
     let doubled = 1_u64.checked_shl(unanswered).unwrap_or(u64::MAX).saturating_sub(1);
-    let seconds = doubled.saturating_mul(limits::ISLAND_PROBE_SECONDS);
-    Duration::from_secs(seconds.min(limits::ISLAND_POLL_SECONDS))
+    let seconds = doubled.saturating_mul(limits::PARTITION_PROBE_SECONDS);
+    Duration::from_secs(seconds.min(limits::PARTITION_POLL_SECONDS))
 }
 
 impl Publisher {
@@ -226,7 +226,7 @@ impl Publisher {
             let hsdirs = hsdirs.filter(|(index, _)| RingPosition::of(*index, netdir).asked);
             let hsdirs: Vec<OwnedCircTarget> = hsdirs.map(|(_, hsdir)| hsdir).collect();
             let keys = live.period.keys.read_keys();
-            let chosen = hsdirs.sample(rng, limits::ISLAND_HSDIRS_ASKED).cloned();
+            let chosen = hsdirs.sample(rng, limits::PARTITION_HSDIRS_ASKED).cloned();
             actions.extend(chosen.map(|hsdir| {
                 PublisherAction::Probe(ProbeRequest::Hsdir { number, hsdir, keys: keys.clone() })
             }));
@@ -247,7 +247,7 @@ impl Publisher {
         let probe = &mut self.partition_probe;
         if let Some((due, began_at)) = probe.due.zip(probe.began_at) {
             probe.due =
-                Some(due.min(began_at + Duration::from_secs(limits::ISLAND_CHANGE_SECONDS)));
+                Some(due.min(began_at + Duration::from_secs(limits::PARTITION_CHANGE_SECONDS)));
         }
     }
 
@@ -293,7 +293,7 @@ impl Publisher {
             ProbeResult::Points { are_gone, .. } => {
                 let probe = &mut self.partition_probe;
                 let pause =
-                    Duration::from_secs(limits::ISLAND_PROBE_SECONDS) * probe.point_requests;
+                    Duration::from_secs(limits::PARTITION_PROBE_SECONDS) * probe.point_requests;
                 probe.ask_points_at = Some(now.instant + pause);
                 probe.others_gone_at = are_gone.then_some(now.instant);
                 are_gone.then_some("their introduction points are gone")
@@ -371,7 +371,7 @@ impl Publisher {
     /// * This machine has recently published because the other machines' points were gone.
     /// * The descriptor also lists one of our points (`lists_ours`).
     fn queue_other_points(&mut self, others: Vec<IntroPointDesc>, lists_ours: bool, now: Instant) {
-        let pause = Duration::from_secs(limits::ISLAND_LEFT_OUT_SECONDS);
+        let pause = Duration::from_secs(limits::PARTITION_LEFT_OUT_SECONDS);
         let has_just_published =
             self.partition_probe.others_gone_at.is_some_and(|at| now - at < pause);
         if has_just_published && lists_ours {
@@ -386,7 +386,7 @@ impl Publisher {
 
     /// Whether a descriptor with this counter was published so long ago that it is about to expire.
     pub(super) fn is_counter_expiring(&self, key: HsBlindId, revision: u64, now: Now) -> bool {
-        let age = Duration::from_secs(limits::ISLAND_DESCRIPTOR_AGE_SECONDS);
+        let age = Duration::from_secs(limits::PARTITION_DESCRIPTOR_AGE_SECONDS);
         let live = self.periods.live.iter().find(|live| live.period.blinded_id() == key);
         live.is_some_and(|live| {
             let credentials = live.period.keys.credentials.as_ref();

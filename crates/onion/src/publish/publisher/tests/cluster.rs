@@ -122,7 +122,7 @@ fn a_new_process_is_up_after_midnight_before_the_publisher_has_the_new_consensus
 fn a_standby_is_published_only_after_a_wait_and_only_if_it_can_serve() {
     let mut world = World::new(QUIET, seed());
     let service = Arc::clone(&world.processes[&0].service);
-    service.set_named_here(false);
+    service.set_selected_here(false);
     let points = [point(200), point(201)];
     let [selected, standby] = points.each_ref().map(|point| {
         let label = "node".to_owned();
@@ -131,7 +131,7 @@ fn a_standby_is_published_only_after_a_wait_and_only_if_it_can_serve() {
         service.set_external_points(&node, vec![point.clone()], None);
         node
     });
-    service.set_external_named(&standby, false);
+    service.set_external_selected(&standby, false);
     assert_eq!(world.listed_after(MINUTE * 2, &points), [true, false]);
 
     // The selected node is upgraded.

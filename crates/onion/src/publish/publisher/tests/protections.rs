@@ -98,7 +98,7 @@ fn a_node_that_is_left_out_publishes_the_points_and_the_mode_of_the_others() {
     });
     service.set_external_points(&other, vec![point(200)], None);
     // Even a standby's points come before those of this node.
-    service.set_external_named(&other, false);
+    service.set_external_selected(&other, false);
     let is_single_onion = Some(true);
     world.set_terms(ClusterTerms { is_left_out: true, is_single_onion, ..ClusterTerms::default() });
     let read = world.read_publicly().expect("the service is public");
