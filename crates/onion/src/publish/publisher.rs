@@ -460,6 +460,37 @@ impl Publisher {
         self.periods.rounds().any(has_failed)
     }
 
+    /// Returns the service's state by this publisher's rounds, and the reason if it is not ready.
+    /// `is_published` says whether half of every period's HSDirs have the latest descriptor.
+    fn own_state(&self, is_published: bool, view: &NetworkView) -> (ServiceState, Option<String>) {
+        // Another node is the publisher, and is about to announce its first descriptors, or those
+        // of a new time period.
+        if self.was_ready && self.defers_to_other_node() {
+            return (ServiceState::Ready, None);
+        }
+        // A service that was ready once is degraded by a problem, and does not start over.
+        let degraded_or = |state| if self.was_ready { ServiceState::Degraded } else { state };
+        if let Some(problem) = self.obstacle.clone().or_else(|| self.periods.build_error()) {
+            return (degraded_or(ServiceState::Starting), Some(problem));
+        }
+        if is_published && view.is_refused_circuits {
+            let why = "a guard refuses circuits: requests are slowed, so clients wait longer";
+            (ServiceState::Degraded, Some(why.to_owned()))
+        } else if is_published {
+            (ServiceState::Ready, None)
+        } else if !self.periods.has_published() {
+            (ServiceState::Starting, Some("about to publish".to_owned()))
+        } else if self.have_uploads_failed() {
+            let why = "HSDirs did not take the descriptor yet; trying again";
+            (degraded_or(ServiceState::Publishing), Some(why.to_owned()))
+        } else if self.was_ready {
+            // During a new round, the HSDirs still have the old descriptors.
+            (ServiceState::Ready, None)
+        } else {
+            (ServiceState::Publishing, None)
+        }
+    }
+
     /// Computes the status, and sends it to the receivers if it has changed.
     fn update_status(&mut self, view: &NetworkView, now: Now) {
         let by_another = self.is_published_by_another();
@@ -470,31 +501,10 @@ impl Publisher {
                 .iter()
                 .all(|round| round.hsdirs_total > 0 && round.hsdirs_ok * 2 >= round.hsdirs_total);
         self.was_ready |= is_published || by_another;
-        let problem = self.obstacle.clone().or_else(|| self.periods.build_error());
-        let (state, reason) = match (is_published, problem) {
-            _ if by_another => (ServiceState::Ready, None),
-            // Another node is the publisher, and is about to announce its first descriptors, or
-            // those of a new time period.
-            _ if self.was_ready && self.defers_to_other_node() => (ServiceState::Ready, None),
-            (true, None) if view.is_refused_circuits => {
-                let why = "a guard refuses circuits: requests are slowed, so clients wait longer";
-                (ServiceState::Degraded, Some(why.to_owned()))
-            }
-            (true, None) => (ServiceState::Ready, None),
-            (_, Some(why)) if self.was_ready => (ServiceState::Degraded, Some(why)),
-            (_, Some(why)) => (ServiceState::Starting, Some(why)),
-            (false, None) if !self.periods.has_published() => {
-                (ServiceState::Starting, Some("about to publish".to_owned()))
-            }
-            (false, None) if self.have_uploads_failed() => {
-                let why = Some("HSDirs did not take the descriptor yet; trying again".to_owned());
-                let state =
-                    if self.was_ready { ServiceState::Degraded } else { ServiceState::Publishing };
-                (state, why)
-            }
-            // A new round of a service that was ready: the HSDirs still have the old descriptors.
-            (false, None) if self.was_ready => (ServiceState::Ready, None),
-            (false, None) => (ServiceState::Publishing, None),
+        let (state, reason) = if by_another {
+            (ServiceState::Ready, None)
+        } else {
+            self.own_state(is_published, view)
         };
         let alarm = self.verifier.alarm();
         let (state, reason) = match (state, &alarm) {
