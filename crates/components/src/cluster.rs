@@ -28,15 +28,13 @@ use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
 use rustbalance_cluster::files::identity;
 use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
 use rustbalance_cluster::member::Host;
-use rustbalance_cluster::membership::{Membership, MembershipStage};
+use rustbalance_cluster::membership::Membership;
 use rustbalance_cluster::node::{Node, Waits};
 use rustbalance_cluster::pace::Pace;
-use rustbalance_cluster::protocol::{Arrival, Served, Unable};
+use rustbalance_cluster::protocol::Arrival;
+use rustbalance_cluster::ticks;
 use rustbalance_config::{Cluster as Config, ClusterPace};
-use rustbalance_onion::Service;
-use rustbalance_onion::external::point_text;
 use rustbalance_onion::publish::fence::Fence;
-use rustbalance_onion::publish::permit::Reason;
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
@@ -45,7 +43,6 @@ use tokio::sync::watch;
 
 use self::fence::NodeFence;
 use self::local_node::{LocalNode, POLL};
-use self::offer::{offered_points, why_unable_to_publish};
 use self::peers::PeerNodes;
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
@@ -57,14 +54,12 @@ use crate::listeners::Listeners;
 use crate::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
 
 mod commands;
-mod expected_keys;
 mod fence;
 mod local_node;
-mod offer;
 mod peers;
 mod protections;
 mod referrals;
-mod rejoining;
+mod report;
 mod selection;
 mod status;
 
@@ -136,8 +131,7 @@ impl Cluster {
             naming: selection::rules(config),
         };
         let keys = Arc::new(Keys::new(registry, change_lock, listeners, vault, receiving.to_vec()));
-        // The crate `cluster` reads and stores this node's keys through `keeper`.
-        let keeper = Arc::clone(&keys);
+
         let vault_host = VaultHost {
             identity: identity.clone(),
             name: arrival.name.clone(),
@@ -145,10 +139,11 @@ impl Cluster {
             state_dir: state_dir.to_owned(),
         };
         let vault =
-            ClusterVault::new(vault_host, keeper.clone()).map_err(|error| error.to_string())?;
+            ClusterVault::new(vault_host, keys.clone()).map_err(|error| error.to_string())?;
         let vault = Arc::new(vault);
         keys.connect_vaults(&vault);
-        let host = Host { identity, arrival, pace, keeper, wrong_frames: Arc::default() };
+        let host =
+            Host { identity, arrival, pace, keeper: keys.clone(), wrong_frames: Arc::default() };
         let membership = Membership::new(host, waits, state_dir.to_owned());
         Ok(Cluster(Some(Arc::new(LocalNode {
             membership,
@@ -158,7 +153,7 @@ impl Cluster {
             thread: OnceLock::new(),
             keys,
             vault,
-            takes_over: AtomicBool::new(false),
+            follows_process: AtomicBool::new(false),
             listen_error: watch::Sender::default(),
             has_warned_alone: AtomicBool::new(false),
             hydra_mode: config.hydra.mode,
@@ -188,21 +183,21 @@ impl Cluster {
         Ok(())
     }
 
-    /// Become a member again, after an upgrade has failed.
+    /// Become a member again, after [`Self::stop_membership`].
     pub fn resume(&self) {
         self.start_membership(true);
     }
 
-    /// Become a member of the cluster as soon as possible. `takes_over` says whether this is the
-    /// new process of an upgrade.
-    pub fn start_membership(&self, takes_over: bool) {
+    /// Become a member of the cluster as soon as possible. `follows_process` says whether another
+    /// process on this machine has been the node until now.
+    pub fn start_membership(&self, follows_process: bool) {
         if let Some(local_node) = &self.0 {
-            local_node.takes_over.store(takes_over, Ordering::Relaxed);
+            local_node.follows_process.store(follows_process, Ordering::Relaxed);
             local_node.should_be_member.send_replace(true);
         }
     }
 
-    /// Stop being a member, so that a new process on this machine can become one. Another node
+    /// Stop being a member, so that another process on this machine can become one. Another node
     /// takes over publishing, and the listen address is freed soon.
     pub fn stop_membership(&self) {
         if let Some(local_node) = &self.0 {
@@ -224,49 +219,24 @@ impl Cluster {
     /// polled.
     pub async fn run(&self, registry: &ServiceRegistry, hydra: &Hydra) {
         let Some(local_node) = &self.0 else { return std::future::pending().await };
-        let mut last_sample = (clock::now(), local_node.keys.bytes_total());
+        let mut sampled_at = clock::now();
+        let mut sampled_bytes = local_node.keys.bytes_total();
         loop {
             if let Ok(node) = local_node.membership.node() {
                 let elapsed_ms =
-                    u64::try_from(clock::since(last_sample.0).as_millis()).unwrap_or(u64::MAX);
+                    u64::try_from(clock::since(sampled_at).as_millis()).unwrap_or(u64::MAX);
                 if elapsed_ms >= 1000 {
-                    let before = last_sample.1;
-                    let now = local_node.keys.bytes_total();
+                    let (in_before, out_before) = sampled_bytes;
+                    let (bytes_in, bytes_out) = local_node.keys.bytes_total();
                     let rate = |now: u64, before| now.saturating_sub(before) * 1000 / elapsed_ms;
-                    node.member().note_traffic((rate(now.0, before.0), rate(now.1, before.1)));
-                    last_sample = (clock::now(), now);
+                    node.member()
+                        .note_traffic((rate(bytes_in, in_before), rate(bytes_out, out_before)));
+                    sampled_at = clock::now();
+                    sampled_bytes = (bytes_in, bytes_out);
                 }
-                let services: Vec<_> = registry
-                    .served()
-                    .into_iter()
-                    .filter(|service| is_cluster_wide(service))
-                    .collect();
-                let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
-                let protections_of = |service: &Arc<ServiceShared>| {
-                    (service.onion.clone(), protections::of_this_node(&service.service))
-                };
-                node.note_protections(services.iter().map(protections_of).collect());
-                local_node.remember_protections(&node);
-                // These points are in descriptors that HSDirs have accepted from this node.
-                let accepted_points = |service: &Arc<ServiceShared>| {
-                    (service.onion.clone(), service.service.accepted_points())
-                };
-                node.note_accepted_points(services.iter().map(accepted_points).collect());
-                node.note_serves(
-                    services.iter().map(|service| report(service, hydra, bytes_max)).collect(),
-                );
-                let clients = services.iter().map(|shared| shared.service.open_circuits() as u64);
-                node.member().note_clients(clients.sum());
-                let lacks_keys =
-                    (!local_node.keys.services_without_keys().is_empty()).then_some(Unable::NoKeys);
-                let unable = || services.iter().find_map(|service| why_unable_to_publish(service));
-                let is_behind = || is_clock_behind(&node, &services).then_some(Unable::Behind);
-                node.note_unable(lacks_keys.or_else(unable).or_else(is_behind));
-                let signable = services.iter().filter(|service| can_sign(service)).count();
-                node.note_signs(u16::try_from(signable).unwrap_or(u16::MAX));
-                node.note_flooded(services.iter().any(|service| hydra.is_flooded(service)));
+                local_node.report_services(&node, &registry.cluster_wide(), hydra);
             }
-            runtime::sleep(rustbalance_cluster::ticks::until_next(POLL)).await;
+            runtime::sleep(ticks::until_next(POLL)).await;
         }
     }
 
@@ -301,6 +271,17 @@ impl Cluster {
     /// If this node lacks keys of a service, returns a message with the cause and the remedy.
     pub fn key_advice(&self, service: &ServiceShared) -> Option<String> {
         self.0.as_ref()?.vault.advice(&service.onion)
+    }
+
+    /// Whether another node may be about to open keys that are locked since this process started.
+    /// Is `false` after a minute at the latest.
+    pub fn expects_keys(&self) -> bool {
+        self.0.as_ref().is_some_and(|local_node| local_node.vault.expects_keys(clock::boot_time()))
+    }
+
+    /// Whether a service runs on credentials that no node can renew before `vault unlock`.
+    pub fn needs_unlock(&self, service: &ServiceShared) -> bool {
+        self.0.as_ref().and_then(|node| node.vault.unlock_deadline(&service.onion)).is_some()
     }
 
     /// Returns a message if the nodes differ in the protections of a service: anonymity, client
@@ -344,8 +325,8 @@ async fn run_membership(
             local_node.membership.make_room().await;
         };
         let member = async {
-            let takes_over = local_node.takes_over.load(Ordering::Relaxed);
-            let listener = listen(&local_node, takes_over).await;
+            let follows_process = local_node.follows_process.load(Ordering::Relaxed);
+            let listener = listen(&local_node, follows_process).await;
             let membership = async {
                 loop {
                     if let Err(error) = Box::pin(local_node.membership.run(&listener)).await {
@@ -356,7 +337,7 @@ async fn run_membership(
             };
             tokio::select! {
                 biased;
-                () = local_node.vault.run(takes_over) => {}
+                () = local_node.vault.run(follows_process) => {}
                 () = membership => {}
             }
         };
@@ -369,11 +350,11 @@ async fn run_membership(
     }
 }
 
-/// Bind the address at which this node listens for other nodes, and retry until that succeeds. In
-/// an upgrade (`takes_over`) the old process holds the address at first, so a failure is reported
-/// only after a grace period.
-async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
-    let grace = Duration::from_secs(u64::from(takes_over) * 4 * limits::CLUSTER_LEAVE_SECONDS_MAX);
+/// Bind the address at which this node listens for other nodes, and retry until that succeeds. With
+/// `follows_process`, the other process holds the address at first, so a failure is reported only
+/// after a grace period.
+async fn listen(local_node: &LocalNode, follows_process: bool) -> TcpListener {
+    let grace_seconds = if follows_process { 4 * limits::CLUSTER_LEAVE_SECONDS_MAX } else { 0 };
     let address = local_node.listen;
     let started_at = clock::now();
     loop {
@@ -383,15 +364,14 @@ async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
                 local_node.listen_error.send_replace(None);
                 return listener;
             }
-            Err(error)
-                if clock::since(started_at) >= grace
-                    && local_node.listen_error.borrow().is_none() =>
-            {
-                let text = cannot_listen(address, &error);
-                tracing::error!("{text}");
-                local_node.listen_error.send_replace(Some(text));
+            Err(error) => {
+                let is_reported = local_node.listen_error.borrow().is_some();
+                if !is_reported && clock::since(started_at).as_secs() >= grace_seconds {
+                    let text = cannot_listen(address, &error);
+                    tracing::error!("{text}");
+                    local_node.listen_error.send_replace(Some(text));
+                }
             }
-            Err(_) => {}
         }
         tokio::time::sleep(POLL / 2).await;
     }
@@ -409,62 +389,6 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> String {
 pub fn address_problem(config: &Config) -> Option<String> {
     let address = config.listen.filter(|_| config.enabled)?;
     TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
-}
-
-/// Builds this node's report on a service for the other nodes, in at most `bytes_max` bytes.
-fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
-    let offered = offered_points(service);
-    Served {
-        onion: service.onion.clone(),
-        instances: status::reported_instances(service, offered.instances),
-        // A node with weaker protections than the others is left out of the descriptors. It reports
-        // 0 %, so that even nodes of earlier releases neither select it nor send it clients.
-        percent: if service.service.cluster_terms().is_left_out { 0 } else { offered.percent },
-        congestion_control: offered.congestion_control,
-        usual_introductions: hydra.rounded_baseline(service),
-        accepted: service.peer_state.accepted_selection(),
-        lacks_points: offered.lacks_points,
-        pow_effort: service
-            .service
-            .pow
-            .as_ref()
-            .map(|pow| pow.own_effort())
-            .filter(|effort| *effort > 0),
-        points: publishable(
-            offered.points.iter().filter_map(point_text::write),
-            service.service.settings.intro_points_max,
-            bytes_max.saturating_sub(service.onion.len()),
-        ),
-    }
-}
-
-/// Truncates a list of encoded introduction points. The result fits into `bytes`, and has no more
-/// points than the descriptors of one time period can list.
-fn publishable(
-    points: impl Iterator<Item = String>,
-    per_descriptor_max: u8,
-    mut bytes: usize,
-) -> Vec<String> {
-    let fits = |point: &String| bytes.checked_sub(point.len()).map(|left| bytes = left).is_some();
-    let points_max = limits::DOCUMENTS_PER_PERIOD_MAX * usize::from(per_descriptor_max);
-    points.take(points_max).take_while(fits).collect()
-}
-
-/// Whether this node can sign descriptors of a service, for at least one current time period.
-fn can_sign(service: &ServiceShared) -> bool {
-    // `live` has the time periods that are published now. They are unknown without a Tor directory.
-    let has_directory = service.publisher.borrow().live.is_some();
-    has_directory && !service.service.publish_right.is_withheld(Reason::NoKeys)
-}
-
-/// Whether both the relays and another node report that this machine's clock is slow. Both must
-/// agree, so that a lying guard alone cannot stop this node from publishing.
-fn is_clock_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
-    // `ahead_ms` is how far the clock of the relays, or of another node, is ahead of this one.
-    let exceeds_limit = |ahead_ms: i64| ahead_ms >= limits::CLOCK_SKEW_PUBLISH_MS_MAX.cast_signed();
-    let skews = services.iter().map(|service| service.publisher.borrow().clock_skew_ms);
-    node.member().clocks().values().any(|(_, ahead_ms)| exceeds_limit(*ahead_ms))
-        && skews.flatten().any(exceeds_limit)
 }
 
 impl LocalNode {
@@ -497,9 +421,8 @@ impl LocalNode {
             }
             last_logged = difference;
             let cluster = node.as_deref().zip(state.as_deref());
-            service
-                .peer_state
-                .note_standing(selection::standing(cluster, self.hydra_mode), clock::now());
+            let standing = selection::standing(cluster, self.hydra_mode);
+            service.peer_state.note_standing(standing, clock::now());
             selection::follow_hsdirs(service, cluster, &mut grace);
             let permit_changed = async {
                 match lease {
@@ -508,60 +431,10 @@ impl LocalNode {
                 }
             };
             tokio::select! {
-                () = runtime::sleep(rustbalance_cluster::ticks::until_next(POLL)) => {}
+                () = runtime::sleep(ticks::until_next(POLL)) => {}
                 _ = stage.changed() => {}
                 () = permit_changed => {}
             }
         }
-    }
-
-    /// Grant a service's publish permit if the cluster lets this node publish. Otherwise withhold
-    /// the permit, and record why.
-    fn set_permit(&self, service: &ServiceShared) {
-        let reason = match &*self.membership.stage().borrow() {
-            MembershipStage::Outside => Some(Reason::NotJoined),
-            // While the node searches for the other nodes (`Gathering`), it publishes only if the
-            // HSDirs have no usable descriptor.
-            MembershipStage::Gathering if service.service.publish_right.is_unpublished() => None,
-            MembershipStage::Gathering => Some(Reason::Alone),
-            MembershipStage::Member(node)
-                if node.is_publisher() && LocalNode::may_publish(node, &service.service) =>
-            {
-                None
-            }
-            // This node is the publisher, but the cluster was founded again without some nodes.
-            // Those nodes may be publishing too.
-            MembershipStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
-            MembershipStage::Member(_) => Some(Reason::NotDrawn),
-        };
-        let permit = &service.service.publish_right;
-        // Withhold for the new reason first, so that the permit is never granted in between.
-        if let Some(reason) = reason {
-            permit.withhold_with(reason, self.rejoining_message(reason));
-        }
-        let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
-        // Clear each of these reasons, except the one that applies now.
-        let cleared = reasons.into_iter().filter(|candidate| Some(*candidate) != reason);
-        cleared.for_each(|reason| permit.give_back(reason));
-    }
-
-    /// Whether `node`, which the cluster has made the publisher, may upload descriptors. If the
-    /// cluster was founded again without some nodes, those may be publishing too. Then `node` may
-    /// upload only if the HSDirs have no usable descriptor.
-    fn may_publish(node: &Node, service: &Service) -> bool {
-        !node.has_lost_machines() || service.publish_right.is_unpublished()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{limits, publishable};
-
-    #[test]
-    fn the_points_of_the_largest_node_fit_into_a_message() {
-        let points = || std::iter::repeat_n("x".repeat(242), 256 * 20);
-        assert_eq!(publishable(points(), 16, limits::CLUSTER_SERVES_BYTES_MAX / 12).len(), 96);
-        let share = limits::CLUSTER_SERVES_BYTES_MAX / limits::SERVICES_MAX;
-        assert_eq!(publishable(points(), 20, share).len(), share / 242);
     }
 }

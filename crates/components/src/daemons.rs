@@ -98,10 +98,15 @@ fn locate_files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
             String::new()
         }),
     };
-    if let (true, Some(problem)) = (errors.is_empty(), config.proxy_problem(&extra)) {
+    if errors.is_empty()
+        && let Some(problem) = config.proxy_problem(&extra)
+    {
         errors.push(format!("ctor.extra_torrc: {problem}"));
     }
-    found.filter(|_| errors.is_empty()).map(|found| (found, extra)).ok_or(errors)
+    match found {
+        Some(binary) if errors.is_empty() => Ok((binary, extra)),
+        _ => Err(errors),
+    }
 }
 
 /// Make the daemons' directories, which also hold their listeners' sockets.
@@ -155,14 +160,14 @@ impl Daemons {
     }
 
     /// Watch the wanted number of daemons.
-    pub fn watch_wanted_count(&self) -> watch::Receiver<u16> {
+    pub(crate) fn watch_wanted_count(&self) -> watch::Receiver<u16> {
         self.wanted_count.subscribe()
     }
 
     /// The channel that holds the numbers of the existing daemons. Each daemon is identified by its
     /// number, counted from 1. [`Self::run`] starts a daemon when its number is added, and stops
     /// the daemon when its number is removed.
-    pub fn numbers_channel(&self) -> &watch::Sender<BTreeSet<u16>> {
+    pub(crate) fn numbers_channel(&self) -> &watch::Sender<BTreeSet<u16>> {
         &self.registry.common().daemons
     }
 
@@ -183,7 +188,7 @@ impl Daemons {
     }
 
     /// The configurations of the daemons' listeners: one for each pair of daemon and service.
-    pub fn listener_configs(&self) -> Vec<ListenConfig> {
+    pub(crate) fn listener_configs(&self) -> Vec<ListenConfig> {
         let mut names: Vec<String> = Vec::new();
         for service in self.registry.all_configured() {
             if !names.iter().any(|name| name == service.name()) {
@@ -238,7 +243,7 @@ impl Daemons {
         stop: watch::Receiver<bool>,
     ) {
         if !*holds_state_dir.borrow() {
-            // In an upgrade, the old process still holds the directory and runs its daemons.
+            // Another process still holds the directory and runs its daemons.
             for number in self.numbers() {
                 self.on_report(number, &DaemonReport::WITH_PREDECESSOR, &mut HashMap::new(), stack);
             }
@@ -400,7 +405,7 @@ impl Daemons {
     }
 }
 
-/// Build the configuration with which a daemon serves the service `generation`. The ports and
+/// Build the configuration with which a daemon serves a service. The ports and
 /// stream limits come from the proxy of that service (`plane`).
 fn service_config(settings: &DaemonSettings, shared: &ServiceShared) -> Carried {
     let name = shared.name();

@@ -16,6 +16,8 @@
 //! | `unready:FILE` | the new process of an upgrade does not take over while `FILE` exists |
 //! | `no-ring:THREAD` | that thread gets no io_uring; read by `rustbalance_runtime::driver` |
 
+use std::path::PathBuf;
+use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -31,20 +33,22 @@ use rustbalance_types::whole_file;
 /// When a `core-died` or `core-dying` fault is due.
 pub async fn inject_into_data_core(core: u16) {
     static FAULTS_INJECTED: AtomicU32 = AtomicU32::new(0);
-    if let Some((kind, seconds)) = planned_fault(core)
-        && FAULTS_INJECTED.load(Ordering::Relaxed) < kind.times()
-    {
-        runtime::sleep(Duration::from_secs(seconds)).await;
-        FAULTS_INJECTED.fetch_add(1, Ordering::Relaxed);
-        match kind {
-            FaultKind::Died | FaultKind::Dying => panic!("a fault that a test has asked for"),
-            FaultKind::Hung => loop {
-                std::thread::park();
-            },
+    // Each fault's name, and how often it happens in all.
+    for (name, times) in [("core-died", 1), ("core-dying", 8), ("core-hung", 1)] {
+        let Some(seconds) = argument(&format!("{name}:{core}")) else { continue };
+        if FAULTS_INJECTED.load(Ordering::Relaxed) < times {
+            runtime::sleep(Duration::from_secs(seconds)).await;
+            FAULTS_INJECTED.fetch_add(1, Ordering::Relaxed);
+            if name == "core-hung" {
+                loop {
+                    std::thread::park();
+                }
+            }
+            panic!("a fault that a test has asked for");
         }
     }
-    let _extra_memory =
-        std::hint::black_box(vec![1_u8; extra_memory_bytes().filter(|_| core == 0).unwrap_or(0)]);
+    let extra_bytes = argument("memory").filter(|_| core == 0).unwrap_or(0);
+    let _extra_memory = std::hint::black_box(vec![1_u8; extra_bytes]);
     std::future::pending().await
 }
 
@@ -57,76 +61,37 @@ pub fn inject_into_control_core() {
     assert!(!is_planned, "a fault that a test has asked for");
 }
 
-/// How many extra bytes the first data core holds, with the fault `memory`.
-fn extra_memory_bytes() -> Option<usize> {
-    std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix("memory:")?.parse().ok()
+/// Returns the text after `NAME:`, if the variable selects the fault `name`.
+fn argument<T: FromStr>(name: &str) -> Option<T> {
+    std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix(name)?.strip_prefix(':')?.parse().ok()
 }
 
 /// The number of rendezvous circuits that a core may build at a time, with the fault `slots`.
 pub fn rendezvous_slots() -> Option<usize> {
-    std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix("slots:")?.parse().ok()
+    argument("slots")
 }
 
 /// How long Roulette publishes the same nodes, with the fault `epoch`.
 #[cfg(feature = "cluster")]
 pub(crate) fn epoch() -> Option<Duration> {
-    let fault = std::env::var("RUSTBALANCE_FAULT").ok()?;
-    fault.strip_prefix("epoch:")?.parse().ok().map(Duration::from_secs)
+    argument("epoch").map(Duration::from_secs)
 }
 
 /// With the fault `leak`, write the introduction points of standby instances to a file, as if an
 /// attacker had read them from this process's memory.
 pub(crate) fn leak(service: &Service) {
-    let fault = std::env::var("RUSTBALANCE_FAULT").ok();
-    let Some(path) = fault.as_ref().and_then(|fault| fault.strip_prefix("leak:")) else { return };
+    let Some(path) = argument::<PathBuf>("leak") else { return };
     let locals = service.local_instances();
     let standby = locals.iter().filter(|local| local.role() == Role::Standby);
     let points: Vec<_> = standby.flat_map(|local| local.points().to_vec()).collect();
     let texts: Vec<String> = points.iter().filter_map(point_text::write).collect();
     // An error is ignored: the test waits for the file.
-    let _ = whole_file::replace(path.as_ref(), texts.join("\n").as_bytes());
-}
-
-/// The kind of fault of a data core.
-#[derive(Clone, Copy)]
-enum FaultKind {
-    /// The core panics once.
-    Died,
-    /// The core panics repeatedly.
-    Dying,
-    /// The core blocks forever.
-    Hung,
-}
-
-impl FaultKind {
-    /// How often the fault happens in all.
-    fn times(self) -> u32 {
-        match self {
-            FaultKind::Died | FaultKind::Hung => 1,
-            FaultKind::Dying => 8,
-        }
-    }
-}
-
-/// The fault that is planned for a data core, and its delay in seconds.
-fn planned_fault(core: u16) -> Option<(FaultKind, u64)> {
-    let fault = std::env::var("RUSTBALANCE_FAULT").ok()?;
-    let (kind, rest) = fault.split_once(':')?;
-    let kind = match kind {
-        "core-died" => FaultKind::Died,
-        "core-dying" => FaultKind::Dying,
-        "core-hung" => FaultKind::Hung,
-        _ => return None,
-    };
-    let (number, seconds) = rest.split_once(':')?;
-    let seconds = seconds.parse().ok()?;
-    (number.parse() == Ok(core)).then_some((kind, seconds))
+    let _ = whole_file::replace(&path, texts.join("\n").as_bytes());
 }
 
 /// With the fault `unready`, wait until its file no longer exists.
 pub async fn while_unready() {
-    let fault = std::env::var("RUSTBALANCE_FAULT").unwrap_or_default();
-    while fault.strip_prefix("unready:").is_some_and(|file| std::path::Path::new(file).exists()) {
+    while argument::<PathBuf>("unready").is_some_and(|file| file.exists()) {
         runtime::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -1,5 +1,5 @@
-//! Gives no work to the instances of a service that cannot serve, while others can. It asks
-//! [`crate::serving`] each second, and moves two things:
+//! Moves a service's work away from the instances that cannot serve, as long as others can. The
+//! control core runs [`watch`] for each service, which checks [`crate::serving`] each second.
 //!
 //! * *Clients* go to another core or node at the first check that finds a fault.
 //! * An instance's *share* of the introduction points in the descriptors moves when the fault has
@@ -106,10 +106,10 @@ impl WatchedInstance {
         // Even an overflowing queue may drop nothing between two checks, so count recent drops.
         let recent = Duration::from_millis(limits::OVERLOAD_DROPPED_MS);
         let dropping = self.dropped_at.is_some_and(|at| now.saturating_duration_since(at) < recent);
-        match (refused, dropping) {
-            (true, _) => self.reason = REFUSED,
-            (false, true) => self.reason = DROPPED,
-            (false, false) => {}
+        if refused {
+            self.reason = REFUSED;
+        } else if dropping {
+            self.reason = DROPPED;
         }
         (!self.health.note(!refused && !dropping, now)).then_some(self.reason)
     }
@@ -146,9 +146,9 @@ pub async fn watch(
         let state = serving::check(service, ServingContext { stacks, overload, command });
         let now = clock::now();
         log_change(service, &state, &mut logged);
-        let elsewhere = service.service.best_percent_elsewhere();
-        service.service.referrals.prefer(prefers_others(&state, elsewhere));
-        let percent = share.percent(&state, elsewhere, now);
+        let others_percent = service.service.best_percent_elsewhere();
+        service.service.referrals.prefer(prefers_others(&state, others_percent));
+        let percent = share.percent(&state, others_percent, now);
         // Without another instance that could take the share, a new descriptor would help no
         // client.
         let externals = service.service.external_instances();
@@ -190,11 +190,12 @@ fn log_change(
     }
 }
 
-/// Whether new clients should go to other nodes. `elsewhere` is the best share of another machine.
-fn prefers_others(state: &ServingState, elsewhere: u8) -> bool {
+/// Whether new clients should go to other nodes. `others_percent` is the best share of another
+/// machine.
+fn prefers_others(state: &ServingState, others_percent: u8) -> bool {
     state.has_fault(ServingStep::Guards)
         || state.stops_all(ServingStep::Backend)
-        || state.has_fault(ServingStep::Backend) && elsewhere == 100
+        || state.has_fault(ServingStep::Backend) && others_percent == 100
 }
 
 /// The share of all instances on this machine.
@@ -205,14 +206,14 @@ struct MachineShare {
 }
 
 impl MachineShare {
-    /// Returns the percentage of their share that the instances get. `elsewhere` is the best
+    /// Returns the percentage of their share that the instances get. `others_percent` is the best
     /// percentage of another machine.
-    fn percent(&mut self, state: &ServingState, elsewhere: u8, now: Instant) -> u8 {
+    fn percent(&mut self, state: &ServingState, others_percent: u8, now: Instant) -> u8 {
         let until = |ms| now + Duration::from_millis(ms);
         if state.has_lasted(ServingStep::Memory) {
             self.lowered = Some((0, until(limits::OVERLOAD_RECOVERY_MS)));
         } else if state.has_lasted(ServingStep::Backend) {
-            let is_worse = elsewhere == 100 || state.stops_all(ServingStep::Backend);
+            let is_worse = others_percent == 100 || state.stops_all(ServingStep::Backend);
             let percent = if is_worse { 0 } else { limits::HEALTH_PARTIAL_PERCENT };
             self.lowered = Some((percent, until(limits::HEALTH_MS)));
         }

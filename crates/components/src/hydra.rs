@@ -12,7 +12,7 @@
 //! | selected | of a node: chosen by its cluster to have its points published |
 
 use std::collections::HashMap;
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::status::{HydraMode as Mode, HydraState, HydraStatus};
@@ -100,17 +100,13 @@ impl Hydra {
         self.rules.send_replace(rules);
     }
 
-    fn lock(&self) -> MutexGuard<'_, ServiceWatches> {
-        self.services.lock()
-    }
-
     /// Call `action` with a service's state, which is made on first use.
     fn with_watch<T>(
         &self,
         service: &Arc<ServiceShared>,
         action: impl FnOnce(&mut ServiceWatch) -> T,
     ) -> T {
-        let mut services = self.lock();
+        let mut services = self.services.lock();
         let new = || (Arc::downgrade(service), ServiceWatch::default());
         action(&mut services.entry(Arc::as_ptr(service).addr()).or_insert_with(new).1)
     }
@@ -118,7 +114,7 @@ impl Hydra {
     /// Give a new service's instances their roles, before its first descriptor is built. Also drops
     /// the state of services that have ended.
     pub fn assign_first_roles(&self, service: &Arc<ServiceShared>) {
-        self.lock().retain(|_, (service, _)| service.strong_count() > 0);
+        self.services.lock().retain(|_, (service, _)| service.strong_count() > 0);
         let rules = *self.rules.borrow();
         self.with_watch(service, |watch| watch.poll(service, &self.cores, &rules, clock::now()));
     }
@@ -141,8 +137,8 @@ impl Hydra {
         }
     }
 
-    /// Replace an instance with a standby, in all requested services or in none. Refused during an
-    /// upgrade. Does not wait for the new descriptors to be published.
+    /// Replace an instance with a standby, in all requested services or in none. Refused while
+    /// services may not change. Does not wait for the new descriptors to be published.
     pub fn swap(
         &self,
         registry: &ServiceRegistry,
@@ -163,23 +159,21 @@ impl Hydra {
         let rules = *self.rules.borrow();
         let now = clock::now();
         let number = usize::from(request.instance);
-        // The first pass checks every service, and the second pass swaps.
-        for is_commit in [false, true] {
-            for service in &services {
-                let swapped = self.with_watch(service, |watch| {
-                    let views = watch.instance_views(service);
-                    match is_commit {
-                        true => watch.swap(service, number, &views, &rules, now),
-                        false => watch.swaps.check(number, &views, &rules, now).map(drop),
-                    }
-                });
-                swapped.map_err(|why| match why {
-                    Refused::Unknown => SwapRefused::Unknown,
-                    _ => {
-                        SwapRefused::NotNow { service: service.name().to_owned(), why: why.text() }
-                    }
-                })?;
-            }
+        let refused = |service: &ServiceShared, why: Refused| match why {
+            Refused::Unknown => SwapRefused::Unknown,
+            _ => SwapRefused::NotNow { service: service.name().to_owned(), why: why.text() },
+        };
+        // Check every service before any of them changes.
+        for service in &services {
+            let check = |watch: &mut ServiceWatch| {
+                let views = watch.instance_views(service);
+                watch.swaps.check(number, &views, &rules, now).map(drop)
+            };
+            self.with_watch(service, check).map_err(|why| refused(service, why))?;
+        }
+        for service in &services {
+            let swap = |watch: &mut ServiceWatch| watch.swap(service, number, &rules, now);
+            self.with_watch(service, swap).map_err(|why| refused(service, why))?;
         }
         Ok(SwapAnswer {
             services: services.iter().map(|service| service.name().to_owned()).collect(),
@@ -260,8 +254,8 @@ impl ServiceWatch {
         // A newly selected node has seen no clients yet, so it takes the other nodes' baseline.
         let peer_baseline = service.peer_state.baseline();
         let is_selected = peer_baseline.is_some() && service.service.is_selected_here();
-        let is_newly_selected =
-            !std::mem::replace(&mut self.is_selected, is_selected) && is_selected;
+        let is_newly_selected = is_selected && !self.is_selected;
+        self.is_selected = is_selected;
         // A new instance begins with the mean baseline of the others.
         let mean = total / self.detectors.len().max(1) as f64;
         let holders = service.service.point_holders();
@@ -305,9 +299,10 @@ impl ServiceWatch {
     fn effective_rules(&mut self, service: &ServiceShared, rules: &Rules, now: Instant) -> Rules {
         let is_renewing =
             service.service.pow.as_ref().is_some_and(|pow| pow.is_renewing_points(now));
-        if std::mem::replace(&mut self.is_renewing, is_renewing) && !is_renewing {
+        if self.is_renewing && !is_renewing {
             self.detectors.iter_mut().for_each(|(_, detector)| detector.reset());
         }
+        self.is_renewing = is_renewing;
         match rules.mode {
             HydraMode::Auto if is_renewing => Rules { mode: HydraMode::Manual, ..*rules },
             _ => *rules,
@@ -406,19 +401,10 @@ impl ServiceWatch {
             flooded: detector.is_flooded(),
             is_published_by_another: publisher.by_another,
             announced_at: service.peer_state.announced_at(),
-            // How many HSDirs have descriptors without this instance. If another node publishes
-            // (`by_another`), only that node's reports can show this. A report means that at least
-            // half of the HSDirs have accepted the descriptors.
-            updated_hsdirs: match publisher.by_another {
-                true if service.peer_state.have_hsdirs_dropped_node() => UpdatedHsDirs::Half,
-                true if service.service.have_hsdirs_dropped(local) => UpdatedHsDirs::Half,
-                // Every node reports its accepted descriptors, and no report shows that the HSDirs
-                // have dropped this instance.
-                true if service.peer_state.all_report_points() => UpdatedHsDirs::Zero,
-                // The publisher runs an earlier release. It learns of changed points at once, but
-                // does not report which descriptors the HSDirs have accepted.
-                true => UpdatedHsDirs::Unknown,
-                false => hsdirs_without(&publisher.descriptors, local.number()),
+            updated_hsdirs: if publisher.by_another {
+                reported_hsdirs_without(service, local)
+            } else {
+                hsdirs_without(&publisher.descriptors, local.number())
             },
         };
         self.detectors.iter().filter(stays).map(view).collect()
@@ -429,11 +415,11 @@ impl ServiceWatch {
         &mut self,
         service: &ServiceShared,
         number: usize,
-        views: &[LocalSnapshot],
         rules: &Rules,
         now: Instant,
     ) -> Result<(), Refused> {
-        let changes = self.swaps.swap(number, views, rules, now)?;
+        let views = self.instance_views(service);
+        let changes = self.swaps.swap(number, &views, rules, now)?;
         self.note_swap(service, number, &changes);
         self.set_roles(service, &changes);
         self.set_state(service, HydraState::Swapping);
@@ -498,6 +484,21 @@ pub(crate) fn mode(configured: HydraMode) -> Mode {
         HydraMode::Off => Mode::Off,
         HydraMode::Manual => Mode::Manual,
         HydraMode::Auto => Mode::Auto,
+    }
+}
+
+/// As [`hsdirs_without`], while another node publishes. Only that node's reports show the state of
+/// the HSDirs, and a report means that at least half of them have accepted the descriptors.
+fn reported_hsdirs_without(service: &ServiceShared, local: &LocalInstance) -> UpdatedHsDirs {
+    if service.peer_state.have_hsdirs_dropped_node() || service.service.have_hsdirs_dropped(local) {
+        UpdatedHsDirs::Half
+    } else if service.peer_state.all_report_points() {
+        // Every node reports its accepted descriptors, and no report omits this instance.
+        UpdatedHsDirs::Zero
+    } else {
+        // The publisher runs an earlier release. It learns of changed points at once, but does not
+        // report which descriptors the HSDirs have accepted.
+        UpdatedHsDirs::Unknown
     }
 }
 

@@ -30,7 +30,6 @@ pub mod cluster;
 pub mod cluster;
 pub mod command;
 pub mod cores;
-mod cores_io;
 pub mod daemons;
 #[cfg(feature = "fault-injection")]
 pub mod fault;

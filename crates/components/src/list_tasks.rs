@@ -17,18 +17,19 @@ pub async fn for_each<T, F: Future<Output = ()>>(
     let mut running = FuturesUnordered::new();
     loop {
         let current = list.borrow_and_update().clone();
-        let previous_pointers: HashSet<usize> =
-            previous.iter().map(|member| Arc::as_ptr(member).addr()).collect();
-        let added = current
-            .iter()
-            .filter(|member| !previous_pointers.contains(&Arc::as_ptr(member).addr()));
-        added.for_each(|member| running.push(make_task(Arc::clone(member))));
+        let address = |member: &Arc<T>| Arc::as_ptr(member).addr();
+        let known: HashSet<usize> = previous.iter().map(address).collect();
+        for member in current.iter().filter(|member| !known.contains(&address(member))) {
+            running.push(make_task(Arc::clone(member)));
+        }
         previous = current;
         // Drive the running futures until the list changes.
-        while tokio::select! {
-            // The caller has the sender, so this never fails.
-            _ = list.changed() => false,
-            Some(()) = running.next() => true,
-        } {}
+        loop {
+            tokio::select! {
+                // The caller has the sender, so this never fails.
+                _ = list.changed() => break,
+                Some(()) = running.next() => {}
+            }
+        }
     }
 }

@@ -138,7 +138,8 @@ impl Listeners {
         });
         let mut configs = configs.to_vec();
         for daemon_config in self.daemons.listener_configs() {
-            // After a failed upgrade, `configs` already has the daemons' listeners.
+            // A caller that passes the current listeners back has already included the daemons'
+            // listeners.
             if !configs.iter().any(|config| config.address == daemon_config.address) {
                 configs.push(daemon_config);
             }
@@ -217,9 +218,9 @@ impl Listeners {
         (changed, errors)
     }
 
-    /// Take over the addresses from another process: the old process of an upgrade, or a new
-    /// process that has failed. If a listener cannot be opened, the current listener with the same
-    /// configuration stays. The other listeners are not affected. Returns the errors.
+    /// Take over the addresses from another process. If a listener cannot be opened, the current
+    /// listener with the same configuration stays. The other listeners are not affected. Returns
+    /// the errors.
     pub fn take_over(&self, configs: &[ListenConfig]) -> Vec<ListenerError> {
         let mut planned = Vec::new();
         let mut errors = Vec::new();

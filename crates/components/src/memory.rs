@@ -91,9 +91,10 @@ impl BudgetState {
     /// are refused now.
     fn check(&mut self, now: Instant, held: u64, refusing: bool) -> MemoryAction {
         // While clients are refused, memory counts as scarce down to a lower percentage.
-        let scarce_percent = match refusing {
-            true => limits::MEMORY_ACCEPT_AGAIN_PERCENT,
-            false => limits::MEMORY_REFUSE_PERCENT,
+        let scarce_percent = if refusing {
+            limits::MEMORY_ACCEPT_AGAIN_PERCENT
+        } else {
+            limits::MEMORY_REFUSE_PERCENT
         };
         let shortage = Shortage::of(held, self.max, scarce_percent);
         let full = shortage == Some(Shortage::Full);
@@ -101,9 +102,10 @@ impl BudgetState {
         let before = self.held_before_trim.take();
         if let Some(before) = before {
             let helped = before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
-            self.pause = match helped || evicted {
-                true => BudgetState::PAUSE_MIN,
-                false => (2 * self.pause).min(BudgetState::PAUSE_MAX),
+            self.pause = if helped || evicted {
+                BudgetState::PAUSE_MIN
+            } else {
+                (2 * self.pause).min(BudgetState::PAUSE_MAX)
             };
         }
         let is_above_trim_level = held / 100 >= self.max / 10_000 * limits::MEMORY_TRIM_PERCENT;
@@ -113,7 +115,8 @@ impl BudgetState {
         let is_due = self.last_trim.is_none_or(|at| now >= at + pause);
         let trim = evicted || is_above_trim_level && (full || is_due);
         if trim {
-            (self.last_trim, self.held_before_trim) = (Some(now), Some(held));
+            self.last_trim = Some(now);
+            self.held_before_trim = Some(held);
         }
         // Unless memory is full, wait one check for the last eviction and trim to take effect.
         let close_idle = shortage.is_some() && (full || !evicted);

@@ -18,7 +18,8 @@ use rustbalance_types::sync::Mutex;
 
 use crate::limits::{RECENT_RATE_SECONDS_MIN, RECENT_SAMPLE_SECONDS, RECENT_SAMPLES_MAX};
 
-/// Names a counter, or the counts of a histogram. A `String` is a service's name, or begins so.
+/// Names a counter, or the counts of a histogram. A `String` is a service's name, unless the
+/// variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SampledCounter {
     Served(String),
@@ -76,7 +77,7 @@ impl RecentCounts {
                 figures.recent_first_byte = percentiles(SampledCounter::FirstByte(name));
             }
             if !is_dashboard(service) {
-                // These timestamps sort as their times do.
+                // RFC 3339 timestamps sort as text in the order of their times.
                 let last_at = extension.answers.as_ref().and_then(|all| all.last_at.clone());
                 recent.last_served_at = recent.last_served_at.take().max(last_at);
             }

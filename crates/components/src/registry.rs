@@ -144,9 +144,10 @@ impl ServiceShared {
         settings.single_onion = common.is_single_onion.then(|| configured.unwrap_or_default());
         // Both calls return the warning about single onion mode. `begin` also records the address
         // on disk, which must not happen for an added service.
-        let warning = match is_added {
-            true => Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion)),
-            false => crate::single_onion::begin(&common.state_dir, &settings, &onion),
+        let warning = if is_added {
+            Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion))
+        } else {
+            crate::single_onion::begin(&common.state_dir, &settings, &onion)
         };
         let warning = warning.map_err(|source| RevisionError::Write {
             path: revisions_file(&common.state_dir, &settings.name),
@@ -401,6 +402,12 @@ impl ServiceRegistry {
         self.current.borrow().iter().filter(|shared| !shared.is_added).cloned().collect()
     }
 
+    /// As [`Self::served`], with only the services that all nodes of a cluster serve.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn cluster_wide(&self) -> Vec<Arc<ServiceShared>> {
+        self.served().into_iter().filter(|service| is_cluster_wide(service)).collect()
+    }
+
     /// Returns one generation for each proxy ([`ServiceProxy`]): the oldest of its generations that
     /// passes `filter`.
     pub fn one_per_plane(
@@ -496,8 +503,8 @@ impl ServiceRegistry {
         }
     }
 
-    /// Whether this process owns the stored introduction points. The new process of an upgrade owns
-    /// them only once the old process can no longer take the services back.
+    /// Whether this process owns the stored introduction points. It does not own them while another
+    /// process may still need them.
     pub fn owns_points(&self) -> bool {
         self.owns_points.load(Ordering::Relaxed)
     }

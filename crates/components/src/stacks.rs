@@ -4,8 +4,8 @@
 //! The control core creates stack 0, and data core N creates stack N. A data core that uses another
 //! core's stack waits for it here, and is notified here when that stack is replaced.
 //!
-//! Guards limit how fast one address may open circuits. During an upgrade two processes use the
-//! same guards, so this module also holds this process's *share* of that limit.
+//! Guards limit how fast one address may open circuits. While another process on this machine uses
+//! the same guards, this module also holds this process's *share* of that limit.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
@@ -100,8 +100,8 @@ impl Stacks {
         }
     }
 
-    /// This process's share of the new circuits that guards allow. It is set during an upgrade,
-    /// when two processes use the same guards.
+    /// This process's share of the new circuits that guards allow. It is set while two processes
+    /// use the same guards.
     pub fn share(&self) -> Option<GuardShare> {
         *self.lock_share()
     }

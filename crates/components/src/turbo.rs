@@ -251,8 +251,8 @@ impl Turbo {
         let error_log = Repeats::new();
         let mut draining = Draining::new();
         let mut retry_add_at = None::<Instant>;
-        // The old process of an upgrade may have accepted a command after this process read the
-        // stored choice.
+        // Another process on this state directory may have accepted a command after this process
+        // read the stored choice.
         let before = *sender.borrow();
         let chosen = choice::load(&self.state_dir, before.configured.0);
         if chosen != before.chosen {
@@ -272,7 +272,7 @@ impl Turbo {
                 let _ = target.changed().await;
                 continue;
             }
-            // During an upgrade the instances stay as they are, since the upgrade may fail.
+            // While changes are refused, the instances stay as they are.
             if let Ok(_change) = self.change_lock.begin() {
                 let steps = rustbalance_policy::turbo::steps(count, self.threads.cpus(), &states);
                 // A failed step delays only additions, not the other kinds of step.

@@ -129,13 +129,11 @@ impl LocalNode {
         };
         Ok(ClusterAnswer { text })
     }
-}
 
-impl LocalNode {
     /// Join a cluster with a ticket (the one-time text that admits a machine), and fetch the keys
     /// that the ticket grants. A node that is already a member only fetches the keys. Returns one
     /// line per service that says how the service's keys are stored.
-    pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
+    async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
         let parsed = Ticket::read(ticket)?;
         let ticket = &Ticket::unwrapped(ticket);
         let grants_keys = parsed.grant != Grant::None;
@@ -177,9 +175,10 @@ impl LocalNode {
         let results = task.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
         let failed: Vec<String> =
             results.iter().filter_map(|result| result.clone().err()).collect();
-        match failed.is_empty() {
-            true => Ok(results.into_iter().flatten().flatten().collect()),
-            false => Err(CommandError::Member(MemberError::NoKeys(failed.join("; ")))),
+        if failed.is_empty() {
+            Ok(results.into_iter().flatten().flatten().collect())
+        } else {
+            Err(CommandError::Member(MemberError::NoKeys(failed.join("; "))))
         }
     }
 }

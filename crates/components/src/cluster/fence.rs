@@ -1,7 +1,9 @@
-//! Implements [`Fence`], the check that a publisher passes before each upload: this node must be
+//! Decides whether this node may publish a service. Sets the service's publish permit, and
+//! implements [`Fence`], the check that a publisher passes before each upload: this node must be
 //! allowed to publish, and the revision counter must be new to the cluster.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -11,8 +13,10 @@ use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
 use rustbalance_onion::Service;
 use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced};
+use rustbalance_onion::publish::permit::Reason;
 
 use super::local_node::LocalNode;
+use crate::registry::ServiceShared;
 
 /// The fence of one service's publisher on this node.
 pub(super) struct NodeFence {
@@ -69,17 +73,18 @@ impl Fence for NodeFence {
         counter: u64,
         documents: Vec<u128>,
     ) -> BoxFuture<'static, Result<(), NotAnnounced>> {
-        let not_now = |why: &dyn std::fmt::Display| NotAnnounced::NotNow(why.to_string());
+        let not_now = |why: String| futures::future::ready(Err(NotAnnounced::NotNow(why))).boxed();
         if self.must_publish_alone() {
             // There is no Raft log now. Store the record, so that the next cluster learns of it.
             self.local_node.membership.publishes_alone(Name32(key), counter, documents);
             return futures::future::ready(Ok(())).boxed();
         }
-        let (node, thread) = match (self.local_node.membership.node(), self.local_node.thread.get())
-        {
-            (Ok(node), Some(thread)) => (node, thread),
-            (Err(error), _) => return futures::future::ready(Err(not_now(&error))).boxed(),
-            (_, None) => return futures::future::ready(Err(not_now(&"no thread"))).boxed(),
+        let node = match self.local_node.membership.node() {
+            Ok(node) => node,
+            Err(error) => return not_now(error.to_string()),
+        };
+        let Some(thread) = self.local_node.thread.get() else {
+            return not_now("no thread".to_owned());
         };
         let task =
             thread.spawn(async move { node.announce(Name32(key), counter, documents).await });
@@ -94,5 +99,60 @@ impl Fence for NodeFence {
             }
         }
         .boxed()
+    }
+}
+
+impl LocalNode {
+    /// Grant a service's publish permit if the cluster lets this node publish. Otherwise withhold
+    /// the permit, and record why.
+    pub(super) fn set_permit(&self, service: &ServiceShared) {
+        let reason = match &*self.membership.stage().borrow() {
+            MembershipStage::Outside => Some(Reason::NotJoined),
+            // While the node searches for the other nodes (`Gathering`), it publishes only if the
+            // HSDirs have no usable descriptor.
+            MembershipStage::Gathering if service.service.publish_right.is_unpublished() => None,
+            MembershipStage::Gathering => Some(Reason::Alone),
+            MembershipStage::Member(node)
+                if node.is_publisher() && LocalNode::may_publish(node, &service.service) =>
+            {
+                None
+            }
+            // This node is the publisher, but the cluster was founded again without some nodes.
+            // Those nodes may be publishing too.
+            MembershipStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
+            MembershipStage::Member(_) => Some(Reason::NotDrawn),
+        };
+        let permit = &service.service.publish_right;
+        // Withhold for the new reason first, so that the permit is never granted in between.
+        if let Some(reason) = reason {
+            permit.withhold_with(reason, self.rejoining_message(reason));
+        }
+        let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
+        // Clear each of these reasons, except the one that applies now.
+        let cleared = reasons.into_iter().filter(|candidate| Some(*candidate) != reason);
+        cleared.for_each(|reason| permit.give_back(reason));
+    }
+
+    /// Whether `node`, which the cluster has made the publisher, may upload descriptors. If the
+    /// cluster was founded again without some nodes, those may be publishing too. Then `node` may
+    /// upload only if the HSDirs have no usable descriptor.
+    fn may_publish(node: &Node, service: &Service) -> bool {
+        !node.has_lost_machines() || service.publish_right.is_unpublished()
+    }
+
+    /// Returns the message for a process that is about to rejoin its cluster. The usual message of
+    /// `reason` would ask the operator to act. Returns `None` if that usual message fits.
+    fn rejoining_message(&self, reason: Reason) -> Option<&'static str> {
+        let is_rejoining = match reason {
+            // Another process on this machine may still be the member.
+            Reason::NotJoined => self.membership.has_stored_cluster(),
+            Reason::Alone => {
+                self.follows_process.load(Ordering::Relaxed)
+                    && self.membership.islands_total() == 0
+                    && self.membership.node().is_err()
+            }
+            _ => false,
+        };
+        is_rejoining.then_some("this process has not rejoined its cluster yet")
     }
 }

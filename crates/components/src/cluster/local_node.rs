@@ -37,10 +37,11 @@ pub(super) struct LocalNode {
     pub(super) keys: Arc<Keys>,
     /// Exchanges keys and lock commands with the other nodes' vaults.
     pub(super) vault: Arc<ClusterVault>,
-    /// True in the new process of an upgrade, and in the old process when it resumes after a failed
-    /// upgrade. In both cases the other process may still hold the listen address.
-    pub(super) takes_over: AtomicBool,
-    /// Why the listen address cannot be bound. In an upgrade, it is set only after a grace period.
+    /// Whether another process on this machine has been the node until now. That process may still
+    /// hold the listen address.
+    pub(super) follows_process: AtomicBool,
+    /// Why the listen address cannot be bound. With `follows_process`, it is set only after a grace
+    /// period.
     pub(super) listen_error: watch::Sender<Option<String>>,
     /// Whether this node has warned that no other node serves one of its onion addresses.
     pub(super) has_warned_alone: AtomicBool,

@@ -72,9 +72,8 @@ impl LocalNode {
         {
             // The publishing node announces descriptors in the Raft log before it uploads them.
             // Record the log index of the service's last announcement (`round`).
-            service
-                .peer_state
-                .note_round(state.published().last_round(&blinded_keys), clock::now());
+            let round = state.published().last_round(&blinded_keys);
+            service.peer_state.note_round(round, clock::now());
         }
         self.warn_if_alone(service, peers.values());
         let has_points =
@@ -92,10 +91,8 @@ impl LocalNode {
         let terms = protections::descriptor_terms(&service.service, &comparison, effort);
         service.service.set_cluster_terms(terms);
         // Leave out the nodes whose protections are weaker than those of the others.
-        offers.retain(|id, _| {
-            !comparison
-                .is_left_out(node.and_then(|node| protections::of_member(node, *id, service)))
-        });
+        let protections_of = |id| node.and_then(|node| protections::of_member(node, id, service));
+        offers.retain(|id, _| !comparison.is_left_out(protections_of(*id)));
         externals.retain(|id, peer| {
             let stays =
                 offers.get(id).is_some_and(|(_, served)| served.instances == peer.instances);

@@ -15,8 +15,8 @@ use rustbalance_onion::Service;
 use rustbalance_onion::instance_table::ClusterTerms;
 
 use super::local_node::LocalNode;
-use super::offer::offered_points;
-use crate::registry::{ServiceShared, is_cluster_wide};
+use super::report::offered_points;
+use crate::registry::ServiceShared;
 
 /// The status text for a node that runs an earlier release, and so reports no protections. Shown
 /// only if another node requires proof of work or client authorization.
@@ -126,9 +126,9 @@ impl LocalNode {
     pub(super) fn missing_protections(&self, node: &Node) -> BTreeMap<MemberId, String> {
         let mut peers = node.live_peers();
         let mut sentences = BTreeMap::new();
-        let services = self.keys.served();
-        let services = services.iter().filter(|service| is_cluster_wide(service));
+        let services = self.keys.registry.cluster_wide();
         let compared: Vec<_> = services
+            .iter()
             .map(|service| (service, self.compare_protections(service, Some(node), &peers)))
             .collect();
         peers.insert(node.member().id(), node.serves());

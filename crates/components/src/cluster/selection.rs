@@ -128,12 +128,14 @@ pub(super) fn follow_hsdirs(
         last_round > selection.named_since && node.is_accepted(&service.onion, selection.changed)
     };
     // `Leaving`: HSDirs may still have descriptors with this node's points. `Left`: HSDirs have
-    // accepted descriptors without those points.
-    let visibility = match is_selected(state, node.member().id()) {
-        true => Visibility::Selected,
-        // Even new descriptors list this node (`is_found_here`) if no selected node has points.
-        false if hsdirs_have_selection() && !service.service.is_found_here() => Visibility::Left,
-        false => Visibility::Leaving,
+    // accepted descriptors without those points. Even new descriptors list this node
+    // (`is_found_here`) if no selected node has points.
+    let visibility = if is_selected(state, node.member().id()) {
+        Visibility::Selected
+    } else if hsdirs_have_selection() && !service.service.is_found_here() {
+        Visibility::Left
+    } else {
+        Visibility::Leaving
     };
     let accepted = has_uploaded(service, state).then_some(selection.changed);
     service.peer_state.note_hsdirs(accepted, visibility == Visibility::Left);

@@ -162,15 +162,17 @@ impl LocalNode {
         let status_of = |(id, record): (&MemberId, &MemberRecord)| {
             let served = serves.get(id);
             let report = node.report(*id);
-            let points =
-                served.iter().flat_map(|list| list.iter()).map(|entry| entry.points.len() as u64);
-            let points = points.sum();
+            let services = served.iter().flat_map(|list| list.iter());
+            let points = services.map(|service| service.points.len() as u64).sum();
             let traffic = served.and_then(|_| member.traffic(*id));
-            let is_locked = match *id == member.id() {
-                true => Some(is_locked_here),
-                false => served.and_then(|_| self.vault.is_peer_locked(record.machine)),
+            let is_locked = if *id == member.id() {
+                Some(is_locked_here)
+            } else {
+                served.and_then(|_| self.vault.is_peer_locked(record.machine))
             };
             let shortfall = shortfalls.get(id).map(String::as_str);
+            let reason =
+                problem_text(report.cannot_publish, is_locked == Some(true), served, shortfall);
             NodeStatus {
                 node: record.name.clone(),
                 member: *id,
@@ -190,13 +192,7 @@ impl LocalNode {
                     (_, Some(Unable::NoKeys | Unable::NoCredentials)) => Some(KeysState::Missing),
                     (is_locked, _) => is_locked.map(|_| KeysState::Open),
                 },
-                reason: problem_text(
-                    report.cannot_publish,
-                    is_locked == Some(true),
-                    served,
-                    shortfall,
-                )
-                .map(str::to_owned),
+                reason: reason.map(str::to_owned),
                 bytes_in_per_second: traffic.map(|(from_clients, _)| from_clients),
                 bytes_out_per_second: traffic.map(|(_, to_clients)| to_clients),
             }
@@ -208,7 +204,7 @@ impl LocalNode {
     /// period of each service.
     fn published_revisions(&self, state: &State) -> Vec<ClusterDescriptor> {
         let mut descriptors = Vec::new();
-        for service in self.keys.served() {
+        for service in self.keys.registry.served() {
             let publisher = service.publisher.borrow();
             let periods = publisher.live.into_iter().flat_map(|live| live.periods());
             for (period, key) in periods.zip(&publisher.live_keys) {

@@ -7,10 +7,10 @@
 //! gets them from this module, through the trait [`HostServices`]. The new node writes the keys to
 //! its state directory, and starts the services.
 //!
-//! Received keys are stored like keys that were copied by hand: a start, a reload and an upgrade
-//! read them from their files. If the sender's key file is sealed (encrypted), the receiver stores
-//! the master key sealed too, and keeps credentials in memory only. A service whose own sealed
-//! master key is locked *borrows* credentials: it stays locked, and keeps them in memory beside it.
+//! Received keys are stored like keys that were copied by hand: a start and a reload read them from
+//! their files. If the sender's key file is sealed (encrypted), the receiver stores the master key
+//! sealed too, and keeps credentials in memory only. A service whose own sealed master key is
+//! locked *borrows* credentials: it stays locked, and keeps them in memory beside it.
 
 mod error;
 mod files;
@@ -45,14 +45,14 @@ use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::{Vault, VaultError, VaultObserver};
 use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
 use crate::listeners::Listeners;
-use crate::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
+use crate::registry::{ServiceRegistry, ServiceShared};
 
 /// How long a request for keys waits for this node's first Tor directory.
 const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
 
 /// Sends this node's service keys to other nodes, and installs the keys that it receives.
 pub(crate) struct Keys {
-    registry: Arc<ServiceRegistry>,
+    pub(crate) registry: Arc<ServiceRegistry>,
     change_lock: Arc<ChangeLock>,
     /// Used to open the C tor daemons' listeners for a service whose keys have arrived.
     listeners: Arc<Listeners>,
@@ -172,7 +172,7 @@ impl LocalKeys for Keys {
             let clients = shared.service.client_entries();
             LocalService { name, onion, keys, is_sealed, needs_keys, takes_credentials, clients }
         };
-        self.registry.served().iter().filter(|shared| is_cluster_wide(shared)).map(local).collect()
+        self.registry.cluster_wide().iter().map(local).collect()
     }
 
     /// Whether the configuration has `[vault] rejoin = "approve"`.
@@ -182,7 +182,8 @@ impl LocalKeys for Keys {
 
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
         if grant == Grant::Credentials
-            && let Some(shared) = self.served().into_iter().find(|shared| shared.name() == service)
+            && let Some(shared) =
+                self.registry.served().into_iter().find(|shared| shared.name() == service)
         {
             let keys = Arc::clone(&shared.keys.borrow());
             if let ServiceKeys::Locked(Locked { stored: Some(stored), .. }) = &*keys {
@@ -239,14 +240,15 @@ impl HostServices for Keys {
     }
 
     fn services(&self) -> Vec<Configured> {
-        let served = self.registry.served();
-        let served = served.iter().filter(|shared| is_cluster_wide(shared));
+        let served = self.registry.cluster_wide();
         let mut services: Vec<Configured> = served
+            .iter()
             .map(|shared| common_settings(&shared.service.settings, Some(&shared.onion)))
             .collect();
         for receiver in self.receiving_services.lock().iter() {
             match services.iter().position(|listed| listed.name == receiver.name()) {
-                // A member that finds another address here then knows which advice to give.
+                // If the addresses differ, this entry selects the advice that the joining node
+                // gets.
                 Some(at) => {
                     services[at].settings.insert("key".to_owned(), "cluster".to_owned());
                 }
@@ -257,9 +259,8 @@ impl HostServices for Keys {
     }
 
     fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
-        let served = self.registry.served();
-        let found =
-            served.iter().find(|shared| shared.name() == service && is_cluster_wide(shared));
+        let served = self.registry.cluster_wide();
+        let found = served.iter().find(|shared| shared.name() == service);
         let found =
             found.ok_or_else(|| NotGiven(format!("the other node has no service {service:?}")))?;
         let keys = Arc::clone(&found.keys.borrow());
@@ -317,15 +318,19 @@ impl Keys {
 
     /// Returns the total bytes received from all clients, and the total bytes sent to them.
     pub(crate) fn bytes_total(&self) -> (u64, u64) {
-        let mut totals = Vec::new();
+        let mut bytes_in = 0;
+        let mut bytes_out = 0;
         for service in self.registry.served() {
-            let locals = service.service.local_instances();
-            let counters = locals.iter().map(|local| &local.counters);
-            totals.extend(counters.map(|count| (count.bytes_in_total(), count.bytes_out_total())));
+            for local in service.service.local_instances().iter() {
+                bytes_in += local.counters.bytes_in_total();
+                bytes_out += local.counters.bytes_out_total();
+            }
         }
-        let statuses = self.listeners.all().into_iter().map(|listener| listener.status());
-        totals.extend(statuses.map(|status| (status.bytes_in_total, status.bytes_out_total)));
-        totals.into_iter().fold((0, 0), |sum, bytes| (sum.0 + bytes.0, sum.1 + bytes.1))
+        for status in self.listeners.all().iter().map(|listener| listener.status()) {
+            bytes_in += status.bytes_in_total;
+            bytes_out += status.bytes_out_total;
+        }
+        (bytes_in, bytes_out)
     }
 
     /// Replace the list of services with `key = "cluster"`.
@@ -333,16 +338,11 @@ impl Keys {
         *self.receiving_services.lock() = services;
     }
 
-    /// The running services, with one generation of each.
-    pub(crate) fn served(&self) -> Vec<Arc<ServiceShared>> {
-        self.registry.served()
-    }
-
     /// The onion address of each service, and the blinded keys under which it is published now.
     pub(crate) fn live_keys(&self) -> Vec<(String, Vec<[u8; 32]>)> {
-        let served = self.registry.served();
-        let served = served.iter().filter(|shared| is_cluster_wide(shared));
+        let served = self.registry.cluster_wide();
         served
+            .iter()
             .map(|shared| (shared.onion.clone(), shared.publisher.borrow().live_keys.clone()))
             .collect()
     }
@@ -350,13 +350,12 @@ impl Keys {
     /// Returns the keys that a new ticket grants, as the operator has `requested`. Fails if the
     /// ticket is to grant the master key, and this node has no master key.
     pub(crate) fn ticket_grant(&self, requested: ClusterGrant) -> Result<Grant, CommandError> {
-        let has_master = |shared: &Arc<ServiceShared>| {
-            is_cluster_wide(shared) && shared.keys.borrow().kind() == KeysKind::Master
-        };
+        let has_master =
+            |shared: &Arc<ServiceShared>| shared.keys.borrow().kind() == KeysKind::Master;
         match requested {
             ClusterGrant::None => Ok(Grant::None),
             ClusterGrant::Credentials => Ok(Grant::Credentials),
-            ClusterGrant::Master if self.registry.served().iter().any(has_master) => {
+            ClusterGrant::Master if self.registry.cluster_wide().iter().any(has_master) => {
                 Ok(Grant::Master)
             }
             ClusterGrant::Master => {
@@ -402,7 +401,7 @@ impl Keys {
         terms: &GrantTerms,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<Option<String>, NotTaken> {
-        // Write nothing during an upgrade: the new process has already read the key files.
+        // Write nothing while changes are refused: another process may have read the key files.
         let _change_guard = self.change_lock.begin()?;
         // While this guard lives, the operator cannot lock the keys.
         let _vault_guard = self.vault.lock_count();
@@ -470,11 +469,9 @@ fn serve_referred_client(
     onion: &str,
     client: &str,
 ) -> bool {
-    let served = registry.served();
-    let mut services =
-        served.iter().filter(|shared| is_cluster_wide(shared) && shared.onion == onion);
-    let service = services.next().filter(|_| !change_lock.is_ending());
-    service.is_some_and(|shared| shared.service.take_referral(client) != Taken::Unable)
+    let served = registry.cluster_wide();
+    let Some(shared) = served.iter().find(|shared| shared.onion == onion) else { return false };
+    !change_lock.is_ending() && shared.service.take_referral(client) != Taken::Unable
 }
 
 #[cfg(test)]

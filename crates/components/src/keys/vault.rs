@@ -139,9 +139,10 @@ pub fn source(config: &Config, service: &Service) -> KeySource {
             let master = config.key_file(service);
             let credentials = config.clusters_credentials_file(service);
             // A service with `key = "cluster"` may have received credentials, and no master key.
-            match service.has_clusters_key && !master.exists() && credentials.exists() {
-                true => KeySource::Credentials(credentials, config.vault.warn_before),
-                false => KeySource::Master(master),
+            if service.has_clusters_key && !master.exists() && credentials.exists() {
+                KeySource::Credentials(credentials, config.vault.warn_before)
+            } else {
+                KeySource::Master(master)
             }
         }
     }
@@ -430,9 +431,10 @@ impl Vault {
                 _ => continue,
             };
             let address = keys.onion_address();
-            let stored = match may_use_stored {
-                true => stored_credentials::load(self.state_dir(), service.name(), address),
-                false => None,
+            let stored = if may_use_stored {
+                stored_credentials::load(self.state_dir(), service.name(), address)
+            } else {
+                None
             };
             let keys = ServiceKeys::Locked(Locked { address, kind, since, all, stored });
             service.set_keys(Arc::new(keys));

@@ -58,11 +58,12 @@ impl Turbo {
                 continue;
             }
             let mut pause = Duration::from_millis(limits::TURBO_POLL_MS);
-            // During an upgrade the daemons stay as they are, since the upgrade may fail.
+            // While changes are refused, the daemons stay as they are.
             if let Ok(_change) = self.change_lock.begin() {
                 self.mark_leaving(&chosen);
                 let ended = self.check_leaving(&chosen, &existing, &mut leaving, listeners);
-                let numbers = &(&existing | &chosen) - &ended;
+                let mut numbers: BTreeSet<u16> = existing.union(&chosen).copied().collect();
+                numbers.retain(|number| !ended.contains(number));
                 if numbers != existing
                     && let Err(error) = self.set_daemons(numbers, listeners)
                 {
@@ -111,11 +112,10 @@ impl Turbo {
             // The daemon must have had no stream for the time `quiet`. But clients that hold an
             // older descriptor may keep arriving. So after the longest wait, it is enough that no
             // stream is open.
-            let quiet = match waited > Duration::from_secs(limits::TURBO_LEAVE_SECONDS_MAX) {
-                false => Duration::from_millis(limits::CTOR_QUIET_MS),
-                true => Duration::ZERO,
-            };
-            let is_quiet = open == 0 && now.saturating_duration_since(daemon.last_active) >= quiet;
+            let is_overdue = waited > Duration::from_secs(limits::TURBO_LEAVE_SECONDS_MAX);
+            let quiet = Duration::from_millis(limits::CTOR_QUIET_MS);
+            let is_quiet = open == 0
+                && (is_overdue || now.saturating_duration_since(daemon.last_active) >= quiet);
             let is_unpublished = self.registry.served().iter().all(|service| {
                 let external = service.daemon_external(*number);
                 external

@@ -97,15 +97,15 @@ fn store_credentials(
     terms: &GrantTerms,
 ) -> Result<KeySource, NotTaken> {
     let path = receiver.credentials_file.clone();
-    match terms.is_from_sealed {
-        _ if is_in_memory(&path) => {}
-        true => {
-            if path.exists() {
-                file::wipe(&path)?;
-            }
-            whole_file::replace(&path, &in_memory_file())?;
+    if is_in_memory(&path) {
+        // Keep the marker.
+    } else if terms.is_from_sealed {
+        if path.exists() {
+            file::wipe(&path)?;
         }
-        false => whole_file::replace(&path, &handed.contents)?,
+        whole_file::replace(&path, &in_memory_file())?;
+    } else {
+        whole_file::replace(&path, &handed.contents)?;
     }
     Ok(KeySource::Credentials(path, receiver.warn_before))
 }

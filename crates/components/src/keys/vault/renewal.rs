@@ -38,9 +38,9 @@ pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
             // Until there is a Tor directory, the length of a time period is not known.
             _ => live_periods.map(|window| window.lasting(periods)),
         };
-        // Drop the reference to the keys if there is nothing to do.
-        let needed_keys = Some(current_keys).filter(|_| update.is_some() && update != last_update);
-        if let Some(current_keys) = needed_keys {
+        // Move `current_keys` in either case, so that this task holds no keys while it waits.
+        let is_due = update.is_some() && update != last_update;
+        if let Some(current_keys) = is_due.then_some(current_keys) {
             last_update = update;
             let vault = Arc::clone(vault);
             let service = Arc::clone(service);
