@@ -1,17 +1,15 @@
 //! The lock under which the process's services are changed, one change at a time. A reload takes
 //! it, and so does adding a service, or changing the instances or the authorized clients.
 //!
-//! A change is refused while the process is ending. It is also refused during the hand-over of an
-//! upgrade, because the new process that takes over has its own configuration.
+//! The lock does not know when a change is allowed. It asks the rule that the crate `node` gives
+//! it.
 
 use std::sync::MutexGuard;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_types::sync::Mutex;
-use tokio::sync::watch;
 
-use crate::command::RunCommand;
+use crate::command::{ChangeKind, ChangeRefusal};
 
 /// Why the set of services was not changed.
 #[derive(Debug, thiserror::Error)]
@@ -31,80 +29,56 @@ pub enum ChangeError {
     Revisions(#[from] RevisionError),
 }
 
+impl From<ChangeRefusal> for ChangeError {
+    fn from(refusal: ChangeRefusal) -> ChangeError {
+        match refusal {
+            ChangeRefusal::Ending => ChangeError::Ending,
+            ChangeRefusal::OtherProcess => ChangeError::HandingOver,
+        }
+    }
+}
+
 /// The lock on changes of services.
 pub struct ChangeLock {
     /// Held while services change.
     one_at_a_time: Mutex<()>,
-    /// Whether a new process is taking over. Only the control core writes this flag. It holds the
-    /// lock when it first sets the flag.
-    pub handing_over: AtomicBool,
-    /// In the new process of an upgrade: whether the old process still runs. Set before the control
-    /// core starts, and cleared by the control core.
-    pub predecessor_runs: AtomicBool,
-    /// Whether the process serves normally, or which stage of shutdown it has reached.
-    command: watch::Receiver<RunCommand>,
+    rule: Box<dyn Fn(ChangeKind) -> Result<(), ChangeRefusal> + Send + Sync>,
 }
 
 impl ChangeLock {
-    /// Create the lock, unlocked.
-    pub fn new(command: watch::Receiver<RunCommand>) -> ChangeLock {
-        ChangeLock {
-            one_at_a_time: Mutex::default(),
-            handing_over: AtomicBool::new(false),
-            predecessor_runs: AtomicBool::new(false),
-            command,
-        }
+    /// Creates the lock. `rule` says whether a change is allowed now, and must not block.
+    pub fn new(
+        rule: impl Fn(ChangeKind) -> Result<(), ChangeRefusal> + Send + Sync + 'static,
+    ) -> ChangeLock {
+        ChangeLock { one_at_a_time: Mutex::default(), rule: Box::new(rule) }
     }
 
-    /// Whether an upgrade is under way, with this process as either the old or the new one.
-    pub(crate) fn is_upgrading(&self) -> bool {
-        self.is_handing_over() || self.predecessor_runs.load(Ordering::Relaxed)
+    /// Whether this change is allowed now. Does not take the lock.
+    pub fn allows(&self, change: ChangeKind) -> bool {
+        (self.rule)(change).is_ok()
     }
 
-    /// Whether a new process takes over, or has done so.
-    pub fn is_handing_over(&self) -> bool {
-        self.handing_over.load(Ordering::Relaxed)
-    }
-
-    /// Whether the process ends, or a new one takes over.
-    #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
-    pub(crate) fn is_ending(&self) -> bool {
-        *self.command.borrow() != RunCommand::Serve || self.is_handing_over()
-    }
-
-    /// Take the lock, even while the process is ending or handing over. Waits for a change that is
-    /// under way. No other thread changes a service until the guard is dropped.
+    /// Takes the lock without asking the rule. Waits for a change that is under way. No other
+    /// thread changes a service until the guard is dropped.
     pub fn lock(&self) -> MutexGuard<'_, ()> {
         self.one_at_a_time.lock()
     }
 
-    /// Take the lock in order to change services.
+    /// Takes the lock in order to make this change.
     ///
     /// # Errors
-    /// When the process is ending or handing over.
-    pub fn begin(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
-        self.begin_up_to(RunCommand::Serve)
-    }
-
-    /// Take the lock in order to change a service's authorized clients. Unlike [`Self::begin`],
-    /// this succeeds at the stage [`RunCommand::Stopping`], where the process still accepts new
-    /// clients.
-    ///
-    /// # Errors
-    /// When the process no longer accepts new clients, or is handing over.
-    pub fn begin_for_clients(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
-        self.begin_up_to(RunCommand::Stopping)
-    }
-
-    /// Take the lock. Fails during a hand-over, or if shutdown has gone beyond `last_stage`.
-    fn begin_up_to(&self, last_stage: RunCommand) -> Result<MutexGuard<'_, ()>, ChangeError> {
+    /// When the change is not allowed now.
+    pub fn begin_change(&self, change: ChangeKind) -> Result<MutexGuard<'_, ()>, ChangeError> {
         let guard = self.lock();
-        if *self.command.borrow() > last_stage {
-            return Err(ChangeError::Ending);
-        }
-        if self.is_handing_over() {
-            return Err(ChangeError::HandingOver);
-        }
+        (self.rule)(change)?;
         Ok(guard)
+    }
+
+    /// Calls [`Self::begin_change`] with [`ChangeKind::Settings`].
+    ///
+    /// # Errors
+    /// When the settings may not change now.
+    pub fn begin(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
+        self.begin_change(ChangeKind::Settings)
     }
 }

@@ -1,5 +1,6 @@
-//! Defines [`RunCommand`], which says whether to keep serving, or how far to shut down. The whole
-//! process follows one such command, and each service has its own.
+//! The terms in which the crate `node` directs the components. A [`RunCommand`] says whether to
+//! keep serving, or how far to shut down. The whole process follows one such command, and each
+//! service has its own. A [`ChangeKind`] names a change for which a component asks permission.
 
 /// The command that threads and services follow. Each variant is a later stage of shutdown than the
 /// variants before it.
@@ -26,4 +27,28 @@ impl RunCommand {
     pub fn is_draining(self) -> bool {
         self == RunCommand::Stopping || self >= RunCommand::Drain
     }
+}
+
+/// A kind of change. Each kind is allowed at different times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeKind {
+    /// Change the configured services, their keys or their instances.
+    Settings,
+    /// Change a service's authorized clients.
+    Clients,
+    /// Add or remove a service at run time.
+    AddedServices,
+    /// End a controller's service, or erase the files of services that have ended.
+    Removal,
+    /// Lock or wipe the keys.
+    KeyLock,
+}
+
+/// Why a change is not allowed now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeRefusal {
+    /// The process is ending.
+    Ending,
+    /// Another process has the same services, and would miss the change.
+    OtherProcess,
 }

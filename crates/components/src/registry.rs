@@ -14,7 +14,7 @@ pub mod testing;
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::config::RemoteConfig;
@@ -316,18 +316,12 @@ pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
 pub struct ServiceRegistry {
     current: watch::Sender<Vec<Arc<ServiceShared>>>,
     common: Common,
-    /// Whether this process may erase stored introduction points; see [`Self::owns_points`].
-    owns_points: AtomicBool,
 }
 
 impl ServiceRegistry {
     /// Create an empty registry, whose services will share `common`.
     pub fn new(common: Common) -> ServiceRegistry {
-        ServiceRegistry {
-            current: watch::channel(Vec::new()).0,
-            common,
-            owns_points: AtomicBool::new(false),
-        }
+        ServiceRegistry { current: watch::channel(Vec::new()).0, common }
     }
 
     /// The state that all services share.
@@ -481,7 +475,6 @@ impl ServiceRegistry {
     /// of all addresses that are no longer served. Call it only when this process owns the state
     /// directory. Blocks.
     pub fn erase_unused_points(&self) {
-        self.owns_points.store(true, Ordering::Relaxed);
         let served: Vec<String> =
             self.configured().iter().map(|shared| shared.onion.clone()).collect();
         let mut erased = Ok(());
@@ -493,20 +486,6 @@ impl ServiceRegistry {
         if let Err(error) = erased.and(unused) {
             tracing::warn!("cannot erase the introduction points of a removed service: {error}");
         }
-    }
-
-    /// Repeat [`Self::erase_unused_points`] after a reload. Does nothing before the first call of
-    /// that method.
-    pub fn erase_removed_points(&self) {
-        if self.owns_points() {
-            self.erase_unused_points();
-        }
-    }
-
-    /// Whether this process owns the stored introduction points. It does not own them while another
-    /// process may still need them.
-    pub fn owns_points(&self) -> bool {
-        self.owns_points.load(Ordering::Relaxed)
     }
 
     /// Remove a service that has ended.

@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
 use rustbalance_components::change_lock::ChangeLock;
-use rustbalance_components::command::RunCommand;
+use rustbalance_components::command::{ChangeKind, RunCommand};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::single_onion;
 use rustbalance_config::FullConfig;
@@ -33,6 +33,7 @@ use rustbalance_vault::{MasterKey, OnionAddress, Protection, ServiceKeys};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+pub(crate) use self::request::AddedKind;
 pub use self::request::{AddedService, NewService, ServiceError};
 use self::request::{change_refused, invalid};
 use crate::handlers::missing_handlers;
@@ -86,6 +87,10 @@ pub(crate) struct CheckedService {
 }
 
 impl ServiceDefinition {
+    fn kind(&self) -> AddedKind {
+        if self.is_bound { AddedKind::Bound } else { AddedKind::Detached }
+    }
+
     /// Check that a process with this configuration can serve the service. `handlers` are the
     /// in-process backends that an embedding program has registered.
     pub(crate) fn check(
@@ -122,12 +127,12 @@ impl AddedServices {
     pub(crate) fn new(
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
-        command: &watch::Receiver<RunCommand>,
+        command: watch::Receiver<RunCommand>,
     ) -> AddedServices {
         AddedServices {
             registry: Arc::clone(registry),
             change_lock: Arc::clone(change_lock),
-            command: command.clone(),
+            command,
             config: Mutex::default(),
             entries: Mutex::default(),
         }
@@ -146,9 +151,9 @@ impl AddedServices {
         *current = Some(Arc::new(config));
     }
 
-    /// Serve the added services that the old process of an upgrade has handed over. Call it before
-    /// the threads of the process are started. Blocks.
-    pub(crate) fn inherit(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
+    /// Serve the services that another process has exported. Call it before the threads of this
+    /// process are started. Blocks.
+    pub(crate) fn import(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
         services.into_iter().try_for_each(|service| {
             self.check_can_serve(&service)?;
             self.serve(service).map(drop)
@@ -206,11 +211,8 @@ impl AddedServices {
     /// Remove a service as tor does: it refuses new streams, and its open streams run to their end.
     /// If more than `added_services_max` such services wait, the oldest loses its streams.
     pub(crate) fn remove_after_streams(&self, service: &str) -> Result<(), ServiceError> {
-        // A controller may also end its service while the process ends.
-        let _one_at_a_time = self.change_lock.lock();
-        if self.is_upgrading() {
-            return Err(ServiceError::Upgrading);
-        }
+        let _one_at_a_time =
+            self.change_lock.begin_change(ChangeKind::Removal).map_err(change_refused)?;
         let removed = self.take_out(service)?;
         removed.finishes_streams.store(true, Ordering::Relaxed);
         drain(&removed);
@@ -252,28 +254,21 @@ impl AddedServices {
         entries.iter().map(|entry| AddedService::new(&entry.shared, &self.command)).collect()
     }
 
-    /// Returns the address of each added service, and whether it ends with a controller's
-    /// connection.
-    pub(crate) fn addresses(&self) -> Vec<(OnionAddress, bool)> {
-        let address = |entry: &AddedEntry| entry.shared.keys.borrow().onion_address();
-        self.entries
-            .lock()
-            .iter()
-            .map(|entry| (address(entry), entry.definition.is_bound))
-            .collect()
+    /// Returns the address and the kind of each added service.
+    pub(crate) fn addresses(&self) -> Vec<(OnionAddress, AddedKind)> {
+        let describe = |entry: &AddedEntry| {
+            (entry.shared.keys.borrow().onion_address(), entry.definition.kind())
+        };
+        self.entries.lock().iter().map(describe).collect()
     }
 
-    /// Returns, for the new process of an upgrade, the services that end with a controller's
-    /// connection if `is_bound`, and otherwise the other services. Each comes with its key.
+    /// Returns the definition and the keys of each added service of this kind.
     #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "there is no upgrade"))]
-    pub(crate) fn for_new_process(
-        &self,
-        is_bound: bool,
-    ) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
+    pub(crate) fn export(&self, kind: AddedKind) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
         let entries = self.entries.lock();
-        let handed_over = entries.iter().filter(|entry| entry.definition.is_bound == is_bound);
+        let of_kind = entries.iter().filter(|entry| entry.definition.kind() == kind);
         let keys = |entry: &AddedEntry| Arc::clone(&entry.shared.keys.borrow());
-        handed_over.map(|entry| (entry.definition.clone(), keys(entry))).collect()
+        of_kind.map(|entry| (entry.definition.clone(), keys(entry))).collect()
     }
 
     /// Returns an error message for each configured service that has the name or the key of an
@@ -306,23 +301,13 @@ impl AddedServices {
     /// Remove the files of all added services when the process ends, unless the other process of an
     /// upgrade may still serve them.
     pub(crate) fn erase_files_at_end(&self) {
-        // `owns_points` is false in a new process that has not finished taking over.
-        if self.registry.owns_points() && !self.change_lock.is_handing_over() {
+        if self.change_lock.allows(ChangeKind::Removal) {
             files::erase_all_but(&self.registry.common().state_dir, &[]);
         }
     }
 
-    /// Whether an upgrade forbids changes now. It does so in both processes, since a change would
-    /// be lost if the upgrade failed. In the new process, the upgrade counts as over once the old
-    /// process can no longer take the services back. `owns_points` is true from then on.
-    pub(crate) fn is_upgrading(&self) -> bool {
-        self.change_lock.is_handing_over() || !self.registry.owns_points()
-    }
-
-    /// Take the lock for changing services. Fails during an upgrade.
     fn lock_changes(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
-        let guard = self.change_lock.begin().map_err(change_refused)?;
-        (!self.is_upgrading()).then_some(guard).ok_or(ServiceError::Upgrading)
+        self.change_lock.begin_change(ChangeKind::AddedServices).map_err(change_refused)
     }
 
     /// Check that this process has an instance (a set of introduction points and circuits) to run

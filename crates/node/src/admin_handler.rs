@@ -3,28 +3,19 @@
 //!
 //! * the admin socket, with status and commands;
 //! * a status socket in OnionBalance's format;
-//! * the dashboard;
-//! * the hand-over in an upgrade ([`upgrade`]), where the old process is called the *predecessor*
-//!   and the new process the *successor*.
+//! * the dashboard.
+//!
+//! The requests of an upgrade's new process go on to [`HandOverHandler`].
 //!
 //! Compiled with the feature `admin`; otherwise `no_admin_handler.rs` replaces it.
 
 mod dashboard;
-#[path = "lifecycle/upgrade/links.rs"]
-mod links;
 mod probes;
-#[path = "lifecycle/upgrade/ration.rs"]
-mod ration;
-#[path = "lifecycle/upgrade/revocations.rs"]
-mod revocations;
 mod services;
-#[path = "lifecycle/upgrade/take_over.rs"]
-mod upgrade;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -37,14 +28,13 @@ use rustbalance_admin::status::{
     TurboStatus, VerifiedStatus,
 };
 use rustbalance_admin::upgrade::Succession;
-pub(crate) use rustbalance_admin::upgrade::{Predecessor, Successor};
 use rustbalance_admin::{
     AdminError, BackendRequest, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused,
     ClusterAnswer, ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand,
     PathState, StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused,
     VaultAnswer, VaultCommand, VaultRefused, VerdictRequest, onionbalance,
 };
-use rustbalance_components::command::RunCommand;
+use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::{circuits, clients};
@@ -59,12 +49,12 @@ use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::socket_file;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::sealed::Passphrase;
-use tokio::sync::watch;
 
 pub(crate) use self::dashboard::dashboard_problem;
-use self::links::UpgradeLinks;
 use self::probes::ProbeQueue;
-pub(crate) use self::services::inherited_services;
+use crate::lifecycle::Lifecycle;
+use crate::lifecycle::machine::LifecycleMachine;
+use crate::lifecycle::upgrade::{HandOverHandler, TakeOver, revocations};
 use crate::limits;
 use crate::options::Options;
 use crate::status::{descriptor, full_status};
@@ -73,10 +63,7 @@ use crate::wiring::Components;
 /// Serves the admin socket, OnionBalance's status socket and the dashboard.
 pub(crate) struct AdminHandler {
     components: Components,
-    /// Commands all threads to drain or stop.
-    command: watch::Sender<RunCommand>,
-    /// An upgrade hands the state directory over to the new process.
-    state_dir: Arc<StateDir>,
+    lifecycle: Lifecycle,
     admin_socket: Option<PathBuf>,
     /// The socket that reports status in OnionBalance's format.
     onionbalance_socket: Option<PathBuf>,
@@ -85,46 +72,32 @@ pub(crate) struct AdminHandler {
     /// The dashboard's address, and its additional host names.
     dashboard: Option<(SocketAddr, Vec<String>)>,
     /// The connection to the old process of an upgrade, kept after that process has ended.
-    old_process: OnceLock<Arc<OldProcess>>,
-    /// The state of handing the links to relays over in an upgrade.
-    links: UpgradeLinks,
+    old_process: Option<Arc<OldProcess>>,
+    hand_over: HandOverHandler,
     /// The probes that the admin socket has asked for.
     probes: ProbeQueue,
-    /// Whether the new process of the current upgrade has fetched the services that were added at
-    /// run time: first the detached ones, then those that end with a controller's connection.
-    has_sent_services: [AtomicBool; 2],
-    /// Signals that an upgrade has failed and this process continues. The sockets are then bound
-    /// again if the new process has replaced or removed their files.
-    upgrade_failed: watch::Sender<()>,
 }
 
 impl AdminHandler {
     /// A handler for the sockets that `options` name. It binds nothing yet.
     pub(crate) fn new(
         components: &Components,
-        command: &watch::Sender<RunCommand>,
+        lifecycle: &Lifecycle,
         state_dir: &Arc<StateDir>,
         options: &Options,
+        take_over: Option<&TakeOver>,
     ) -> Arc<AdminHandler> {
         Arc::new(AdminHandler {
             components: components.clone(),
-            command: command.clone(),
-            state_dir: Arc::clone(state_dir),
+            lifecycle: lifecycle.clone(),
             admin_socket: options.admin_socket.clone(),
             onionbalance_socket: options.onionbalance_socket.clone(),
             log_book: options.log_book.clone(),
             dashboard: options.dashboard.map(|address| (address, options.dashboard_hosts.clone())),
-            old_process: OnceLock::new(),
-            links: UpgradeLinks::new(options),
+            old_process: take_over.and_then(|take_over| take_over.old_process.clone()),
+            hand_over: HandOverHandler::new(components, lifecycle, state_dir, options),
             probes: ProbeQueue::default(),
-            has_sent_services: Default::default(),
-            upgrade_failed: watch::Sender::new(()),
         })
-    }
-
-    /// Whether the old process of an upgrade still runs.
-    fn predecessor_runs(&self) -> bool {
-        self.components.change_lock.predecessor_runs.load(Ordering::Relaxed)
     }
 
     /// Close a circuit of this process, or of the old process of an upgrade; returns whether the
@@ -138,20 +111,14 @@ impl AdminHandler {
         closed.map_err(|error| error.to_string())
     }
 
-    /// Serve the admin socket, once `owns_state_dir` is true. If this is the new process of an
-    /// upgrade, its socket replaces the old process's socket. Returns only with an error.
-    pub(crate) async fn serve(
-        self: &Arc<AdminHandler>,
-        mut owns_state_dir: watch::Receiver<bool>,
-        is_upgrade: bool,
-    ) -> String {
+    /// Serve the admin socket, once this process owns the state directory. Returns only with an
+    /// error.
+    pub(crate) async fn serve(self: &Arc<AdminHandler>) -> String {
         let Some(path) = &self.admin_socket else { return std::future::pending().await };
-        if owns_state_dir.wait_for(|owns| *owns).await.is_err() {
-            return std::future::pending().await;
-        }
+        self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let source = Arc::clone(self) as _;
-        let upgrade_failed = self.upgrade_failed.subscribe();
-        let serve = rustbalance_admin::serve(path, path_state(is_upgrade), source, upgrade_failed);
+        let resumed = self.hand_over.resumptions();
+        let serve = rustbalance_admin::serve(path, self.first_path_state(), source, resumed);
         let served = tokio::select! {
             served = serve => served,
             () = self.probes.run(&self.components) => Ok(()),
@@ -162,24 +129,18 @@ impl AdminHandler {
         }
     }
 
-    /// Serve the status socket in OnionBalance's format, once `owns_state_dir` is true. Never
-    /// returns: as in OnionBalance, a socket that cannot be bound does not stop the service. The
-    /// bind is retried, since OnionBalance itself may still hold the socket.
-    pub(crate) async fn serve_onionbalance(
-        self: &Arc<AdminHandler>,
-        mut owns_state_dir: watch::Receiver<bool>,
-        is_upgrade: bool,
-    ) {
+    /// Serve the status socket in OnionBalance's format, once this process owns the state
+    /// directory. Never returns: as in OnionBalance, a socket that cannot be bound does not stop
+    /// the service. The bind is retried, since OnionBalance itself may still hold the socket.
+    pub(crate) async fn serve_onionbalance(self: &Arc<AdminHandler>) {
         let Some(path) = &self.onionbalance_socket else { return std::future::pending().await };
-        let mut path_state = path_state(is_upgrade);
-        if owns_state_dir.wait_for(|owns| *owns).await.is_err() {
-            return std::future::pending().await;
-        }
+        self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
+        let mut path_state = self.first_path_state();
         let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
         let mut logged_error = String::new();
         loop {
-            let upgrade_failed = self.upgrade_failed.subscribe();
-            let ended = onionbalance::serve(path, path_state, &source, upgrade_failed).await;
+            let resumed = self.hand_over.resumptions();
+            let ended = onionbalance::serve(path, path_state, &source, resumed).await;
             let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
             // The message names the admin socket; reword it for this socket.
             let error = error.replace("the admin socket", "the socket");
@@ -192,11 +153,12 @@ impl AdminHandler {
             tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
         }
     }
-}
 
-/// Returns what to expect at a socket's path: in an upgrade, the old process's socket.
-fn path_state(is_upgrade: bool) -> PathState {
-    if is_upgrade { PathState::Predecessor } else { PathState::Free }
+    /// Returns the expected state of a socket's path at the first bind. The new process of an
+    /// upgrade replaces the old process's socket.
+    fn first_path_state(&self) -> PathState {
+        if self.lifecycle.state().is_successor() { PathState::Predecessor } else { PathState::Free }
+    }
 }
 
 impl StatusSource for AdminHandler {
@@ -275,8 +237,9 @@ impl StatusSource for AdminHandler {
         let work = on_own_thread({
             let registry = Arc::clone(&registry);
             move || {
-                let _one_at_a_time =
-                    change_lock.begin_for_clients().map_err(|error| refused(&error))?;
+                let _one_at_a_time = change_lock
+                    .begin_change(ChangeKind::Clients)
+                    .map_err(|error| refused(&error))?;
                 clients::command(&registry, &command)
             }
         });
@@ -301,7 +264,7 @@ impl StatusSource for AdminHandler {
     }
 
     fn old_process(&self) -> Option<Arc<OldProcess>> {
-        self.old_process.get().filter(|_| self.predecessor_runs()).cloned()
+        self.old_process.clone().filter(|_| self.lifecycle.state().is_beside_old_process())
     }
 
     fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
@@ -341,7 +304,7 @@ impl StatusSource for AdminHandler {
     }
 
     fn succession(&self) -> Option<&dyn Succession> {
-        Some(self)
+        Some(&self.hand_over)
     }
 }
 
@@ -451,34 +414,6 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
         alarm: status.alarm.is_some(),
         verification: status.verification.filter(|_| is_done),
     }
-}
-
-/// Find the process to take over from in an upgrade: the one that listens on this configuration's
-/// admin socket. The old process shares its links only if this process, with the settings `arti`
-/// and so many `stacks`, would have opened them in the same way.
-///
-/// # Errors
-/// A sentence for the operator that says what prevents the upgrade.
-pub(crate) fn find_predecessor(
-    config: &Config,
-    arti: &rustbalance_tor::ArtiSettings,
-    stacks: u16,
-) -> Result<Option<Predecessor>, String> {
-    let sources = &config.turbo.source_addresses;
-    let found = links::find_old_process(&config.admin_socket(), arti, stacks, sources)
-        .map_err(|error| error.to_string())?;
-    let canonical = |path: &std::path::Path| std::fs::canonicalize(path).ok();
-    match found {
-        Some(old) if canonical(&old.offer.state_dir) != canonical(&config.state_dir) => Err(
-            format!("the running process has another state_dir: {}", old.offer.state_dir.display()),
-        ),
-        found => Ok(found),
-    }
-}
-
-/// The names of the services that the old process serves.
-pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
-    &predecessor.offer.services
 }
 
 /// Check that the admin socket's path is free.

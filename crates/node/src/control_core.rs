@@ -1,6 +1,6 @@
 //! The control core, the thread named `control`. It runs the first Tor stack (arti's directory,
 //! guard and circuit managers), publishes the services' descriptors, serves the admin socket and
-//! the control port, and sequences the shutdown.
+//! the control port. It also performs the steps of the [life cycle](crate::lifecycle).
 //!
 //! Other threads, the *data cores*, carry the clients. The control core cannot stall them: it
 //! shares queues and atomics with them, but no lock that is held across an await.
@@ -8,45 +8,37 @@
 mod add_onion;
 mod control_port;
 mod controlled_process;
-#[path = "lifecycle/drain.rs"]
-mod drain;
-#[path = "lifecycle/passed_connections.rs"]
-mod passed_connections;
+mod services;
 
+use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::keys::vault::renewal;
-use rustbalance_components::registry::{ControlPart, ServiceShared};
-use rustbalance_components::stacks::Stacks;
-use rustbalance_components::{clients, health, link_ports, outages};
+use futures::future::LocalBoxFuture;
+use rustbalance_components::registry::ServiceShared;
+use rustbalance_components::{clients, link_ports, outages};
 use rustbalance_config::full::ControlKeys;
-use rustbalance_onion::Publisher;
-use rustbalance_onion::external::remote;
-use rustbalance_onion::publish::fence::Fence;
-use rustbalance_onion::publish::notice::UploadObserver;
-use rustbalance_onion::publish::permit::Reason;
-use rustbalance_onion::status::{PublisherStatus, ServiceState};
-use rustbalance_proxy::config::ListenConfig;
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
-use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, OnionClient, TorStack};
 use rustbalance_types::clock;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::StateDir;
-use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
 use self::controlled_process::ControlledProcess;
-use crate::admin_handler::{AdminHandler, Predecessor, Successor};
+use self::services::{ServiceRunner, fetch_remotes};
+use crate::admin_handler::AdminHandler;
 use crate::control_port::ReloadQueue;
+use crate::lifecycle::Lifecycle;
+use crate::lifecycle::drain::ProcessDrain;
+use crate::lifecycle::machine::LifecycleMachine;
+use crate::lifecycle::steps::{StartStep, StepOutcome};
+use crate::lifecycle::upgrade::{Predecessor, TakeOver};
 use crate::limits;
-use crate::running::Progress;
+use crate::progress::{self, Progress};
 use crate::wiring::Components;
 
 /// Everything that the control thread owns.
@@ -61,19 +53,15 @@ pub(crate) struct ControlCore {
     pub(crate) is_node: bool,
     /// How long open streams may continue when a service or the process ends.
     pub(crate) drain_timeout: Duration,
-    /// Listeners to open once the old process of an upgrade has released them.
-    pub(crate) listens: Vec<ListenConfig>,
     /// Reports the process's state, such as readiness, to the `Running` handle.
     pub(crate) progress: watch::Sender<Progress>,
-    /// Commands all threads to drain or stop.
-    pub(crate) command: watch::Sender<RunCommand>,
+    pub(crate) lifecycle: Lifecycle,
     /// Locked until this process ends, or until another process takes over.
     pub(crate) state_dir: Arc<StateDir>,
-    /// The old process of an upgrade.
+    /// In the new process of an upgrade: performs the upgrade's steps.
+    pub(crate) take_over: Option<TakeOver>,
+    /// The dialogue with the old process, until `take_over` continues it.
     pub(crate) predecessor: Option<Predecessor>,
-    /// Whether this process holds the state directory; in an upgrade, not until the old one
-    /// releases it.
-    pub(crate) owns_state_dir: watch::Sender<bool>,
     /// The control port's settings (`[control]`), as they were at the start.
     pub(crate) control_keys: ControlKeys,
     /// Takes the reload requests that arrive on the control port.
@@ -84,9 +72,6 @@ pub(crate) struct ControlCore {
 
 impl ControlCore {
     pub(crate) fn spawn(self) -> std::io::Result<JoinHandle<()>> {
-        if let Some(predecessor) = &self.predecessor {
-            self.admin_handler.connect_to_old_process(predecessor);
-        }
         std::thread::Builder::new().name("control".to_owned()).spawn(move || self.run())
     }
 
@@ -107,7 +92,7 @@ impl ControlCore {
         // Even after a panic, stop the data cores and report the end through `progress`.
         let ended = catch_unwind(AssertUnwindSafe(serve))
             .unwrap_or_else(|_| Err("the control core panicked".to_owned()));
-        self.command.send_replace(RunCommand::Stop);
+        self.lifecycle.update(LifecycleMachine::stop);
         self.components.data_cores.join();
         runtime::blocking::wait_for_disk();
         self.components.added.erase_files_at_end();
@@ -121,38 +106,51 @@ impl ControlCore {
     async fn serve(&mut self) -> Result<(), String> {
         self.components.cores.group.enter(CoreId::CONTROL);
         self.spawn_tasks_without_tor();
-        let mut command = self.components.command.clone();
-        tokio::select! {
-            () = self.components.cores.all_up() => {}
-            _ = command.wait_for(|command| *command != RunCommand::Serve) => return Ok(()),
-        }
         let predecessor = self.predecessor.take();
-        if let Some(predecessor) = &predecessor {
-            self.progress.send_modify(|progress| progress.takes_over = true);
-            tokio::select! {
-                begun = self.admin_handler.begin_upgrade(predecessor) => begun?,
-                _ = command.wait_for(|command| *command != RunCommand::Serve) => return Ok(()),
-            }
-        } else {
-            link_ports::load(self.state_dir.path());
+        let lifecycle = &self.lifecycle;
+        let commanded_to_end = || lifecycle.wait_until(|state| !state.is_serving());
+        tokio::select! {
+            () = self.components.cores.all_up() => self.finish_step(StartStep::Cores),
+            () = commanded_to_end() => return Ok(()),
         }
+        let mut upgrade = match self.take_over.as_ref().zip(predecessor) {
+            Some((take_over, predecessor)) => take_over.run(predecessor).boxed_local(),
+            None => {
+                link_ports::load(self.state_dir.path());
+                pending().boxed_local()
+            }
+        };
+        tokio::select! {
+            biased;
+            error = &mut upgrade => return Err(error),
+            () = lifecycle.wait_until(|state| state.start_step() == StartStep::Directory) => {}
+            () = commanded_to_end() => return Ok(()),
+        }
+        self.serve_with_tor(upgrade).boxed_local().await
+    }
+
+    /// Start the Tor stack, and run every task that lasts as long as the process. `upgrade` runs
+    /// the rest of an upgrade, and completes only with an error.
+    async fn serve_with_tor(&self, upgrade: LocalBoxFuture<'_, String>) -> Result<(), String> {
         let Components { cores, stacks, registry, daemons, listeners, memory, turbo, .. } =
             &self.components;
         let stack = TorStack::new(&self.arti, stacks.plan(), stacks.share())
             .map_err(|error| error.to_string())?;
-        let is_upgrade = predecessor.is_some();
-        let owns_dir = || self.owns_state_dir.subscribe();
-        let mut admin = std::pin::pin!(self.admin_handler.serve(owns_dir(), is_upgrade));
-        let onionbalance = self.admin_handler.serve_onionbalance(owns_dir(), is_upgrade);
-        let dashboard = self.admin_handler.serve_dashboard(owns_dir(), is_upgrade);
-        let publish = self.publish(Arc::clone(&stack), predecessor);
-        let watch_progress = self.watch_progress();
-        let mut cluster_may_start = owns_dir();
+        let owns_dir = || self.lifecycle.state_dir_ownership();
+        let mut admin = std::pin::pin!(self.admin_handler.serve());
+        let follow_services =
+            progress::follow_services(&self.progress, &self.components, self.is_node, owns_dir());
+        let drain = ProcessDrain {
+            components: &self.components,
+            lifecycle: &self.lifecycle,
+            progress: &self.progress,
+            step_time_max: self.drain_timeout,
+            is_node: self.is_node,
+        };
         let run_cluster = async {
             let Components { cluster, hydra, .. } = &self.components;
-            if cluster_may_start.wait_for(|owns| *owns).await.is_ok() {
-                cluster.start_membership(is_upgrade);
-            }
+            self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
+            cluster.start_membership(self.lifecycle.state().is_successor());
             cluster.run(registry, hydra).await;
         };
         // Start and stop managed C tor daemons when the operator changes their number.
@@ -161,10 +159,10 @@ impl ControlCore {
         let daemons = daemons.run(&stack, owns_dir(), self.components.command.clone(), daemons_end);
         let mut daemons = std::pin::pin!(daemons);
         let ended = tokio::select! {
-            ended = publish => ended,
-            error = self.admin_handler.watch_inherited_links() => Err(error),
+            ended = self.publish(Arc::clone(&stack)) => ended,
+            error = upgrade => Err(error),
             error = stack.watch_protocols() => Err(error.to_string()),
-            () = watch_progress => Ok(()),
+            () = follow_services => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
             () = outages::watch(registry, cores, stacks) => Ok(()),
@@ -173,18 +171,23 @@ impl ControlCore {
             () = follow_daemon_count => Ok(()),
             () = cores.group.watch_lag() => Ok(()),
             error = &mut admin => Err(error),
-            () = onionbalance => Ok(()),
-            () = dashboard => Ok(()),
-            () = self.drain_on_command() => Ok(()),
+            () = self.admin_handler.serve_onionbalance() => Ok(()),
+            () = self.admin_handler.serve_dashboard() => Ok(()),
+            () = drain.run() => Ok(()),
             () = daemons.as_mut() => Ok(()),
         };
         end_daemons.send_replace(true);
         daemons.await;
         stack.store_state();
-        if *self.owns_state_dir.borrow() {
+        if self.lifecycle.state().owns_state_dir() {
             link_ports::store_at_end(self.state_dir.path());
         }
         ended
+    }
+
+    /// Report a step that every start has. No action follows such a step.
+    fn finish_step(&self, step: StartStep) {
+        self.lifecycle.update(|machine| machine.start_step_ended(step, StepOutcome::Done));
     }
 
     /// Spawn the tasks that need no Tor directory.
@@ -202,16 +205,13 @@ impl ControlCore {
             reloads: self.reloads.clone(),
             keys: self.control_keys.clone(),
         };
-        let settings = self.control_keys.clone();
-        if settings.listen.is_some() {
+        if self.control_keys.listen.is_some() {
             runtime::spawn(control_port::send_events(
                 self.components.clone(),
                 self.log_book.clone(),
             ));
         }
-        let is_upgrade = self.predecessor.is_some();
-        let owns_state_dir = self.owns_state_dir.subscribe();
-        runtime::spawn(control_port::serve(process, settings, owns_state_dir, is_upgrade));
+        runtime::spawn(control_port::serve(process, self.lifecycle.clone()));
     }
 
     /// Run health checks and name look-ups for each service's backends, from the moment when the
@@ -243,13 +243,9 @@ impl ControlCore {
         });
     }
 
-    /// Get a Tor directory, give the stack to the data cores, take over from the old process if
-    /// there is one, and publish.
-    async fn publish(
-        &self,
-        stack: Arc<TorStack>,
-        predecessor: Option<Predecessor>,
-    ) -> Result<(), String> {
+    /// Get a Tor directory, give the stack to the data cores, and publish once the life cycle
+    /// allows that.
+    async fn publish(&self, stack: Arc<TorStack>) -> Result<(), String> {
         let Components { bootstrap, stacks, registry, onion_clients, .. } = &self.components;
         let note_progress = |progress| bootstrap.note_progress(progress);
         // Several stacks must use different guards. The task that separates them has to run as soon
@@ -259,7 +255,7 @@ impl ControlCore {
             if stacks.count() > 1 {
                 stack.keep_guards_apart().await;
             }
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         };
         let maintenance = async {
             futures::future::join(separate_guards, stack.keep_directory()).await;
@@ -281,264 +277,26 @@ impl ControlCore {
         // take-over from an old process, which waits for these points too.
         let externals = registry.for_each(|service| fetch_remotes(service, pool.clone()));
         let mut externals = std::pin::pin!(externals);
-        let successor = tokio::select! {
-            successor = self.take_over(predecessor) => successor?,
-            () = &mut externals => None,
-            () = &mut maintenance => None,
-        };
+        self.finish_step(StartStep::Directory);
+        if !self.lifecycle.state().may_start_publishers() {
+            bootstrap.set_waiting_for(Some("about to take over"));
+        }
+        tokio::select! {
+            () = self.lifecycle.wait_until(LifecycleMachine::may_start_publishers) => {}
+            () = &mut externals => {}
+            () = &mut maintenance => {}
+        }
         bootstrap.set_waiting_for(None);
         let client = OnionClient::new(&pool, &self.arti).map_err(|error| error.to_string())?;
         onion_clients.register(CoreId::CONTROL, client);
-        let services =
-            registry.for_each(|service| self.run_service(service, stack.clone(), pool.clone()));
-        let upgrade = async {
-            match successor {
-                Some(successor) => {
-                    self.admin_handler.finish_upgrade(successor, &self.progress).await
-                }
-                None => std::future::pending().await,
-            }
+        let runner = ServiceRunner {
+            components: &self.components,
+            stack: &stack,
+            pool: &pool,
+            drain_timeout: self.drain_timeout,
         };
-        tokio::select! {
-            _ = futures::future::join3(services, externals, maintenance) => Ok(()),
-            error = upgrade => Err(error),
-        }
-    }
-
-    /// Publish a service until it is handed over or drains; then wait until its clients have left.
-    async fn run_service(
-        &self,
-        service: Arc<ServiceShared>,
-        stack: Arc<TorStack>,
-        pool: CircuitPool,
-    ) {
-        let Some(control_part) = service.take_control_part() else { return };
-        let serve_late_clients = async {
-            service.wait_until(RunCommand::HandedOver).await;
-            // Clients that hold an older descriptor still use its introduction points.
-            let draining = service.wait_until(RunCommand::Drain);
-            let _ = tokio::time::timeout(self.drain_timeout, draining).await;
-        };
-        let Components { stacks, memory, vault, cluster, hydra, .. } = &self.components;
-        // `hydra` replaces flooded instances. First it decides which instances are published, and
-        // which stand by as replacements.
-        hydra.assign_first_roles(&service);
-        // In a cluster, several nodes have the service's key. The fence is the cluster's check that
-        // must approve each upload of a descriptor.
-        let fence = cluster.fence(&service);
-        let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
-        let pools = (pool, Arc::clone(stacks));
-        tokio::select! {
-            () = cluster.run_service(&service) => {}
-            // Renews the stored credentials, which let the service publish with locked keys.
-            () = renewal::run(&service, vault) => {}
-            () = publish_service(&service, control_part, fence, observer, stack, pools) => {}
-            () = hydra.watch(&service) => {}
-            () = health::watch(&service, stacks, &memory.overload, &self.components.command) => {}
-            () = serve_late_clients => {}
-        }
-        let replaced = service.command() == RunCommand::HandedOver;
-        service.advance_to(RunCommand::Drain);
-        let clients_gone = async {
-            while service.service.is_busy() || service.service.open_circuits() > 0 {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
-        let deadline = async {
-            if replaced {
-                // Open streams are not cut while a newer generation of the service (started by a
-                // reload) serves the address.
-                self.components.registry.address_removed(&service.onion).await;
-            }
-            while service.finishes_streams.load(Ordering::Relaxed) && service.service.is_busy() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            tokio::time::sleep(self.drain_timeout).await;
-        };
-        tokio::select! {
-            () = clients_gone => {}
-            () = deadline => {}
-        }
-        service.service.close_circuits();
-        service.advance_to(RunCommand::Stop);
-        if service.is_added {
-            crate::added::files::erase(&service.directory);
-        }
-        self.components.registry.remove(&service);
-        match replaced {
-            true => tracing::debug!(service = service.name(), "its older generation has ended"),
-            false => tracing::info!(service = service.name(), "the service has ended"),
-        }
-    }
-
-    /// Take over from the old process, if there is one. Afterwards this process holds the state
-    /// directory, and so has the revision counters of the descriptors that were published last.
-    async fn take_over(
-        &self,
-        predecessor: Option<Predecessor>,
-    ) -> Result<Option<Successor>, String> {
-        let Some(predecessor) = predecessor else { return Ok(None) };
-        self.components.bootstrap.set_waiting_for(Some("about to take over"));
-        let successor = self.admin_handler.take_over(predecessor).await?;
-        self.owns_state_dir.send_replace(true);
-        clients::read_all(&self.components.registry);
-        for error in self.components.listeners.take_over(&self.listens) {
-            // Not fatal: clients that come over Tor or through other listeners are still served.
-            tracing::error!("{error}; free the address, and SIGHUP tries again");
-        }
-        Ok(Some(successor))
-    }
-
-    /// Keep `progress` up to date, for as long as the future is polled.
-    async fn watch_progress(&self) {
-        let mut bootstrap = self.components.bootstrap.subscribe();
-        let mut registry = self.components.registry.subscribe();
-        loop {
-            registry.mark_unchanged();
-            let served = self.components.registry.configured();
-            let mut publishers: Vec<_> =
-                served.iter().map(|service| service.publisher.subscribe()).collect();
-            let onions: Vec<_> = served.iter().map(|service| service.onion.clone()).collect();
-            let waiting_for = bootstrap.borrow_and_update().clone();
-            let states: Vec<PublisherStatus> =
-                publishers.iter_mut().map(|status| status.borrow_and_update().clone()).collect();
-            self.progress.send_if_modified(|progress| {
-                let before = progress.clone();
-                progress.onions.clone_from(&onions);
-                progress.ready |= self.is_ready(&states, waiting_for.is_none());
-                progress.stands_by |= self.is_up_or_standing_by(&states) || progress.ready;
-                let unready = states.iter().find(|status| status.state != ServiceState::Ready);
-                let default_state = match progress.ready || self.is_node {
-                    true => ServiceState::Ready,
-                    false => ServiceState::Starting,
-                };
-                progress.state = unready.map_or(default_state, |status| status.state);
-                progress.text = waiting_for
-                    .clone()
-                    .or_else(|| unready.and_then(|status| status.reason.clone()))
-                    .unwrap_or_default();
-                *progress != before
-            });
-            let changed = publishers.iter_mut().map(|publisher| publisher.changed().boxed());
-            // `select_all` needs at least one future, but a node that still waits for its keys from
-            // another node may have no service.
-            let never = futures::future::pending().boxed();
-            tokio::select! {
-                _ = bootstrap.changed() => {}
-                _ = registry.changed() => {}
-                _ = futures::future::select_all(changed.chain([never])) => {}
-            }
-        }
-    }
-
-    /// Whether every configured service is up. If there is no such service, a process outside a
-    /// cluster is ready once its bootstrap is done.
-    fn is_ready(&self, publishers: &[PublisherStatus], is_bootstrapped: bool) -> bool {
-        match publishers.is_empty() {
-            true => !self.is_node && is_bootstrapped,
-            false => publishers.iter().all(|publisher| publisher.is_up),
-        }
-    }
-
-    /// Whether every configured service is up, or waits only for its cluster.
-    fn is_up_or_standing_by(&self, publishers: &[PublisherStatus]) -> bool {
-        match publishers.is_empty() {
-            // In an upgrade, `true` lets this process replace the old one. The old process may have
-            // services, so a process without any may replace it only as a node of a cluster, and
-            // only once it holds the state directory.
-            true => self.is_node && *self.owns_state_dir.borrow(),
-            false => publishers.iter().all(|publisher| publisher.is_up || publisher.stands_by),
-        }
-    }
-}
-
-/// Publish one service, for as long as the future is polled. After a reload, the service's new
-/// generation publishes once it has introduction points; the old generation keeps serving until
-/// then.
-async fn publish_service(
-    service: &ServiceShared,
-    control_part: ControlPart,
-    fence: Option<Arc<dyn Fence>>,
-    observer: UploadObserver,
-    stack: Arc<TorStack>,
-    (pool, stacks): (CircuitPool, Arc<Stacks>),
-) {
-    let ControlPart { mut revisions, replaces: old_generations } = control_part;
-    // Use weak references. A generation that has left the registry must be dropped with its keys,
-    // because `vault lock` finds only the keys of the generations in the registry.
-    let mut old_generations: Vec<_> =
-        old_generations.into_iter().map(|old| Arc::downgrade(&old)).collect();
-    if !old_generations.is_empty() {
-        wait_for_points(service).await;
-        wait_for_keys(service).await;
-        for old in old_generations.iter().filter_map(Weak::upgrade) {
-            old.service.publish_right.withhold(Reason::Replaced);
-            service.service.inherit_descriptors(&old.service);
-        }
-    }
-    // Another process or another generation may have published since the revision counters were
-    // read.
-    if let Err(error) = revisions.reload() {
-        tracing::warn!("{error}");
-    }
-    let onion = Arc::clone(&service.service);
-    let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
-    // The key of a service that was added at run time may have been used elsewhere before. So the
-    // publisher has no history of the descriptors that the HSDirs may hold.
-    let publisher = publisher.beside(fence).without_history(service.is_added).observed_by(observer);
-    let publisher = publisher.with_spare_pool(Arc::new(move || stacks.spare_pool()));
-    let forward_status = async {
-        while status.changed().await.is_ok() {
-            let latest = status.borrow_and_update().clone();
-            if latest.is_up {
-                let older = old_generations.drain(..).filter_map(|old| old.upgrade());
-                older.for_each(|old| old.advance_to(RunCommand::HandedOver));
-            }
-            service.publisher.send_replace(latest);
-        }
-    };
-    futures::future::join(publisher.run(stack, pool), forward_status).await;
-}
-
-/// Wait until the service has keys to publish with. If the operator has locked the keys
-/// (`vault lock`), a new generation has none, unless credentials for publishing are stored on disk.
-/// During the wait, the old generation keeps publishing with the keys that it has. Its descriptors
-/// already admit the authorized clients of the new generation.
-async fn wait_for_keys(service: &ServiceShared) {
-    let has_keys = |keys: &Arc<ServiceKeys>| match &**keys {
-        ServiceKeys::Locked(locked) => locked.stored.is_some(),
-        _ => true,
-    };
-    if !has_keys(&service.keys.borrow()) {
-        tracing::warn!(
-            service = service.name(),
-            "the keys are locked: of the changed settings, only ports, circuit limits and \
-             [service.clients] apply before `rustbalance vault unlock`"
-        );
-    }
-    // Cannot fail: `service` holds the sender.
-    let _ = service.keys.subscribe().wait_for(has_keys).await;
-}
-
-/// Keep fetching the introduction points of a service's instances on other machines, until the
-/// service is handed over or drains.
-async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
-    tokio::select! {
-        // Returns at once if there are no remote instances.
-        () = remote::keep(&service.service, &pool) => {}
-        () = service.wait_until(RunCommand::HandedOver) => {}
-    }
-}
-
-/// Wait until every instance of the service has an introduction point. After a timeout, one point
-/// on any instance is enough.
-async fn wait_for_points(service: &ServiceShared) {
-    let deadline = clock::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
-    let has_enough_points = || match clock::now() < deadline {
-        true => service.service.has_points_everywhere(),
-        false => service.service.has_points(),
-    };
-    while !has_enough_points() {
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        let services = registry.for_each(|service| runner.run(service));
+        futures::future::join3(services, externals, maintenance).await;
+        Ok(())
     }
 }

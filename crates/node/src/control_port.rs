@@ -1,5 +1,6 @@
-//! The channels that notify the control port of events and of the steps of an upgrade.
-//! `control_core::control_port` serves the port.
+//! The state that the control port shares with the publishers and with an upgrade: its events, and
+//! the streams on which its connections pass to a new process. `control_core::control_port` serves
+//! the port.
 
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -23,9 +24,6 @@ pub(crate) type ReloadQueue = Option<mpsc::Sender<ReloadRequest>>;
 pub(crate) struct ControlPort {
     /// The events for controllers. The publishers send those of uploads.
     pub(crate) events: broadcast::Sender<ControlEvent>,
-    /// Whether this process has released the control port to the new process of an upgrade. The
-    /// port is released together with the state directory.
-    pub(crate) is_released: watch::Sender<bool>,
     /// Whether this process may have connections that it has yet to pass to a new process.
     pub(crate) has_connections: watch::Sender<bool>,
     /// In the new process of an upgrade: the stream on which the old process's connections arrive.
@@ -48,7 +46,6 @@ impl Default for ControlPort {
     fn default() -> ControlPort {
         ControlPort {
             events: broadcast::Sender::new(CONTROL_EVENTS_MAX),
-            is_released: watch::Sender::new(false),
             has_connections: watch::Sender::new(false),
             old_process: StreamSlot::default(),
             new_process: StreamSlot::default(),
@@ -57,11 +54,10 @@ impl Default for ControlPort {
 }
 
 impl ControlPort {
-    /// If this process has released the port, wait until it has passed its connections on.
+    /// Wait until this process has passed its connections on.
     pub(crate) async fn wait_until_passed(&self) {
-        let is_released = *self.is_released.borrow();
         // Cannot fail: `self` holds the sender.
-        let _ = self.has_connections.subscribe().wait_for(|has| !(*has && is_released)).await;
+        let _ = self.has_connections.subscribe().wait_for(|has_any| !has_any).await;
     }
 
     /// Returns an observer that passes the upload events of this address to subscribed controllers.

@@ -20,16 +20,16 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
-use rustbalance_types::disk_space::is_lack_of_room;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::unlock::{Found, Unlocker};
 use rustbalance_vault::{FileProtection, MasterKey};
 use tokio::sync::mpsc;
 
-use crate::admin_handler::{self, Predecessor};
+use crate::admin_handler;
 use crate::control_port::{ReloadQueue, ReloadRequest};
 use crate::error::{Error, ErrorKind};
+use crate::lifecycle::upgrade::{self, Predecessor};
 use crate::limits;
 use crate::notice::Notice;
 use crate::options::{FromCluster, Options, ServiceOptions, TurboOptions};
@@ -37,7 +37,7 @@ pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::running::Running;
 use crate::start::{StartError, prepare};
-use crate::state_files::full_disk_warning;
+use crate::state_files::{full_disk_warning, is_disk_full};
 
 /// Starts the services of a configuration.
 ///
@@ -186,7 +186,7 @@ impl Launch {
             choice::log_or_remove(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
         }
         // The names of the services that the old process serves.
-        let predecessors = predecessor.as_ref().map(admin_handler::served_by);
+        let predecessors = predecessor.as_ref().map(upgrade::served_by);
         let sealed_keys =
             SealedKeysContext { unlocker: &unlocker, served: Vec::new(), predecessors };
         let services = service_options(&config, keys, &sealed_keys, &mut notify)
@@ -235,15 +235,16 @@ fn start_threads(
     reloads: ReloadQueue,
 ) -> Result<Running, Error> {
     let refused = |text| Error::new(ErrorKind::TakeOver, vec![text]);
-    let inherit = |old| admin_handler::inherited_services(old, &config, &options.handlers);
-    let inherited = predecessor.as_ref().map(inherit).transpose().map_err(refused)?;
-    let prepared = prepare(state_dir, options, config.extension.clone()).map_err(start_error)?;
+    let import = |old| upgrade::import_services(old, &config, &options.handlers);
+    let imported = predecessor.as_ref().map(import).transpose().map_err(refused)?;
+    let prepared =
+        prepare(state_dir, options, config.extension.clone(), predecessor).map_err(start_error)?;
     let added = &prepared.components.added;
     added.set_config(&config);
-    added.inherit(inherited.unwrap_or_default()).map_err(|error| {
+    added.import(imported.unwrap_or_default()).map_err(|error| {
         refused(format!("cannot take over a service that was added at run time: {error}"))
     })?;
-    let mut running = prepared.start(predecessor, reloads).map_err(start_error)?;
+    let mut running = prepared.start(reloads).map_err(start_error)?;
     running.set_started_with(config);
     Ok(running)
 }
@@ -295,10 +296,7 @@ fn state_dir_error(error: StateDirError) -> Error {
         StateDirError::InUse { .. } => {
             Error::from_cause(ErrorKind::AlreadyRunning, error).transient()
         }
-        StateDirError::Full { .. } => Error::from_cause(ErrorKind::StateDir, error).transient(),
-        StateDirError::Io { source, .. } if is_lack_of_room(source) => {
-            Error::from_cause(ErrorKind::StateDir, error).transient()
-        }
+        _ if is_disk_full(&error) => Error::from_cause(ErrorKind::StateDir, error).transient(),
         _ => Error::from_cause(ErrorKind::StateDir, error),
     }
 }
@@ -326,7 +324,7 @@ fn find_predecessor(
     notify: &mut impl FnMut(Notice),
 ) -> Result<Option<Predecessor>, Error> {
     if take_over {
-        let found = admin_handler::find_predecessor(config, arti, stacks);
+        let found = upgrade::find_predecessor(config, arti, stacks);
         if let Some(predecessor) =
             found.map_err(|text| Error::new(ErrorKind::TakeOver, vec![text]))?
         {

@@ -6,6 +6,7 @@
 //! | `launch` | runs the checks of `preflight`, then calls `start` |
 //! | `start` | makes the components, which all threads share, and starts the threads |
 //! | `wiring` | groups the components for the other modules |
+//! | `lifecycle` | the state machine of start, changes, upgrade and drain, and performs its steps |
 //! | `control_core` | the thread `control`: Tor directory, descriptors, health checks |
 //! | `admin_handler` | answers requests from the admin socket, on the same thread |
 //! | `data_core` | a thread `data-N`: carries clients' circuits, and proxies their streams |
@@ -13,7 +14,6 @@
 //! | `reload` | applies a changed configuration |
 //! | `added` | adds and removes services at run time |
 //! | `status` | builds the status document |
-//! | `admin_handler::upgrade` | hands over from an old process to a new one |
 //! | `standalone_probe` | visits an onion service with a Tor stack of its own |
 //!
 //! [`Launch`] starts the services of a configuration, and returns a [`Running`]. The binary and an
@@ -36,10 +36,12 @@ mod embed;
 mod error;
 mod handlers;
 pub mod launch;
+mod lifecycle;
 pub mod limits;
 mod notice;
 pub mod options;
 pub mod preflight;
+mod progress;
 mod reload;
 mod running;
 pub mod standalone_probe;
@@ -61,6 +63,7 @@ pub use self::error::{Error, ErrorKind};
 pub use self::launch::Launch;
 pub use self::notice::Notice;
 pub use self::options::{Options, ServiceOptions};
+pub use self::progress::Progress;
 pub use self::reload::Changes;
-pub use self::running::{Progress, Running, UnknownService};
+pub use self::running::{Running, UnknownService};
 pub use self::start::{StartError, start};

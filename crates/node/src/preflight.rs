@@ -30,7 +30,7 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_tor::{ArtiSettings, stored_files};
-use rustbalance_types::state_dir::{StateDir, StateDirError};
+use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
@@ -38,7 +38,7 @@ use rustbalance_vault::{KeyError, Protection, memory};
 
 use crate::error::{Cause, Error, ErrorKind};
 use crate::handlers::missing_handlers;
-use crate::state_files::{FileProblems, full_disk_warning};
+use crate::state_files::{FileProblems, full_disk_warning, is_disk_full};
 use crate::{admin_handler, control_socket};
 
 /// How long a problem lasts.
@@ -220,8 +220,7 @@ fn find_problems(
             existing_keys(config, unlocker).map_err(add).ok()
         }
         Err(error) => {
-            let is_full = matches!(error, StateDirError::Full { .. });
-            let lasts = if is_full { Lasts::ForNow } else { Lasts::Always };
+            let lasts = if is_disk_full(&error) { Lasts::ForNow } else { Lasts::Always };
             let problem = StartProblem { what: STATE_DIR, text: error.to_string(), lasts };
             problems.0.push((problem, Some(error.into())));
             None

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
-use rustbalance_components::command::RunCommand;
+use rustbalance_components::command::{ChangeKind, RunCommand};
 use rustbalance_components::keys::vault::{SealedKeysContext, VaultError};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared, reconfigure};
 use rustbalance_config::full::ConfigExtension;
@@ -180,7 +180,8 @@ impl Running {
     ) -> Result<Changes, Error> {
         let registry = &self.components.registry;
         let listeners = &self.components.listeners;
-        let _one_at_a_time = self.components.change_lock.begin().map_err(change_error)?;
+        let change_lock = &self.components.change_lock;
+        let _one_at_a_time = change_lock.begin().map_err(change_error)?;
         let served = self.services();
         let mut keyless = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
         if keyless.any(|(service, _)| served.contains(&service.settings.name)) {
@@ -209,7 +210,8 @@ impl Running {
             return Err(Error::config(conflicts));
         }
         let extension = &config.extension;
-        let mut changes = change_services(registry, wanted, extension).map_err(change_error)?;
+        let mut changes =
+            change_services(registry, change_lock, wanted, extension).map_err(change_error)?;
         self.components.extension.send_replace(extension.clone());
         self.components.hostname_files.refresh();
         let resolve = |service: FromCluster| service.resolve(extension);
@@ -263,12 +265,13 @@ fn set_services(
     if wanted.is_empty() {
         return Err(ChangeError::NoService);
     }
-    change_services(registry, wanted, &extension.borrow())
+    change_services(registry, change_lock, wanted, &extension.borrow())
 }
 
-/// Change the registry's services to `wanted`. The caller holds the lock of [`ChangeLock`].
+/// Change the registry's services to `wanted`. The caller holds `change_lock`.
 fn change_services(
     registry: &ServiceRegistry,
+    change_lock: &ChangeLock,
     wanted: Vec<ServiceOptions>,
     extension: &ConfigExtension,
 ) -> Result<Changes, ChangeError> {
@@ -320,7 +323,9 @@ fn change_services(
         removed.advance_to(RunCommand::Drain);
     }
     registry.add(new_generations);
-    registry.erase_removed_points();
+    if change_lock.allows(ChangeKind::Removal) {
+        registry.erase_unused_points();
+    }
     changes.removed.dedup();
     Ok(changes)
 }
@@ -330,7 +335,6 @@ mod tests {
     use std::os::unix::fs::MetadataExt as _;
     use std::path::Path;
     use std::sync::Arc;
-    use std::sync::atomic::Ordering;
 
     use rustbalance_components::daemons::{DaemonOptions, Daemons};
     use rustbalance_components::listeners::Listeners;
@@ -346,19 +350,22 @@ mod tests {
     use super::{
         ChangeError, ChangeLock, Changes, RunCommand, ServiceOptions, ServiceRegistry, set_services,
     };
+    use crate::lifecycle::Lifecycle;
+    use crate::lifecycle::machine::LifecycleMachine;
+    use crate::lifecycle::steps::{HandOverEvent, OfferFacts};
 
     /// A process that serves `a` and `b`.
     struct Process {
         registry: Arc<ServiceRegistry>,
         change_lock: ChangeLock,
-        command: watch::Sender<RunCommand>,
+        lifecycle: Lifecycle,
     }
 
     fn process(directory: &Path) -> Process {
         let registry = Arc::new(registry(directory));
         registry.add(["a", "b"].map(|key| service(&registry, key, key)).to_vec());
-        let (command, reader) = watch::channel(RunCommand::Serve);
-        Process { registry, change_lock: ChangeLock::new(reader), command }
+        let lifecycle = Lifecycle::new(LifecycleMachine::new());
+        Process { registry, change_lock: lifecycle.new_change_lock(), lifecycle }
     }
 
     impl Process {
@@ -471,11 +478,11 @@ mod tests {
         let at = directory.path();
         let process = process(at);
         let unused = process.registry.common().state_dir.join("points/unused");
-        for has_taken_over in [false, true] {
+        for state in [LifecycleMachine::taking_over(false), LifecycleMachine::new()] {
+            process.lifecycle.update(|machine| *machine = state);
             std::fs::create_dir_all(&unused).expect("there is room");
             process.set_services(vec![options(at, "a", "a", 3)]).expect("the process serves");
-            assert_eq!(unused.exists(), !has_taken_over);
-            process.registry.erase_unused_points();
+            assert_eq!(unused.exists(), state.is_successor());
         }
     }
 
@@ -536,10 +543,13 @@ mod tests {
         let process = process(at);
         let refused = |wanted| process.set_services(wanted).expect_err("it is refused");
         assert!(matches!(refused(Vec::new()), ChangeError::NoService));
-        process.change_lock.handing_over.store(true, Ordering::Relaxed);
+        process
+            .lifecycle
+            .update(|machine| machine.offer(OfferFacts::default()))
+            .expect("it serves");
         assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::HandingOver));
-        process.change_lock.handing_over.store(false, Ordering::Relaxed);
-        process.command.send_replace(RunCommand::Drain);
+        process.lifecycle.update(|machine| machine.hand_over(HandOverEvent::Failed));
+        process.lifecycle.update(|machine| machine.drain(false));
         assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::Ending));
         let all = process.registry.all();
         let commands: Vec<_> = all.iter().map(|generation| generation.command()).collect();

@@ -12,10 +12,8 @@ use rustbalance_admin::{
     TurboCommand, TurboRefused,
 };
 use rustbalance_components::circuits;
-use rustbalance_components::command::RunCommand;
 use rustbalance_components::keys::vault::VaultError;
 use rustbalance_config::FullConfig;
-use rustbalance_onion::status::ServiceState;
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
@@ -24,36 +22,12 @@ use rustbalance_vault::sealed::Passphrase;
 use tokio::sync::watch;
 
 use crate::added::{AddedService, NewService, ServiceError};
+use crate::lifecycle::Lifecycle;
+use crate::lifecycle::machine::LifecycleMachine;
 use crate::limits;
+use crate::progress::Progress;
 use crate::status::full_status;
 use crate::wiring::Components;
-
-/// A snapshot of how far the configured services have started or ended, from [`Running::progress`].
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Progress {
-    /// The state of the first service that is not ready; `Ready` if all are.
-    pub state: ServiceState,
-    /// The step that the start waits for, or the reason why a service is not ready; empty
-    /// otherwise. For people to read: the wording may change.
-    pub text: String,
-    /// The onion addresses of the services, in the order of [`Running::services`].
-    pub onions: Vec<String>,
-    /// Whether all services have been published, so that clients can connect. In a process without
-    /// services: whether the Tor directory has been downloaded. Once set, the flag stays set;
-    /// `state` shows later trouble.
-    pub ready: bool,
-    /// Whether every service is either published, or ready to serve and only waiting for its
-    /// cluster before it publishes. Once set, the flag stays set.
-    pub stands_by: bool,
-    /// Whether this process is still taking over from an old process, in an upgrade. If this
-    /// process fails meanwhile, the old process continues.
-    pub takes_over: bool,
-    /// Whether a new process has replaced this one, which drains and ends soon.
-    pub handed_over: bool,
-    /// `Some` once all services have ended. The text is empty after an orderly end; otherwise it is
-    /// the error message.
-    pub ended: Option<String>,
-}
 
 /// The error of [`Running::set_ports`]: no service has the given name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +41,7 @@ pub struct UnknownService(String);
 /// stops the services at once, and blocks until their threads have ended.
 pub struct Running {
     pub(crate) progress: watch::Receiver<Progress>,
-    pub(crate) command: watch::Sender<RunCommand>,
+    pub(crate) lifecycle: Lifecycle,
     pub(crate) components: Components,
     /// The path of the state directory.
     pub(crate) state_path: PathBuf,
@@ -180,7 +154,11 @@ impl Running {
     /// The operating system's error.
     #[doc(hidden)]
     pub fn open_keys(&self) -> std::io::Result<Option<OwnedFd>> {
-        self.components.vault.hand_over()
+        let vault = &self.components.vault;
+        // While this guard lives, the operator cannot lock the keys.
+        let key_locks = vault.lock_count();
+        self.lifecycle.update(|machine| machine.keys_exported(*key_locks));
+        vault.unlocker().hand_over()
     }
 
     /// Replace all virtual ports of the service with this name. Open streams keep their backends.
@@ -313,23 +291,13 @@ impl Running {
     /// over. New clients are accepted meanwhile only if the configuration sets `drain_serves_new`.
     /// Returns at once; await [`Running::ended`].
     pub fn drain(&self) {
-        // If this process is still taking over in an upgrade, the old process serves new clients.
-        let serves_new = self.components.extension.borrow().drain_serves_new
-            && !self.progress.borrow().takes_over;
-        self.command.send_if_modified(|command| {
-            let before = *command;
-            *command = match before {
-                // In `Stopping`, unlike in `Drain`, new clients are still accepted.
-                RunCommand::Serve | RunCommand::Stopping if serves_new => RunCommand::Stopping,
-                _ => before.max(RunCommand::Drain),
-            };
-            *command != before
-        });
+        let serves_new = self.components.extension.borrow().drain_serves_new;
+        self.lifecycle.update(|machine| machine.drain(serves_new));
     }
 
     /// End now, also during a drain: open streams are cut. Returns at once.
     pub fn stop(&self) {
-        self.command.send_replace(RunCommand::Stop);
+        self.lifecycle.update(LifecycleMachine::stop);
     }
 
     /// Block until every thread has ended. Does not itself end the services: call
@@ -344,7 +312,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.command.send_replace(RunCommand::Stop);
+        self.stop();
         if let Some(control) = self.control.take() {
             let _ = control.join();
         }

@@ -7,9 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustbalance_components::change_lock::ChangeLock;
 use rustbalance_components::cluster::Cluster;
-use rustbalance_components::command::RunCommand;
 use rustbalance_components::cores::Cores;
 use rustbalance_components::daemons::{self, Daemons};
 use rustbalance_components::hydra::Hydra;
@@ -30,14 +28,18 @@ use rustbalance_vault::unlock::Unlocker;
 use tokio::sync::watch;
 
 use crate::added::AddedServices;
-use crate::admin_handler::{AdminHandler, Predecessor};
+use crate::admin_handler::AdminHandler;
 use crate::control_core::ControlCore;
 use crate::control_port::ReloadQueue;
 use crate::data_core::DataCore;
 use crate::data_cores::DataCores;
+use crate::lifecycle::Lifecycle;
+use crate::lifecycle::machine::LifecycleMachine;
+use crate::lifecycle::upgrade::{self, Predecessor, TakeOver};
 use crate::limits;
 use crate::options::Options;
-use crate::running::{Progress, Running};
+use crate::progress::Progress;
+use crate::running::Running;
 use crate::thread_slots::ThreadSlots;
 use crate::wiring::Components;
 
@@ -76,7 +78,7 @@ pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartErro
     if options.services.is_empty() && options.cluster.1.is_empty() {
         return Err(StartError::NoService);
     }
-    prepare(state_dir, options, ConfigExtension::default())?.start(None, None)
+    prepare(state_dir, options, ConfigExtension::default(), None)?.start(None)
 }
 
 /// Make the components. No thread runs yet.
@@ -84,7 +86,7 @@ fn make_components(
     state_dir: &StateDir,
     options: &mut Options,
     extension: ConfigExtension,
-    command: watch::Receiver<RunCommand>,
+    lifecycle: &Lifecycle,
 ) -> Result<Components, StartError> {
     let core_count = options.plan.data.len();
     let core_count_u16 = u16::try_from(core_count).unwrap_or(u16::MAX);
@@ -96,7 +98,7 @@ fn make_components(
     let cores_max = core_count.max(usize::from(limits::INSTANCES_MAX));
     let instances =
         Arc::new(Instances::new(instance_count, u16::try_from(cores_max).unwrap_or(u16::MAX)));
-    let change_lock = Arc::new(ChangeLock::new(command.clone()));
+    let change_lock = Arc::new(lifecycle.new_change_lock());
     // `Hydra` (flood detection) keeps some instances unpublished, as replacements. It is created
     // before the services, so that they never publish those instances.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
@@ -119,7 +121,7 @@ fn make_components(
         listeners: Arc::clone(&listeners),
         onion_clients: Arc::clone(&onion_clients),
         arti: options.arti.clone(),
-        command: command.clone(),
+        command: lifecycle.commands(),
     };
     let data_cores = Arc::new(DataCores::new(template, options.plan.clone()));
     let threads = Arc::clone(&data_cores);
@@ -144,7 +146,7 @@ fn make_components(
         hydra,
         stacks,
         bootstrap: Arc::default(),
-        added: Arc::new(AddedServices::new(&registry, &change_lock, &command)),
+        added: Arc::new(AddedServices::new(&registry, &change_lock, lifecycle.commands())),
         registry,
         instances,
         change_lock,
@@ -157,7 +159,7 @@ fn make_components(
         hostname_files: Arc::default(),
         recent: Arc::default(),
         control_port: Arc::default(),
-        command,
+        command: lifecycle.commands(),
     })
 }
 
@@ -198,16 +200,19 @@ fn make_registry(
 /// A process whose components are made, and whose threads do not run yet.
 pub(crate) struct PreparedProcess {
     pub(crate) components: Components,
-    command: watch::Sender<RunCommand>,
+    lifecycle: Lifecycle,
+    predecessor: Option<Predecessor>,
     state_dir: StateDir,
     options: Options,
 }
 
 /// Create the directories of the managed C tor daemons, and the components. Starts no thread.
+/// In an upgrade, `predecessor` is the old process, which this one replaces.
 pub(crate) fn prepare(
     state_dir: StateDir,
     mut options: Options,
     extension: ConfigExtension,
+    predecessor: Option<Predecessor>,
 ) -> Result<PreparedProcess, StartError> {
     let (cluster, from_cluster) = &options.cluster;
     if cluster.enabled && options.services.is_empty() && from_cluster.is_empty() {
@@ -215,19 +220,16 @@ pub(crate) fn prepare(
     }
     let daemons = 1..=options.daemons.instances;
     daemons::make_directories(state_dir.path(), daemons).map_err(StartError::Daemons)?;
-    let (command, command_reader) = watch::channel(RunCommand::Serve);
-    let components = make_components(&state_dir, &mut options, extension, command_reader)?;
-    Ok(PreparedProcess { components, command, state_dir, options })
+    let machine = predecessor.as_ref().map_or_else(LifecycleMachine::new, upgrade::machine_for);
+    let lifecycle = Lifecycle::new(machine);
+    let components = make_components(&state_dir, &mut options, extension, &lifecycle)?;
+    Ok(PreparedProcess { components, lifecycle, predecessor, state_dir, options })
 }
 
 impl PreparedProcess {
-    /// Start the threads. In an upgrade, `predecessor` is the old process, which this one replaces.
-    pub(crate) fn start(
-        self,
-        predecessor: Option<Predecessor>,
-        reloads: ReloadQueue,
-    ) -> Result<Running, StartError> {
-        let PreparedProcess { components, command, state_dir, options } = self;
+    /// Start the threads.
+    pub(crate) fn start(self, reloads: ReloadQueue) -> Result<Running, StartError> {
+        let PreparedProcess { components, lifecycle, predecessor, state_dir, options } = self;
         let services = components.registry.all_configured();
         let onions = services.iter().map(|service| service.onion.clone()).collect();
         let (progress_writer, progress) =
@@ -241,26 +243,29 @@ impl PreparedProcess {
         components.data_cores.start().map_err(StartError::Thread)?;
         let state_path = state_dir.path().to_owned();
         let state_dir = Arc::new(state_dir);
+        let take_over = predecessor.as_ref().map(|old| {
+            TakeOver::connect(old, &components, &lifecycle, &state_dir, &options, &progress_writer)
+        });
+        let admin_handler =
+            AdminHandler::new(&components, &lifecycle, &state_dir, &options, take_over.as_ref());
         let control_keys = components.extension.borrow().control.clone();
         let control = ControlCore {
-            admin_handler: AdminHandler::new(&components, &command, &state_dir, &options),
+            admin_handler,
             components: components.clone(),
             cpu: options.plan.control,
             arti: options.arti,
             is_node: options.cluster.0.enabled,
-            listens: options.listens,
             drain_timeout: options.drain,
             log_book: options.log_book.clone(),
             progress: progress_writer,
-            command: command.clone(),
+            lifecycle: lifecycle.clone(),
             state_dir,
-            // Whether this process holds the state directory; in an upgrade it gets it later.
-            owns_state_dir: watch::channel(predecessor.is_none()).0,
+            take_over,
             predecessor,
             control_keys,
             reloads,
         };
         let control = Some(control.spawn().map_err(StartError::Thread)?);
-        Ok(Running { progress, command, components, control, state_path, started_with: None })
+        Ok(Running { progress, lifecycle, components, control, state_path, started_with: None })
     }
 }

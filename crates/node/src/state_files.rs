@@ -13,7 +13,8 @@ use rustbalance_components::registry::revisions_file;
 use rustbalance_config::Config;
 use rustbalance_host::sizing::choice;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
-use rustbalance_types::disk_space::DiskSpace;
+use rustbalance_types::disk_space::{DiskSpace, is_lack_of_room};
+use rustbalance_types::state_dir::StateDirError;
 use rustbalance_types::{bounded_file, file_version};
 use rustbalance_vault::OnionAddress;
 
@@ -138,4 +139,14 @@ pub(crate) fn full_disk_warning(state_dir: &Path) -> Option<String> {
             state_dir.display()
         )
     })
+}
+
+/// Whether the cause of `error` is a full disk. A later start may then succeed, so `run` exits with
+/// status 1 and not with 78.
+pub(crate) fn is_disk_full(error: &StateDirError) -> bool {
+    match error {
+        StateDirError::Full { .. } => true,
+        StateDirError::Io { source, .. } => is_lack_of_room(source),
+        _ => false,
+    }
 }

@@ -14,18 +14,18 @@
 //! | [`ConfigExtension`] | the settings for which `Options` has no field | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
 //! | [`RecentCounts`] | samples of the counters from the last five minutes | control core |
-//! | [`ControlPort`] | its events; whether the port is handed over | publishers; admin handler |
+//! | [`ControlPort`] | its events; the streams of an upgrade | publishers; `lifecycle` |
 //! | [`Hydra`] | which instances are flooded or standby | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances should run | `reload`; admin handler |
-//! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; admin handler |
+//! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; `lifecycle` |
 //! | [`Bootstrap`] | the progress of the directory download | control core |
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
 //! | [`AddedServices`] | the services added at run time | `Running`; admin handler; control port |
 //! | [`Instances`] | every service's instances in this process | `start`; `Turbo` |
-//! | [`ChangeLock`] | whether services may be changed now | `reload`; admin handler |
+//! | [`ChangeLock`] | the right to change services | each change; `lifecycle` gives its rule |
 //! | [`Cluster`] | the state of the other nodes | its own thread; admin handler; control core |
 //! | [`Daemons`] | the managed C tor daemons | control core |
-//! | [`Listeners`] | the `[[listen]]` sockets | `start`, `reload`; admin handler; control core |
+//! | [`Listeners`] | the `[[listen]]` sockets | `start`, `reload`, `lifecycle`; control core |
 //! | [`Memory`] | the memory budget, and whether memory is short | control core |
 //! | [`Vault`] | the key files, and which keys are locked | control core; admin handler |
 //! | [`OnionClients`] | each core's Tor client for backends at onion addresses | each core |

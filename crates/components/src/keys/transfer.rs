@@ -41,6 +41,7 @@ use zeroize::Zeroizing;
 pub(crate) use self::error::NotTaken;
 use self::files::store;
 use crate::change_lock::ChangeLock;
+use crate::command::ChangeKind;
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::{Vault, VaultError, VaultObserver};
 use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
@@ -471,7 +472,8 @@ fn serve_referred_client(
 ) -> bool {
     let served = registry.cluster_wide();
     let Some(shared) = served.iter().find(|shared| shared.onion == onion) else { return false };
-    !change_lock.is_ending() && shared.service.take_referral(client) != Taken::Unable
+    change_lock.allows(ChangeKind::Settings)
+        && shared.service.take_referral(client) != Taken::Unable
 }
 
 #[cfg(test)]

@@ -17,7 +17,6 @@ mod cluster;
 pub mod renewal;
 
 use std::io::ErrorKind;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -36,6 +35,7 @@ use rustbalance_vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
 use tokio::sync::watch;
 
 use crate::change_lock::ChangeLock;
+use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
 use crate::limits::{LINE_FILE_BYTES_MAX, UNLOCK_TRIES_A_MINUTE};
 use crate::registry::{ServiceRegistry, ServiceShared};
@@ -110,9 +110,6 @@ pub struct Vault {
     /// The number of times that keys were locked. The mutex is held while open keys are put in use,
     /// and while credentials derived from them are written.
     lock_count: Mutex<u64>,
-    /// The value of `lock_count` when open keys were given to the new process of an upgrade. If
-    /// keys are locked after that, the counts differ, and the upgrade is refused.
-    pub locks_at_hand_over: Mutex<Option<u64>>,
     change_lock: Arc<ChangeLock>,
     registry: Arc<ServiceRegistry>,
 }
@@ -299,7 +296,6 @@ impl Vault {
             attempts: Mutex::default(),
             stored_periods: watch::channel(stored_periods).0,
             lock_count: Mutex::default(),
-            locks_at_hand_over: Mutex::default(),
             change_lock: Arc::clone(change_lock),
             registry: Arc::clone(registry),
         };
@@ -311,17 +307,6 @@ impl Vault {
     /// no other thread can put keys in use or lock them.
     pub fn lock_count(&self) -> MutexGuard<'_, u64> {
         self.lock_count.lock()
-    }
-
-    /// Returns the file descriptor that a new process needs to open the keys that are open here;
-    /// see [`Unlocker::hand_over`].
-    ///
-    /// # Errors
-    /// The I/O error of [`Unlocker::hand_over`].
-    pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
-        let locks = self.lock_count();
-        *self.locks_at_hand_over.lock() = Some(*locks);
-        self.unlocker.hand_over()
     }
 
     /// Drop the keys from sealed files, and borrowed credentials, once the new process of an
@@ -413,7 +398,7 @@ impl Vault {
     /// [`Self::lock`].
     fn drop_open_keys(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
         let mut locks = self.lock_count();
-        if self.change_lock.is_upgrading() {
+        if !self.change_lock.allows(ChangeKind::KeyLock) {
             return Err(VaultError::HandingOver);
         }
         if self.registry.all().iter().any(|service| self.is_sealed(service)) {

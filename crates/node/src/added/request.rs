@@ -36,6 +36,15 @@ pub struct AddedService {
     commands: [watch::Receiver<RunCommand>; 2],
 }
 
+/// The two kinds of added service, which an upgrade passes on separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AddedKind {
+    /// The service runs until it is removed.
+    Detached,
+    /// The service ends with the connection of the controller that has added it.
+    Bound,
+}
+
 /// Why a service was not added or removed; nothing has changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -115,11 +124,9 @@ impl NewService {
         self
     }
 
-    /// End the service with this process, unless an upgrade passes a controller's connection that
-    /// owns the service.
-    #[doc(hidden)]
+    /// End the service with the connection of the controller that adds it.
     #[must_use]
-    pub fn ends_with_process(self) -> NewService {
+    pub(crate) fn bound_to_connection(self) -> NewService {
         NewService { is_bound: true, ..self }
     }
 }

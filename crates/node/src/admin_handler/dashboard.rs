@@ -8,60 +8,54 @@ use rustbalance_admin::http::token::{Token, TokenError};
 use rustbalance_admin::{StatusSource, http};
 use rustbalance_components::command::RunCommand;
 use rustbalance_config::{Config, DASHBOARD_SOCKET};
-use tokio::sync::watch;
 
 use super::AdminHandler;
+use crate::lifecycle::machine::LifecycleMachine;
 use crate::limits;
 
 impl AdminHandler {
-    /// Serve the dashboard, once `owns_state_dir` is true. Never returns: if the address cannot be
-    /// bound, the onion services keep running, and the bind is retried. In an upgrade, the old
-    /// process keeps the dashboard's port until the new one is ready.
-    pub(crate) async fn serve_dashboard(
-        self: &Arc<AdminHandler>,
-        mut owns_state_dir: watch::Receiver<bool>,
-        is_upgrade: bool,
-    ) {
+    /// Serve the dashboard, once this process owns the state directory. Never returns: if the
+    /// address cannot be bound, the onion services keep running, and the bind is retried. In an
+    /// upgrade, the old process keeps the dashboard's port until the new one is ready.
+    pub(crate) async fn serve_dashboard(self: &Arc<AdminHandler>) {
         let Some((address, hosts)) = self.dashboard.clone() else {
             return std::future::pending().await;
         };
-        if owns_state_dir.wait_for(|owns| *owns).await.is_err() {
-            return std::future::pending().await;
-        }
+        self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let shared_token = self.shared_metrics_token();
         let serve_with_retries = async {
             let mut last_logged = (String::new(), false);
             loop {
                 let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
-                let mut command = self.command.subscribe();
-                let draining = async {
-                    let _ = command.wait_for(|command| *command >= RunCommand::Drain).await;
-                };
+                let draining =
+                    self.lifecycle.wait_until(|state| state.command() >= RunCommand::Drain);
                 let listen = (address, DASHBOARD_SOCKET);
-                let state_dir = self.state_dir.path();
+                let state_dir = &self.components.registry.common().state_dir;
                 let token = shared_token.clone();
                 let ended =
                     http::serve(hosts.clone(), token, listen, state_dir, source, draining).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // While the old process runs, an error is expected and is logged at debug level.
                 // If it persists after that process has ended, it is logged again as an error.
-                let old_process_runs = is_upgrade && self.predecessor_runs();
+                let old_process_runs = self.lifecycle.state().is_beside_old_process();
                 if last_logged != (error.clone(), old_process_runs) {
-                    match old_process_runs {
-                        true => tracing::debug!("the old process has the dashboard: {error}"),
-                        false => tracing::error!("there is no dashboard: {error}"),
+                    if old_process_runs {
+                        tracing::debug!("the old process has the dashboard: {error}");
+                    } else {
+                        tracing::error!("there is no dashboard: {error}");
                     }
                     last_logged = (error, old_process_runs);
                 }
                 tokio::time::sleep(Duration::from_millis(limits::HTTP_RETRY_MS)).await;
             }
         };
-        let mut command = self.command.subscribe();
-        let hands_over = || self.components.change_lock.is_handing_over();
+        let is_replaced = |state: &LifecycleMachine| {
+            state.is_handing_over() && state.command() >= RunCommand::HandedOver
+        };
         tokio::select! {
             () = serve_with_retries => {}
             // Stop serving: the new process is waiting to bind the address.
-            _ = command.wait_for(|command| *command >= RunCommand::HandedOver && hands_over()) => {}
+            () = self.lifecycle.wait_until(is_replaced) => {}
         }
         std::future::pending().await
     }

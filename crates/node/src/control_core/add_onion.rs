@@ -46,7 +46,7 @@ pub(super) fn new_service(request: OnionRequest, defaults: &AddOnionDefaults) ->
         service = service.key(key);
     }
     if !request.is_detached {
-        service = service.ends_with_process();
+        service = service.bound_to_connection();
     }
     let clients = BTreeSet::from_iter(request.clients);
     clients.into_iter().fold(service, |service, client| service.client(client.0))
@@ -110,7 +110,7 @@ mod tests {
             .into_iter()
             .fold(expected, |service, client| service.client(client.0));
         let found = new_service(request, defaults);
-        assert_eq!(format!("{found:?}"), format!("{:?}", expected.ends_with_process()));
+        assert_eq!(format!("{found:?}"), format!("{:?}", expected.bound_to_connection()));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! In an upgrade the new process opens the port when it gets the state directory, and the old
 //! process stops accepting a moment later. The old process keeps its open connections until the new
 //! process has published its descriptors, so a failed upgrade disconnects no controller. Then the
-//! connections [pass](super::passed_connections) to the new process.
+//! connections [pass](passed_connections) to the new process.
 
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -18,12 +18,14 @@ use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
 use rustbalance_torcontrol::{ControlEvent, ControlSecrets, ControlServer};
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::repeats::Repeats;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc};
 use zeroize::Zeroizing;
 
 use super::controlled_process::{ControlledProcess, network_state};
-use super::passed_connections::{self, PassedConnection};
 use crate::control_socket::{self, ControlListener, ControllerStream};
+use crate::lifecycle::Lifecycle;
+use crate::lifecycle::machine::LifecycleMachine;
+use crate::lifecycle::passed_connections::{self, PassedConnection};
 use crate::limits;
 use crate::wiring::Components;
 
@@ -37,50 +39,46 @@ struct ControlConnections {
     paused: mpsc::Sender<PassedConnection>,
 }
 
-/// Serve the control port, if one is configured, once `holds_state_dir` is true. `keys` is the
-/// `[control]` table of the configuration. `is_upgrade` says that another process may still listen
-/// at the port. Never returns.
-pub(super) async fn serve(
-    process: ControlledProcess,
-    keys: ControlKeys,
-    mut holds_state_dir: watch::Receiver<bool>,
-    mut is_upgrade: bool,
-) {
+/// Serve the control port, if one is configured, once this process owns the state directory. Never
+/// returns.
+pub(super) async fn serve(process: ControlledProcess, lifecycle: Lifecycle) {
     let port = Arc::clone(&process.components.control_port);
-    let mut is_released = port.is_released.subscribe();
-    let mut command = process.components.command.clone();
+    let keys = process.keys.clone();
     let Some(address) = &keys.listen else { return std::future::pending().await };
     let server = Arc::new(ControlServer::new(process));
     let (paused, paused_connections) = mpsc::channel(CONTROL_CONNECTIONS_MAX);
-    let mut events_since_start = is_upgrade.then(|| port.events.subscribe());
-    // The waits in this function cannot fail: the control core holds the channels' senders.
-    let _ = holds_state_dir.wait_for(|holds| *holds).await;
+    let connections_with = |secrets: Arc<ControlSecrets>| ControlConnections {
+        server: Arc::clone(&server),
+        secrets,
+        paused: paused.clone(),
+    };
+    // Whether the other process of an upgrade may still listen at the port.
+    let mut is_upgrade = lifecycle.state().is_successor();
+    let events_since_start = is_upgrade.then(|| port.events.subscribe());
+    lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
     port.has_connections.send_replace(true);
+    let first_attempt = ControlListener::open(address, &keys, is_upgrade).ok();
+    let mut opened = first_attempt.map(|(listener, secrets)| (listener, Arc::new(secrets)));
+    if let Some(events) = events_since_start {
+        // The old process's connections have logged in, so they do not wait for the port to open.
+        let secrets = match &opened {
+            Some((_, secrets)) => Arc::clone(secrets),
+            None => Arc::new(ControlSecrets { cookie: None, password: None }),
+        };
+        runtime::spawn(connections_with(secrets).inherit(port.old_process.replace(None), events));
+    }
     loop {
         let open_and_accept = async {
-            let mut connections_with = |secrets| {
-                let (server, secrets) = (Arc::clone(&server), Arc::new(secrets));
-                let connections = ControlConnections { server, secrets, paused: paused.clone() };
-                if let Some(events) = events_since_start.take() {
-                    let old_process = port.old_process.replace(None);
-                    runtime::spawn(connections.clone().inherit(old_process, events));
-                }
-                connections
-            };
-            let (listener, secrets) = match ControlListener::open(address, &keys, is_upgrade) {
-                Ok(opened) => opened,
-                Err(_) => {
-                    // The old process's connections have logged in, and need not wait for the port.
-                    connections_with(ControlSecrets { cookie: None, password: None });
-                    open(address, &keys, is_upgrade).await
-                }
+            let (listener, secrets) = match opened.take() {
+                Some(opened) => opened,
+                None => open(address, &keys, is_upgrade).await,
             };
             tracing::info!("the control port is at {address}");
             connections_with(secrets).accept(listener).await;
         };
         // Completes a moment after this process has released the port to a new process.
         let overlap_ended = async {
-            let _ = is_released.wait_for(|is_released| *is_released).await;
+            lifecycle.wait_until(LifecycleMachine::has_released).await;
             tokio::time::sleep(Duration::from_millis(limits::CONTROL_OVERLAP_MS)).await;
         };
         tokio::select! {
@@ -90,8 +88,8 @@ pub(super) async fn serve(
         // The new process has the port now. Open it again if the upgrade fails.
         tokio::select! {
             biased;
-            _ = is_released.wait_for(|is_released| !*is_released) => is_upgrade = true,
-            _ = command.wait_for(|command| *command >= RunCommand::HandedOver) => break,
+            () = lifecycle.wait_until(LifecycleMachine::owns_state_dir) => is_upgrade = true,
+            () = lifecycle.wait_until(|state| state.command() >= RunCommand::HandedOver) => break,
         }
     }
     server.pause();
@@ -192,11 +190,11 @@ async fn open(
     address: &ControlAddress,
     keys: &ControlKeys,
     is_upgrade: bool,
-) -> (ControlListener, ControlSecrets) {
+) -> (ControlListener, Arc<ControlSecrets>) {
     let repeats = Repeats::new();
     loop {
         match ControlListener::open(address, keys, is_upgrade) {
-            Ok(opened) => return opened,
+            Ok((listener, secrets)) => return (listener, Arc::new(secrets)),
             Err(error) => {
                 // `repeats` limits how often the same error is logged.
                 if let Some(suffix) = repeats.say() {

@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_config::full::ControlKeys;
 use rustbalance_torcontrol::{
@@ -15,7 +16,7 @@ use rustbalance_vault::OnionAddress;
 use tokio::sync::{broadcast, oneshot};
 
 use super::add_onion::new_service;
-use crate::added::ServiceError;
+use crate::added::{AddedKind, ServiceError};
 use crate::admin_handler::AdminHandler;
 use crate::control_port::ReloadQueue;
 use crate::wiring::Components;
@@ -58,7 +59,7 @@ impl Controlled for ControlledProcess {
     }
 
     fn is_frozen(&self) -> bool {
-        self.components.added.is_upgrading()
+        !self.components.change_lock.allows(ChangeKind::Removal)
     }
 
     fn host_names(&self) -> &[String] {
@@ -85,9 +86,9 @@ impl Controlled for ControlledProcess {
 
     /// Lists the services that were added at run time.
     fn added(&self) -> Vec<ListedOnion> {
-        let listed = |(address, is_bound): (OnionAddress, bool)| ListedOnion {
+        let listed = |(address, kind): (OnionAddress, AddedKind)| ListedOnion {
             address,
-            is_detached: !is_bound,
+            is_detached: kind == AddedKind::Detached,
         };
         self.components.added.addresses().into_iter().map(listed).collect()
     }

@@ -19,13 +19,13 @@ use zeroize::Zeroizing;
 use crate::limits;
 
 /// A paused connection: its socket, and its state as `torcontrol` has encoded it.
-pub(super) struct PassedConnection {
-    pub(super) socket: OwnedFd,
-    pub(super) state: Zeroizing<Vec<u8>>,
+pub(crate) struct PassedConnection {
+    pub(crate) socket: OwnedFd,
+    pub(crate) state: Zeroizing<Vec<u8>>,
 }
 
 /// Send each of `connections` to the new process, until no connection is left to pause.
-pub(super) async fn send_all(
+pub(crate) async fn send_all(
     new_process: UnixStream,
     mut connections: mpsc::Receiver<PassedConnection>,
 ) -> io::Result<()> {
@@ -45,7 +45,7 @@ pub(super) async fn send_all(
 
 /// Wait for the old process's next connection. Returns `None` if there is no further one: the old
 /// process has sent all, has died, or is of a release that passes none.
-pub(super) async fn receive(old_process: &Arc<UnixStream>) -> Option<PassedConnection> {
+pub(crate) async fn receive(old_process: &Arc<UnixStream>) -> Option<PassedConnection> {
     let old_process = Arc::clone(old_process);
     let received = on_own_thread(move || fd_passing::receive(&old_process)).await;
     let (state, mut sockets) = received.ok()?.ok()?;

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustbalance_cluster::keys::Handed;
@@ -12,23 +11,20 @@ use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_types::clock;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{Credentials, KeysKind, MasterKey, Window};
-use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use super::error::NotTaken;
 use super::{GrantTerms, Keys, ReceivingService, Vault};
 use crate::change_lock::ChangeLock;
-use crate::command::RunCommand;
+use crate::command::ChangeRefusal;
 use crate::daemons::{DaemonOptions, Daemons};
 use crate::listeners::Listeners;
 use crate::registry::testing::registry;
 
-/// The keys of a process whose service `shop` is to come; it changes services while the sender
-/// lives.
-fn keys(directory: &Path) -> (Keys, watch::Sender<RunCommand>) {
+/// The keys of a process whose service `shop` is to come.
+fn keys(directory: &Path) -> Keys {
     let registry = Arc::new(registry(directory));
-    let (command, reader) = watch::channel(RunCommand::Serve);
-    let change_lock = Arc::new(ChangeLock::new(reader));
+    let change_lock = Arc::new(ChangeLock::new(|_| Ok(())));
     let daemons = Arc::new(Daemons::new(DaemonOptions::default(), directory, &registry));
     let overload = &registry.common().overload;
     let listeners = Listeners::new(1, PassedSockets::default(), &registry, &daemons, overload);
@@ -39,7 +35,7 @@ fn keys(directory: &Path) -> (Keys, watch::Sender<RunCommand>) {
         warn_before: Duration::ZERO,
     };
     let vault = Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &registry, &change_lock));
-    (Keys::new(&registry, &change_lock, &Arc::new(listeners), &vault, vec![shop]), command)
+    Keys::new(&registry, &change_lock, &Arc::new(listeners), &vault, vec![shop])
 }
 
 /// Take keys that are not sealed at their source.
@@ -65,7 +61,7 @@ fn credentials(key: &MasterKey, periods: u32) -> Handed {
 fn a_service_is_served_once_its_keys_have_come_and_keeps_its_address() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let at = directory.path();
-    let (keys, _command) = keys(at);
+    let keys = keys(at);
     let (own, other) = (MasterKey::generate(), MasterKey::generate());
     assert_eq!(keys.services_without_keys(), ["shop"]);
     take(&keys, &credentials(&own, 3)).expect("they are right");
@@ -95,7 +91,7 @@ fn a_service_is_served_once_its_keys_have_come_and_keeps_its_address() {
 fn credentials_from_a_sealed_key_replace_plain_ones_and_stay_in_memory() {
     use rustbalance_cluster::keys::vault::LocalKeys as _;
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let ((keys, _command), own) = (keys(directory.path()), MasterKey::generate());
+    let (keys, own) = (keys(directory.path()), MasterKey::generate());
     let file = || std::fs::read(directory.path().join("shop.periods")).expect("it is there");
     take(&keys, &credentials(&own, 3)).expect("they are right");
     assert!(Credentials::is_one(&file()) && keys.local_services()[0].needs_keys);
@@ -114,7 +110,7 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
     use rustbalance_cluster::keys::vault::LocalKeys as _;
     use rustbalance_vault::{Locked, ServiceKeys};
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (keys, _command) = keys(directory.path());
+    let keys = keys(directory.path());
     let own = MasterKey::generate();
     take(&keys, &master(&own)).expect("it is right");
     keys.served()[0].set_keys(Arc::new(ServiceKeys::Locked(Locked {
@@ -141,8 +137,8 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
 #[test]
 fn while_a_new_process_takes_over_nothing_is_kept() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (keys, _command) = keys(directory.path());
-    keys.change_lock.handing_over.store(true, Ordering::Relaxed);
+    let mut keys = keys(directory.path());
+    keys.change_lock = Arc::new(ChangeLock::new(|_| Err(ChangeRefusal::OtherProcess)));
     let taken = take(&keys, &master(&MasterKey::generate()));
     assert!(matches!(taken, Err(NotTaken::Change(_))), "{taken:?}");
     assert!(!directory.path().join("shop.key").exists());

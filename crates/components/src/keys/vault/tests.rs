@@ -3,21 +3,19 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use rustbalance_types::clock;
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::sealed::{SealTo, seal_at_cost};
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{MasterKey, Window, file};
-use tokio::sync::watch;
 
 use super::{
     KeySource, Passphrase, ServiceKeys, ServiceRegistry, ServiceShared, Unlocker, Vault,
     VaultError, stored_credentials,
 };
 use crate::change_lock::ChangeLock;
-use crate::command::RunCommand;
+use crate::command::{ChangeKind, ChangeRefusal};
 use crate::registry::testing::{registry, service, service_with_keys};
 
 fn passphrase() -> Passphrase {
@@ -41,8 +39,7 @@ fn process(directory: &Path) -> (Arc<ServiceRegistry>, Vault) {
         ("open".to_owned(), KeySource::Master(directory.join("open"))),
         ("shut".to_owned(), source),
     ];
-    let (_, command) = watch::channel(RunCommand::Serve);
-    let change_lock = Arc::new(ChangeLock::new(command));
+    let change_lock = Arc::new(ChangeLock::new(|_| Ok(())));
     let vault = Vault::new(unlocker, sources, 3, &registry, &change_lock);
     (registry, vault)
 }
@@ -117,12 +114,15 @@ fn credentials_of_services_that_are_gone_are_removed() {
 #[test]
 fn a_new_process_locks_and_wipes_nothing_until_the_old_one_has_ended() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (_registry, vault) = process(directory.path());
-    vault.change_lock.predecessor_runs.store(true, Ordering::Relaxed);
+    let (_registry, mut vault) = process(directory.path());
+    vault.change_lock = Arc::new(ChangeLock::new(|change| match change {
+        ChangeKind::KeyLock => Err(ChangeRefusal::OtherProcess),
+        _ => Ok(()),
+    }));
     assert!(matches!(vault.lock(false), Err(VaultError::HandingOver)));
     assert!(matches!(vault.wipe(), Err(VaultError::HandingOver)));
     assert!(directory.path().join("sealed.key").exists());
-    vault.change_lock.predecessor_runs.store(false, Ordering::Relaxed);
+    vault.change_lock = Arc::new(ChangeLock::new(|_| Ok(())));
     assert_eq!(vault.lock(false).expect("one key is sealed"), ["shut"]);
 }
 

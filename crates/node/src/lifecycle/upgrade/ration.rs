@@ -2,33 +2,53 @@
 //!
 //! A guard limits the rate of new circuits from an IP address that has several links to it. The
 //! *allowance* is the number of circuits that the guard would still accept in a burst; it refills
-//! at a fixed rate. [`super::upgrade`] uses this module to divide the allowance between the two
-//! processes, and to limit each Tor stack (a set of arti's managers) to its process's *share*.
+//! at a fixed rate. Both sides of the upgrade use this module to divide the allowance between the
+//! two processes, and to limit each Tor stack (a set of arti's managers) to its process's *share*.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_components::change_lock::ChangeLock;
+use rustbalance_admin::upgrade::HandoverTerms;
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::stacks::Stacks;
 use rustbalance_tor::{GuardShare, TorStack};
 
+use crate::lifecycle::Lifecycle;
 use crate::limits;
 
+/// The two processes' parts of a guard's allowance. A burst is the number of circuits that a
+/// process may build without a pause.
+pub(super) struct AllowanceSplit {
+    pub(super) old_burst: u64,
+    pub(super) new_burst: u64,
+    /// How long the new process waits for the reserve to refill, before it opens its first link.
+    pub(super) new_rest_ms: u64,
+}
+
 /// Divide a guard's `allowance` between the two processes, except for a reserve that neither uses.
-/// Returns the old process's share, the new process's share, and how many milliseconds the new
-/// process must wait for the reserve to refill.
-pub(super) fn split_allowance(allowance: u64) -> (u64, u64, u64) {
+pub(super) fn split_allowance(allowance: u64) -> AllowanceSplit {
     // Meanwhile the old process builds one circuit after each pause of `SHARE_PAUSE_MS_OLD`.
     // `net_refill` is what the allowance gains in one pause, minus that one circuit. Its unit is a
     // thousandth of a circuit.
     let net_refill = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
     let reserve_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(allowance);
-    let wait_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / net_refill;
+    let new_rest_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / net_refill;
     let free = allowance.saturating_sub(limits::GUARD_CREATES_RESERVE);
     // The new process gets two thirds, since it needs circuits for its introduction points and its
     // descriptor uploads. The old process needs circuits only for clients.
-    (free / 3, free - free / 3, wait_ms)
+    AllowanceSplit { old_burst: free / 3, new_burst: free - free / 3, new_rest_ms }
+}
+
+/// In the new process: keep to the share that the old process has offered, and wait for the
+/// reserve.
+pub(super) async fn begin_new_share(stacks: &Stacks, terms: &HandoverTerms) {
+    let burst = terms.creates.min(limits::GUARD_CREATES_BURST);
+    set_guard_share(stacks, Some(GuardShare::New(burst)));
+    if terms.rest_ms > 0 {
+        tracing::info!("waiting, to stay below the guards' rate limit for new circuits");
+        let rest_ms = terms.rest_ms.min(limits::HANDOVER_REST_MS_MAX);
+        tokio::time::sleep(Duration::from_millis(rest_ms)).await;
+    }
 }
 
 pub(super) fn running_stacks(stacks: &Stacks) -> impl Iterator<Item = Arc<TorStack>> {
@@ -45,10 +65,10 @@ pub(super) fn set_guard_share(stacks: &Stacks, share: Option<GuardShare>) {
 }
 
 /// Lift the limit once the links of the other process are gone, unless another upgrade has begun.
-pub(super) async fn lift_limit_later(stacks: &Stacks, change_lock: &ChangeLock) {
+pub(super) async fn lift_limit_later(stacks: Arc<Stacks>, lifecycle: Lifecycle) {
     tokio::time::sleep(Duration::from_millis(limits::SHARE_AFTER_MS)).await;
-    if !change_lock.is_handing_over() {
-        set_guard_share(stacks, None);
+    if !lifecycle.state().is_handing_over() {
+        set_guard_share(&stacks, None);
     }
 }
 
@@ -79,18 +99,22 @@ pub(super) fn current_allowance(stacks: &Stacks) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::split_allowance;
+    use super::{AllowanceSplit, split_allowance};
     use crate::limits;
 
     #[test]
     fn the_reserve_is_left_alone_and_waited_for_where_it_is_gone() {
         let burst = limits::GUARD_CREATES_BURST;
         for left in 0..=burst {
-            let (old, new, rest_ms) = split_allowance(left);
+            let AllowanceSplit { old_burst: old, new_burst: new, new_rest_ms: rest_ms } =
+                split_allowance(left);
             assert!(old <= new && rest_ms <= limits::HANDOVER_REST_MS_MAX, "{left}");
             assert_eq!(old + new, left.saturating_sub(limits::GUARD_CREATES_RESERVE));
             assert_eq!(rest_ms == 0, left >= limits::GUARD_CREATES_RESERVE, "{left}");
         }
-        assert!(split_allowance(burst).1 >= 28, "an instance or four, two periods: at once");
+        assert!(
+            split_allowance(burst).new_burst >= 28,
+            "an instance or four, two periods: at once"
+        );
     }
 }

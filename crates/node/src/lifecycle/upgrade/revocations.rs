@@ -18,7 +18,7 @@ use rustbalance_onion::publish::permit::Reason;
 use crate::limits;
 
 /// Send the authorized clients of an onion address to the old process, if the service is private.
-pub(super) async fn send_clients(
+pub(crate) async fn send_clients(
     old_process: Arc<OldProcess>,
     registry: &ServiceRegistry,
     onion: &str,

@@ -1,0 +1,100 @@
+//! Runs seeded schedules of events, time-outs and deaths through the machines of several processes.
+//! [`world`] has the processes and the invariants. A failure prints its seed and its events.
+
+mod world;
+
+use std::collections::BTreeSet;
+
+use rustbalance_components::command::{ChangeKind, ChangeRefusal, RunCommand};
+
+use self::world::World;
+use super::LifecycleMachine;
+use crate::lifecycle::steps::{DrainFacts, DrainStep, HandOverEvent, OfferFacts};
+
+const SCHEDULES: u64 = 20_000;
+
+#[test]
+fn every_schedule_keeps_the_invariants_and_ends() {
+    println!("seeds 0 to {}", SCHEDULES - 1);
+    let mut seen = BTreeSet::new();
+    for seed in 0..SCHEDULES {
+        let mut world = World::new(seed);
+        world.run_schedule();
+        world.settle();
+        seen.append(&mut world.seen);
+    }
+    // The schedules show nothing unless they reach the cases in question.
+    for case in [
+        "GiveUp",
+        "Resume",
+        "StopDialling",
+        "TakeAbandonedPoints",
+        "Abandoned",
+        "ReportHandedOver",
+        "DropIntroductions",
+        "Ending",
+        "Reloading",
+        "OldProcessRuns",
+        "LockedSinceExport",
+        "KeysLocked",
+        "HandingOver",
+        "silent successor",
+        "guard link lost",
+        "second upgrade",
+    ] {
+        assert!(seen.contains(case), "no schedule has reached {case:?}: {seen:?}");
+    }
+}
+
+/// Returns each step of the machine's drain, with the command that is in force during the step.
+fn drain_steps(mut machine: LifecycleMachine, facts: DrainFacts) -> Vec<(DrainStep, RunCommand)> {
+    let mut steps = Vec::new();
+    loop {
+        machine.drain_step_ended(facts);
+        if machine.drain_step() == DrainStep::Flush {
+            return steps;
+        }
+        if !machine.is_drain_step_overtaken() {
+            steps.push((machine.drain_step(), machine.command()));
+        }
+    }
+}
+
+#[test]
+fn each_cause_of_an_end_has_its_steps() {
+    use DrainStep::{Clients, LastClients, OldDescriptors, OpenStreams};
+    use RunCommand::{Drain, HandedOver, Stopping};
+
+    let commanded = |serves_new| {
+        let mut machine = LifecycleMachine::new();
+        machine.drain(serves_new);
+        machine
+    };
+    let alone = DrainFacts::default();
+    assert_eq!(drain_steps(commanded(false), alone), [(Clients, Drain)]);
+    let steps = drain_steps(commanded(true), alone);
+    assert_eq!(steps, [(OpenStreams, Stopping), (LastClients, Stopping)]);
+    let last_node = DrainFacts { is_node: true, other_nodes_serve: false };
+    let steps = drain_steps(commanded(true), last_node);
+    assert_eq!(steps, [(OpenStreams, Stopping), (LastClients, Drain)]);
+    let one_of_several = DrainFacts { is_node: true, other_nodes_serve: true };
+    assert_eq!(drain_steps(commanded(true), one_of_several), [(Clients, Drain)]);
+
+    let mut replaced = LifecycleMachine::new();
+    replaced.offer(OfferFacts::default()).expect("the process serves");
+    replaced.hand_over(HandOverEvent::StateDirRequested);
+    replaced.hand_over(HandOverEvent::Succeeded);
+    assert_eq!(drain_steps(replaced, alone), [(OldDescriptors, HandedOver), (Clients, Drain)]);
+}
+
+#[test]
+fn a_process_revokes_clients_for_as_long_as_it_accepts_them() {
+    let mut machine = LifecycleMachine::new();
+    machine.drain(true);
+    assert_eq!(machine.admit(ChangeKind::Clients), Ok(()));
+    assert_eq!(machine.admit(ChangeKind::Settings), Err(ChangeRefusal::Ending));
+    machine.drain(false);
+    assert_eq!(machine.admit(ChangeKind::Clients), Err(ChangeRefusal::Ending));
+    assert_eq!(machine.admit(ChangeKind::Removal), Ok(()));
+    assert_eq!(machine.admit(ChangeKind::KeyLock), Ok(()));
+}

@@ -1,0 +1,63 @@
+//! Replaces `upgrade.rs` in a build without the feature `admin`. Such a build has no admin socket,
+//! so it never finds an old process, and no value of the types here exists.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use rustbalance_config::{Config, FullConfig};
+use rustbalance_proxy::handler::Handlers;
+use rustbalance_tor::ArtiSettings;
+use rustbalance_types::state_dir::StateDir;
+use tokio::sync::watch;
+
+use super::Lifecycle;
+use super::machine::LifecycleMachine;
+use crate::added::CheckedService;
+use crate::options::Options;
+use crate::progress::Progress;
+use crate::wiring::Components;
+
+pub(crate) type Predecessor = Infallible;
+
+pub(crate) enum TakeOver {}
+
+impl TakeOver {
+    pub(crate) fn connect(
+        predecessor: &Predecessor,
+        _: &Components,
+        _: &Lifecycle,
+        _: &Arc<StateDir>,
+        _: &Options,
+        _: &watch::Sender<Progress>,
+    ) -> TakeOver {
+        match *predecessor {}
+    }
+
+    pub(crate) async fn run(&self, predecessor: Predecessor) -> String {
+        match predecessor {}
+    }
+}
+
+pub(crate) fn find_predecessor(
+    _: &Config,
+    _: &ArtiSettings,
+    _: u16,
+) -> Result<Option<Predecessor>, String> {
+    Ok(None)
+}
+
+pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
+    match *predecessor {}
+}
+
+pub(crate) fn machine_for(predecessor: &Predecessor) -> LifecycleMachine {
+    match *predecessor {}
+}
+
+pub(crate) fn import_services(
+    predecessor: &Predecessor,
+    _: &FullConfig,
+    _: &Handlers,
+) -> Result<Vec<CheckedService>, String> {
+    match *predecessor {}
+}

@@ -1,0 +1,96 @@
+//! Performs an upgrade, in which a new process (the *successor*) replaces an old process (the
+//! *predecessor*) without an outage. The [state machine](super::machine) decides each step.
+//!
+//! | module | runs in | job |
+//! |---|---|---|
+//! | this file | the new process | finds the old process, before any thread starts |
+//! | [`take_over`] | the new process | performs the steps from the links to the old process's exit |
+//! | [`hand_over`] | the old process | answers the new process's requests |
+//! | [`links`] | both | shares the links to relays |
+//! | [`ration`] | both | limits new circuits if the links are not shared |
+//! | [`revocations`] | both | revokes a client in both processes |
+//!
+//! `rustbalance_admin::upgrade` has the lines that the two processes exchange.
+//!
+//! Compiled with the feature `admin`; otherwise `no_upgrade.rs` replaces it.
+
+mod hand_over;
+mod links;
+mod ration;
+pub(crate) mod revocations;
+mod take_over;
+
+use rustbalance_admin::services::{self, InheritedService};
+pub(crate) use rustbalance_admin::upgrade::Predecessor;
+use rustbalance_config::{Config, FullConfig};
+use rustbalance_proxy::handler::Handlers;
+use rustbalance_tor::ArtiSettings;
+use rustbalance_vault::control_port;
+
+pub(crate) use self::hand_over::HandOverHandler;
+pub(crate) use self::take_over::TakeOver;
+use super::machine::LifecycleMachine;
+use crate::added::{CheckedService, ServiceDefinition};
+
+/// Finds the process that listens on this configuration's admin socket, and gets its offer. The old
+/// process shares its links only if this process, with the settings `arti` and so many `stacks`,
+/// would have opened them in the same way. Blocks.
+///
+/// # Errors
+/// A sentence for the operator that says what prevents the upgrade.
+pub(crate) fn find_predecessor(
+    config: &Config,
+    arti: &ArtiSettings,
+    stacks: u16,
+) -> Result<Option<Predecessor>, String> {
+    let sources = &config.turbo.source_addresses;
+    let found = links::find_old_process(&config.admin_socket(), arti, stacks, sources)
+        .map_err(|error| error.to_string())?;
+    let canonical = |path: &std::path::Path| std::fs::canonicalize(path).ok();
+    match found {
+        Some(old) if canonical(&old.offer.state_dir) != canonical(&config.state_dir) => Err(
+            format!("the running process has another state_dir: {}", old.offer.state_dir.display()),
+        ),
+        found => Ok(found),
+    }
+}
+
+/// Returns the names of the services that the old process serves.
+pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
+    &predecessor.offer.services
+}
+
+/// Returns the state in which the new process begins.
+pub(crate) fn machine_for(predecessor: &Predecessor) -> LifecycleMachine {
+    LifecycleMachine::taking_over(predecessor.offer.stands_by)
+}
+
+/// Gets the services that were added to the old process at run time, and checks them against this
+/// process's configuration. Blocks.
+pub(crate) fn import_services(
+    predecessor: &Predecessor,
+    config: &FullConfig,
+    handlers: &Handlers,
+) -> Result<Vec<CheckedService>, String> {
+    let check = |InheritedService { definition, key }| {
+        let definition: ServiceDefinition = serde_json::from_value(definition)?;
+        let key = control_port::parse(key.expose().as_bytes())?;
+        Ok(definition.check(key, config, handlers)?)
+    };
+    let import = || -> Result<Vec<_>, Box<dyn std::error::Error>> {
+        // First the detached services, then the services that end with a controller's connection.
+        let mut services = services::inherit(&config.admin_socket(), false)?;
+        if config.extension.control.listen.is_some() {
+            services.extend(services::inherit(&config.admin_socket(), true)?);
+        }
+        services.into_iter().map(check).collect()
+    };
+    let imported = import().map_err(|error| {
+        format!("cannot take over a service that was added at run time: {error}")
+    })?;
+    // Like a reload, an upgrade must not remove the last service.
+    if imported.is_empty() && config.services.is_empty() && !served_by(predecessor).is_empty() {
+        return Err("no service would be left; stop the running process instead".to_owned());
+    }
+    Ok(imported)
+}

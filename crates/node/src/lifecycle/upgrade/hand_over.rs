@@ -1,0 +1,325 @@
+//! The old process's side of an upgrade. The admin socket's server turns each request of the new
+//! process into a call of [`Succession`] or [`LinkSuccession`]. This file passes the request to the
+//! state machine, and performs the actions that the machine returns. It runs on the control thread.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_admin::services::{InheritedService, ServiceRefused};
+use rustbalance_admin::upgrade::{HandoverTerms, LinkSuccession, Succession, SuccessionError};
+use rustbalance_components::clients;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_config::DASHBOARD_SERVICE;
+use rustbalance_link::handover;
+use rustbalance_onion::publish::permit::Reason;
+use rustbalance_runtime as runtime;
+use rustbalance_tor::GuardShare;
+use rustbalance_types::state_dir::StateDir;
+use rustbalance_types::sync::Mutex;
+use rustbalance_vault::{ServiceKeys, control_port};
+use tokio::sync::watch;
+
+use super::links::LinkOffer;
+use super::{ration, revocations};
+use crate::added::{AddedKind, ServiceDefinition};
+use crate::lifecycle::Lifecycle;
+use crate::lifecycle::machine::LifecycleMachine;
+use crate::lifecycle::steps::{HandOverAction, HandOverEvent, OfferFacts, OfferRefusal};
+use crate::options::Options;
+use crate::wiring::Components;
+
+/// Hands this process's services over to a new process.
+pub(crate) struct HandOverHandler {
+    components: Components,
+    lifecycle: Lifecycle,
+    state_dir: Arc<StateDir>,
+    links: LinkOffer,
+    /// The kinds of added services that the current new process has fetched.
+    exported: Mutex<BTreeSet<AddedKind>>,
+    /// Signals that an upgrade has failed, and that this process continues.
+    resumed: watch::Sender<()>,
+}
+
+impl LinkSuccession for HandOverHandler {
+    fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError> {
+        let Components { change_lock, registry, stacks, .. } = &self.components;
+        // Wait for a change that is in progress.
+        let _no_change = change_lock.lock();
+        let link_obstacle = self.links.obstacle(settings);
+        self.ask_machine_for_offer(link_obstacle.is_none()).map_err(refusal_error)?;
+        tracing::info!("a new process starts, to take over");
+        let shares = ration::split_allowance(ration::current_allowance(stacks));
+        match link_obstacle {
+            // Lift a circuit limit that may remain from an upgrade that has just failed.
+            None => ration::set_guard_share(stacks, None),
+            Some(obstacle) => self.limit_circuits(shares.old_burst, obstacle),
+        }
+        // Store the guards now: the new process reads them from the disk, and arti on its own
+        // writes them only once a minute.
+        ration::running_stacks(stacks).for_each(|stack| stack.store_state());
+        self.exported.lock().clear();
+        let configured = registry.configured();
+        let names = configured.iter().map(|shared| shared.name().to_owned());
+        Ok(HandoverTerms {
+            state_dir: self.state_dir.path().to_owned(),
+            creates: shares.new_burst,
+            rest_ms: shares.new_rest_ms,
+            // Leave out the dashboard's onion service, which has its own key on each machine.
+            services: names.filter(|name| name != DASHBOARD_SERVICE).collect(),
+            stands_by: allows_standby(&configured),
+        })
+    }
+
+    fn shares_links(&self) -> bool {
+        self.lifecycle.state().shares_links()
+    }
+
+    fn send_links(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>> {
+        if self.shares_links() {
+            self.links.send(stream)
+        } else {
+            async { Err(io::Error::other("no links were offered")) }.boxed()
+        }
+    }
+}
+
+impl Succession for HandOverHandler {
+    fn offer(&self) -> Result<HandoverTerms, SuccessionError> {
+        self.offer_with_links(None)
+    }
+
+    fn links(&self) -> Option<&dyn LinkSuccession> {
+        Some(self)
+    }
+
+    fn keep_controllers_stream(&self, stream: UnixStream) {
+        if self.lifecycle.state().is_handing_over() {
+            self.components.control_port.new_process.replace(Some(stream));
+        }
+    }
+
+    fn yield_state(&self) -> Result<(), SuccessionError> {
+        self.apply(HandOverEvent::StateDirRequested)
+    }
+
+    fn leave(&self) {
+        // Only unlocking the state directory can fail, and this event does not unlock it.
+        let _ = self.apply(HandOverEvent::Succeeded);
+    }
+
+    fn drains(&self) -> BoxFuture<'static, ()> {
+        let stacks = Arc::clone(&self.components.stacks);
+        let lifecycle = self.lifecycle.clone();
+        let share = (!self.shares_links()).then_some(GuardShare::Leaving);
+        async move {
+            lifecycle.wait_until(|state| state.command() >= RunCommand::Drain).await;
+            ration::set_guard_share(&stacks, share);
+        }
+        .boxed()
+    }
+
+    fn go_on(&self) -> Result<(), SuccessionError> {
+        // The new process may publish for as long as it has the lock.
+        self.state_dir.lock()?;
+        // Changes are admitted again, but wait until this process has resumed.
+        let _no_change = self.components.change_lock.lock();
+        self.apply(HandOverEvent::Failed)
+    }
+}
+
+impl HandOverHandler {
+    pub(crate) fn new(
+        components: &Components,
+        lifecycle: &Lifecycle,
+        state_dir: &Arc<StateDir>,
+        options: &Options,
+    ) -> HandOverHandler {
+        HandOverHandler {
+            components: components.clone(),
+            lifecycle: lifecycle.clone(),
+            state_dir: Arc::clone(state_dir),
+            links: LinkOffer::new(options),
+            exported: Mutex::default(),
+            resumed: watch::Sender::new(()),
+        }
+    }
+
+    /// Returns a receiver that is notified after each failed upgrade. A socket whose file the new
+    /// process has replaced or removed is then bound again.
+    pub(crate) fn resumptions(&self) -> watch::Receiver<()> {
+        self.resumed.subscribe()
+    }
+
+    /// Returns the added services of one kind, with their keys, for the new process.
+    pub(crate) fn export_services(
+        &self,
+        kind: AddedKind,
+    ) -> Result<Vec<InheritedService>, ServiceRefused> {
+        let refused = |text: &str| ServiceRefused(text.to_owned());
+        if !self.lifecycle.state().is_handing_over() {
+            return Err(refused("only the new process of an upgrade gets the added services"));
+        }
+        let encode = |(definition, keys): (ServiceDefinition, Arc<ServiceKeys>)| {
+            let ServiceKeys::Master(key) = &*keys else { return None };
+            let definition = serde_json::to_value(definition).ok()?;
+            Some(InheritedService { definition, key: control_port::print(key) })
+        };
+        let services: Option<Vec<_>> =
+            self.components.added.export(kind).into_iter().map(encode).collect();
+        let services = services.ok_or_else(|| refused("an added service cannot be sent"))?;
+        self.exported.lock().insert(kind);
+        Ok(services)
+    }
+
+    fn ask_machine_for_offer(&self, can_share_links: bool) -> Result<(), OfferRefusal> {
+        let Components { vault, registry, .. } = &self.components;
+        // While this guard lives, the operator cannot lock the keys.
+        let key_locks = vault.lock_count();
+        let is_locked =
+            |shared: &Arc<ServiceShared>| matches!(**shared.keys.borrow(), ServiceKeys::Locked(_));
+        let facts = OfferFacts {
+            is_reloading: is_reloading(registry),
+            key_locks: *key_locks,
+            has_locked_keys: vault.unlocker().is_locked()
+                && registry.served().iter().any(is_locked),
+            can_share_links,
+        };
+        self.lifecycle.update(|machine| machine.offer(facts))
+    }
+
+    /// Passes an event to the machine, and performs the resulting actions.
+    fn apply(&self, event: HandOverEvent) -> Result<(), SuccessionError> {
+        for action in self.lifecycle.update(|machine| machine.hand_over(event)) {
+            match action {
+                HandOverAction::StopPublishing => self.stop_publishing(),
+                HandOverAction::UnlockStateDir => self.state_dir.give_up()?,
+                HandOverAction::Retire => self.retire(),
+                HandOverAction::StopDialling => self.stop_dialling(),
+                HandOverAction::Resume => self.resume(),
+            }
+        }
+        Ok(())
+    }
+
+    fn stop_publishing(&self) {
+        let Components { cluster, registry, .. } = &self.components;
+        // End this process's membership, so that the new process can join the cluster.
+        cluster.stop_membership();
+        for shared in serving(registry) {
+            shared.service.publish_right.withhold(Reason::HandedOver);
+        }
+        runtime::spawn(revocations::poll_client_lists(Arc::clone(registry)));
+    }
+
+    fn retire(&self) {
+        tracing::info!("the new process has published: this process ends soon");
+        // A process of an earlier release fetches no added service. A process without a control
+        // port does not fetch the services that are bound to a connection.
+        for kind in [AddedKind::Detached, AddedKind::Bound] {
+            let count = self.components.added.export(kind).len();
+            if count > 0 && !self.exported.lock().contains(&kind) {
+                tracing::warn!("{count} added services end: the new process has not taken them");
+            }
+        }
+        // The new process may run a release whose lock and wipe commands do not reach this process.
+        self.components.vault.drop_handed_over();
+    }
+
+    fn stop_dialling(&self) {
+        self.links.stop_dialling();
+        if !handover::shares_all_guards() {
+            self.lifecycle.update(LifecycleMachine::unshared_link_found);
+            self.limit_circuits(0, "a link to a guard has opened during the upgrade");
+        }
+    }
+
+    fn resume(&self) {
+        let Components { cluster, control_port, listeners, registry, stacks, .. } =
+            &self.components;
+        // Close the circuits that the new process has built on this process's links.
+        handover::remove_guests();
+        control_port.new_process.replace(None);
+        // The new process may have changed the authorized clients: read them before the next
+        // descriptor is built.
+        clients::read_all(registry);
+        for shared in serving(registry) {
+            shared.service.publish_right.give_back(Reason::HandedOver);
+        }
+        cluster.resume();
+        // Keep the limit on new circuits for a while: the new process's links may still be open.
+        runtime::spawn(ration::lift_limit_later(Arc::clone(stacks), self.lifecycle.clone()));
+        self.resumed.send_replace(());
+        for error in listeners.take_over(&listeners.configs()) {
+            tracing::error!("{error}; free the address, and SIGHUP tries again");
+        }
+        tracing::warn!("the new process did not take over: this process continues");
+    }
+
+    /// Limits this process to `burst` circuits at once, and to a slow rate afterwards. `reason`
+    /// says why the links cannot be shared.
+    fn limit_circuits(&self, burst: u64, reason: &str) {
+        tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
+        ration::set_guard_share(&self.components.stacks, Some(GuardShare::Old(burst)));
+    }
+}
+
+fn refusal_error(refusal: OfferRefusal) -> SuccessionError {
+    match refusal {
+        OfferRefusal::Ending => SuccessionError::Ending,
+        OfferRefusal::Reloading => SuccessionError::Changing,
+        OfferRefusal::OldProcessRuns => SuccessionError::BesidePredecessor,
+        OfferRefusal::LockedSinceExport => SuccessionError::KeysLocked,
+        OfferRefusal::KeysLocked => SuccessionError::Locked,
+        OfferRefusal::HandingOver => SuccessionError::Succeeded,
+    }
+}
+
+/// Returns every generation of a service that has not been commanded to end.
+fn serving(registry: &ServiceRegistry) -> impl Iterator<Item = Arc<ServiceShared>> {
+    registry.all().into_iter().filter(|shared| shared.command() == RunCommand::Serve)
+}
+
+/// Whether the new process may take over before it has published. It may if no service is
+/// configured. It also may if a configured service of this process is not published either: the
+/// service waits for its cluster, or has never been reachable.
+fn allows_standby(configured: &[Arc<ServiceShared>]) -> bool {
+    let is_unpublished = |shared: &Arc<ServiceShared>| {
+        let status = shared.publisher.borrow();
+        status.stands_by || !status.is_up
+    };
+    configured.is_empty() || configured.iter().any(is_unpublished)
+}
+
+/// Whether a reload is about to replace a service with a newer generation.
+fn is_reloading(registry: &ServiceRegistry) -> bool {
+    serving(registry).count() > registry.served().len()
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_components::command::RunCommand;
+    use rustbalance_components::registry::testing::{registry, service};
+    use rustbalance_onion::publish::permit::Reason;
+
+    use super::is_reloading;
+
+    #[test]
+    fn a_service_changes_until_its_older_generation_is_told_to_go() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
+            .map(|(key, name)| service(&registry, key, name));
+        registry.add(vec![std::sync::Arc::clone(&old), other]);
+        assert!(!is_reloading(&registry));
+        registry.add(vec![new]);
+        assert!(is_reloading(&registry));
+        old.service.publish_right.withhold(Reason::Replaced);
+        old.advance_to(RunCommand::HandedOver);
+        assert!(!is_reloading(&registry));
+    }
+}
