@@ -27,7 +27,7 @@ mod task;
 pub(crate) mod tests;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use crossbeam_queue::SegQueue;
 use futures::task::AtomicWaker;
@@ -153,16 +153,12 @@ impl SharedLink {
         &self,
         call: impl FnOnce(&mut LinkConnection) -> T,
     ) -> Option<T> {
-        let returned = self.connection().as_deref_mut().map(call);
+        let returned = self.connection.lock().as_deref_mut().map(call);
         self.task_waker.wake();
         returned
     }
 
     fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::SeqCst)
-    }
-
-    fn connection(&self) -> MutexGuard<'_, Option<Box<LinkConnection>>> {
-        self.connection.lock()
     }
 }

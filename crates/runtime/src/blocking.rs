@@ -10,7 +10,6 @@
 
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
-use std::sync::MutexGuard;
 
 use futures::channel::oneshot;
 use rustbalance_types::repeats::Repeats;
@@ -81,7 +80,7 @@ impl ThreadPool {
             // The receiver may have been dropped.
             let _ = sender.send(std::panic::catch_unwind(AssertUnwindSafe(job)));
         });
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.idle_threads <= state.jobs.len() && state.threads < self.threads_max {
             let thread = std::thread::Builder::new().name(self.thread_name.to_owned());
             match thread.spawn(|| self.run_jobs()) {
@@ -103,13 +102,13 @@ impl ThreadPool {
     /// The body of a pool thread: run jobs, and wait for more.
     fn run_jobs(&self) {
         pinning::unpin_current_thread();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         loop {
             state = match state.jobs.pop_front() {
                 Some(job) => {
                     drop(state);
                     job();
-                    self.state()
+                    self.state.lock()
                 }
                 None => {
                     state.idle_threads += 1;
@@ -119,10 +118,6 @@ impl ThreadPool {
                 }
             };
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, ThreadPoolState> {
-        self.state.lock()
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustbalance_types::sync::RwLock;
 
 use crate::executor::{self, RunQueue};
-use crate::lag_record::Lag;
+use crate::lag::Lag;
 use crate::ring;
 
 /// The ID of a core in its process: 0 is the control core, data core `n` is `n + 1`.

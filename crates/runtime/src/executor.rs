@@ -108,7 +108,7 @@ struct TaskListEntry {
 
 impl Drop for TaskListEntry {
     fn drop(&mut self) {
-        let waker = match &mut *self.queue.tasks() {
+        let waker = match &mut *self.queue.tasks.lock() {
             Some(tasks) => tasks.try_remove(self.key),
             None => None,
         };
@@ -136,12 +136,8 @@ impl<F: Future<Output = ()>> Future for Task<F> {
 }
 
 impl RunQueue {
-    fn tasks(&self) -> std::sync::MutexGuard<'_, Option<Slab<Waker>>> {
-        self.tasks.lock()
-    }
-
     pub(crate) fn len(&self) -> usize {
-        self.tasks().as_ref().map_or(0, Slab::len)
+        self.tasks.lock().as_ref().map_or(0, Slab::len)
     }
 
     /// Run `future` on this core, from any thread. Returns `false`, and drops the future, if the
@@ -150,7 +146,7 @@ impl RunQueue {
         self: &Arc<Self>,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> bool {
-        let mut tasks = self.tasks();
+        let mut tasks = self.tasks.lock();
         let Some(list) = &mut *tasks else { return false };
         let entry = list.vacant_entry();
         let list_entry = TaskListEntry { queue: Arc::clone(self), key: entry.key() };
@@ -364,7 +360,7 @@ impl Executor {
     /// Install an executor on this thread, without a runner yet.
     fn install() -> Executor {
         let queue = Arc::new(RunQueue::default());
-        *queue.tasks() = Some(Slab::new());
+        *queue.tasks.lock() = Some(Slab::new());
         let local = ThreadRunQueue {
             queue: Arc::clone(&queue),
             ready: VecDeque::new(),
@@ -395,7 +391,7 @@ impl Drop for Executor {
     fn drop(&mut self) {
         // Tasks that are scheduled from here on go to the remote queue, and never run.
         let local = LOCAL.with_borrow_mut(Option::take);
-        let tasks = self.queue.tasks().take();
+        let tasks = self.queue.tasks.lock().take();
         // Waking a waiting task puts it into the remote queue, where it is dropped below. A dropped
         // task may wake other tasks, which are queued and dropped too.
         for (_, waker) in tasks.into_iter().flatten() {

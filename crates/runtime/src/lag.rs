@@ -7,29 +7,39 @@
 //! lock a core's record of its lag.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 use rustbalance_types::clock;
-use rustbalance_types::histogram::Durations;
+use rustbalance_types::histogram::{Durations, Histogram};
+use rustbalance_types::sync::Mutex;
 
 use crate::core::{CoreHandle, CoreSet};
 use crate::limits;
+
+/// How long the probes of one core waited before they ran.
+#[derive(Debug, Default)]
+pub(crate) struct Lag {
+    /// The waiting times of the probes that have run.
+    waits: Histogram,
+    /// If a probe has not run yet: when it was spawned.
+    pending_since: Mutex<Option<Instant>>,
+}
 
 impl CoreHandle {
     /// Spawn an empty task on the core, and record how long the task waits. Does nothing while an
     /// earlier probe still waits.
     fn probe(&self) {
         let now = clock::now();
-        if self.lag.pending_since().is_some() {
+        if self.lag.pending_since.lock().is_some() {
             return;
         }
-        *self.lag.pending_since() = Some(now);
+        *self.lag.pending_since.lock() = Some(now);
         let lag = Arc::clone(&self.lag);
         // A failed spawn is ignored: the core has ended and left its set.
         self.spawn(async move {
-            *lag.pending_since() = None;
+            *lag.pending_since.lock() = None;
             lag.waits.note(clock::since(now));
         });
     }
@@ -41,7 +51,7 @@ impl CoreHandle {
 
     /// Returns how long the pending probe has waited; zero if no probe is pending.
     pub fn waiting(&self) -> Duration {
-        self.lag.pending_since().map_or(Duration::ZERO, |since| clock::since(since))
+        self.lag.pending_since.lock().map_or(Duration::ZERO, |since| clock::since(since))
     }
 
     /// CPU time of the core's thread so far.

@@ -28,7 +28,6 @@ pub mod executor;
 pub mod fd_passing;
 pub mod kernel_socket;
 mod lag;
-mod lag_record;
 pub mod limits;
 mod look_up;
 pub mod mailbox;

@@ -11,7 +11,6 @@
 //! * A look-up fails at once if all slots are taken by look-ups that hang.
 
 use std::io;
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
@@ -92,7 +91,7 @@ struct LookUpSlot(&'static LookUps, u64);
 impl Drop for LookUpSlot {
     fn drop(&mut self) {
         let LookUpSlot(look_ups, number) = *self;
-        look_ups.state().running.retain(|look_up| look_up.number != number);
+        look_ups.state.lock().running.retain(|look_up| look_up.number != number);
         look_ups.slot_freed.notify_waiters();
     }
 }
@@ -104,12 +103,8 @@ impl LookUps {
         LookUps { state: Mutex::new(state), slot_freed: Notify::const_new(), threads_max, wait_max }
     }
 
-    fn state(&self) -> MutexGuard<'_, LookUpState> {
-        self.state.lock()
-    }
-
     pub(crate) fn counts(&self) -> LookUpCounts {
-        let state = self.state();
+        let state = self.state.lock();
         let hanging = state.running.iter().filter(|look_up| self.hangs(look_up)).count();
         LookUpCounts {
             hanging: hanging as u64,
@@ -129,7 +124,7 @@ impl LookUps {
     ) -> Result<T, LookUpError> {
         let deadline = time::cached_now() + self.wait_max;
         let count_timeout = || {
-            self.state().silent_total += 1;
+            self.state.lock().silent_total += 1;
             LookUpError::TimedOut(self.wait_max.as_secs())
         };
         let slot = match crate::timeout(self.wait_max, self.take_slot(host)).await {
@@ -166,7 +161,7 @@ impl LookUps {
 
     /// Take a free slot. Returns `None` if all slots are taken, but one may soon be freed.
     fn try_take_slot(&'static self, host: &str) -> Result<Option<LookUpSlot>, LookUpError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let error = if state.running.iter().any(|other| other.host == host && self.hangs(other)) {
             LookUpError::StillHangs
         } else if state.running.len() < self.threads_max {

@@ -252,7 +252,7 @@ impl Ring {
             RemoteOperation::Send(socket) => self.to_send.push(socket),
             RemoteOperation::Close(socket) => {
                 let receiving = {
-                    let state = socket.state();
+                    let state = socket.state.lock();
                     state.receiving.filter(|_| !state.is_cancelling_receive)
                 };
                 if let Some(key) = receiving {
@@ -357,7 +357,7 @@ impl Ring {
             self.lingering.pop_front();
             let Some(socket) = socket else { continue };
             let sending = {
-                let mut state = socket.state();
+                let mut state = socket.state.lock();
                 state.send_failed = Some(libc::ECANCELED);
                 state.sending
             };

@@ -115,10 +115,6 @@ impl Load {
         Load { health, links, turns, upload_spacing, poll_spacing, allowance, refused_total }
     }
 
-    fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock()
-    }
-
     /// Returns the turns, at the pace that the guards allow now.
     fn turns(&self) -> MutexGuard<'_, Turns> {
         let mut turns = self.turns.lock();
@@ -126,20 +122,16 @@ impl Load {
         turns
     }
 
-    fn allowance(&self) -> MutexGuard<'_, GuardAllowance> {
-        self.allowance.lock()
-    }
-
     /// Record which arti channel belongs to `link`.
     pub(crate) fn set_channel(&self, link: u64, channel: &Channel) {
         if let Some(channel) = channel_number(channel) {
-            self.links().channels.insert(link, channel);
+            self.links.lock().channels.insert(link, channel);
         }
     }
 
     /// Forget the links that are not in `open`.
     pub(crate) fn retain_links(&self, open: &[u64]) {
-        let mut links = self.links();
+        let mut links = self.links.lock();
         links.channels.retain(|link, _| open.contains(link));
         let Links { by_channel, channels } = &mut *links;
         let in_use = |load: &LinkLoad| load.open.load(Ordering::Relaxed) > 0;
@@ -153,13 +145,13 @@ impl Load {
     fn load_of_circuit(&self, circuit: &UniqId) -> Option<Arc<LinkLoad>> {
         let text = circuit.display_chan_circ().to_string();
         let channel = number_after(text.split_once('.')?.0, "")?;
-        Some(Arc::clone(self.links().by_channel.entry(channel).or_default()))
+        Some(Arc::clone(self.links.lock().by_channel.entry(channel).or_default()))
     }
 
     /// Returns the numbers of open and of refused circuits on a link; `None` for a link that was
     /// opened only for the directory, or a moment ago.
     pub(crate) fn counts_of_link(&self, link: u64) -> Option<(u64, u64)> {
-        let links = self.links();
+        let links = self.links.lock();
         let load = links.by_channel.get(links.channels.get(&link)?);
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Some(load.map_or((0, 0), |load| (read(&load.open), read(&load.refused_total))))
@@ -176,7 +168,7 @@ impl Load {
     }
 
     fn load_of_channel(&self, channel: &Channel) -> Option<Arc<LinkLoad>> {
-        Some(Arc::clone(self.links().by_channel.entry(channel_number(channel)?).or_default()))
+        Some(Arc::clone(self.links.lock().by_channel.entry(channel_number(channel)?).or_default()))
     }
 
     /// Whether circuits have to wait for their turn now.
@@ -300,14 +292,14 @@ impl Load {
         // The sharing has ended. The other process's circuits are missing from the estimate, so
         // lower it.
         if share.is_none() {
-            self.allowance().note_shared();
+            self.allowance.lock().note_shared();
         }
     }
 
     /// Update the estimate of how many more circuits the guards would accept now, and return it.
     /// `started` is the total number of circuits started on our links so far.
     pub(crate) fn update_allowance(&self, started: u64) -> u64 {
-        let mut allowance = self.allowance();
+        let mut allowance = self.allowance.lock();
         allowance.update(started, clock::now());
         allowance.circuits_left()
     }

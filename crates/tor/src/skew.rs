@@ -38,7 +38,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -111,18 +110,14 @@ pub(crate) struct Skews {
 }
 
 impl Skews {
-    fn reports(&self) -> MutexGuard<'_, BTreeMap<u64, Option<RelaySkew>>> {
-        self.by_link.lock()
-    }
-
     /// Forget the links whose numbers are not in `open`.
     pub(crate) fn retain_links(&self, open: &[u64]) {
-        self.reports().retain(|number, _| open.contains(number));
+        self.by_link.lock().retain(|number, _| open.contains(number));
     }
 
     /// Whether `link` has been recorded, with or without a report.
     pub(crate) fn has_link(&self, link: u64) -> bool {
-        self.reports().contains_key(&link)
+        self.by_link.lock().contains_key(&link)
     }
 
     pub(crate) fn note(&self, link: u64, relay: RsaIdentity, skew: ClockSkew) {
@@ -130,12 +125,14 @@ impl Skews {
     }
 
     fn note_at(&self, link: u64, relay: RsaIdentity, skew: ClockSkew, at: Clocks) {
-        self.reports().insert(link, Some(RelaySkew { relay, skew_ms: milliseconds(skew), at }));
+        self.by_link
+            .lock()
+            .insert(link, Some(RelaySkew { relay, skew_ms: milliseconds(skew), at }));
     }
 
     /// Record that no report could be read for `link`, so that it is not tried again.
     pub(crate) fn note_no_report(&self, link: u64) {
-        self.reports().insert(link, None);
+        self.by_link.lock().insert(link, None);
     }
 
     /// Returns the median of the reported skews, positive if our clock is behind; `None` while no
@@ -154,7 +151,7 @@ impl Skews {
         let skew = |reported: &RelaySkew| {
             reported.skew_ms.saturating_sub(now.set_ahead_since(reported.at))
         };
-        let reports = self.reports();
+        let reports = self.by_link.lock();
         let by_relay = reports.values().flatten().map(|reported| (reported.relay, skew(reported)));
         let by_relay: BTreeMap<RsaIdentity, i64> = by_relay.collect();
         let mut skews: Vec<i64> = by_relay.into_values().collect();

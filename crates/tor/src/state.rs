@@ -12,7 +12,7 @@
 //!   from the leader's files, and writes only its vanguards to its own files.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_runtime::{self as runtime, blocking};
@@ -89,7 +89,7 @@ impl StateFiles {
     /// Whether this process holds the lock on the stack's own files. Unlike `can_store`, this can
     /// be true for a follower.
     pub(crate) fn holds_own_lock(&self) -> bool {
-        self.files.cache().has_lock
+        self.files.cache.lock().has_lock
     }
 
     /// Takes the lock on the stack's own files, if it is free. Returns whether it is held now.
@@ -119,7 +119,7 @@ impl StateFiles {
             loop {
                 runtime::sleep(Duration::from_secs(limits::STATE_REFRESH_SECONDS)).await;
                 let Some(files) = files.upgrade() else { return };
-                if files.leader.is_none() && files.cache().has_lock {
+                if files.leader.is_none() && files.cache.lock().has_lock {
                     return;
                 }
                 let refresh = move || files.warn_of_failure("read", GUARDS, files.refresh());
@@ -135,7 +135,7 @@ impl CachedFiles {
     fn refresh(&self) -> Result<(), Box<Error>> {
         let has_lock = self.own.try_lock()?.held();
         self.read(GUARDS)?;
-        self.cache().has_lock = has_lock;
+        self.cache.lock().has_lock = has_lock;
         if has_lock {
             self.write(VANGUARDS);
         }
@@ -145,14 +145,14 @@ impl CachedFiles {
     /// Reads one file into the cache. Blocks.
     fn read(&self, key: &'static str) -> Result<(), Box<Error>> {
         if let Some(value) = self.source_of(key).load(key)? {
-            self.cache().values.insert(key, value);
+            self.cache.lock().values.insert(key, value);
         }
         Ok(())
     }
 
     /// Writes the unwritten value of `key`. Blocks.
     fn write(&self, key: &str) {
-        let Some(value) = self.cache().unwritten.remove(key) else { return };
+        let Some(value) = self.cache.lock().unwritten.remove(key) else { return };
         self.warn_of_failure("store", key, self.own.store(key, &value));
     }
 
@@ -167,15 +167,11 @@ impl CachedFiles {
             tracing::warn!("cannot {action} arti's {key}: {error}{more}");
         }
     }
-
-    fn cache(&self) -> MutexGuard<'_, StateCache> {
-        self.cache.lock()
-    }
 }
 
 impl StateMgr for StateFiles {
     fn load<D: DeserializeOwned>(&self, key: &str) -> Result<Option<D>, Error> {
-        let loaded = self.files.cache().values.get(key).map(D::deserialize).transpose();
+        let loaded = self.files.cache.lock().values.get(key).map(D::deserialize).transpose();
         match loaded {
             Ok(loaded) => Ok(loaded),
             // Only arti can make its error for a damaged file, and that error ends the start.
@@ -190,7 +186,7 @@ impl StateMgr for StateFiles {
             return Ok(());
         }
         let queued = serde_json::to_value(value).map(|value| {
-            let mut cache = self.files.cache();
+            let mut cache = self.files.cache.lock();
             if let Some(key) = [GUARDS, VANGUARDS].into_iter().find(|loaded| *loaded == key) {
                 cache.values.insert(key, value.clone());
             }
@@ -205,11 +201,11 @@ impl StateMgr for StateFiles {
     }
 
     fn can_store(&self) -> bool {
-        self.files.cache().is_lock_reported
+        self.files.cache.lock().is_lock_reported
     }
 
     fn try_lock(&self) -> Result<LockStatus, Error> {
-        let mut cache = self.files.cache();
+        let mut cache = self.files.cache.lock();
         Ok(if self.files.leader.is_some() || !cache.has_lock {
             LockStatus::NoLock
         } else if std::mem::replace(&mut cache.is_lock_reported, true) {
@@ -221,7 +217,7 @@ impl StateMgr for StateFiles {
 
     /// Blocks. arti's managers never call it.
     fn unlock(&self) -> Result<(), Error> {
-        let mut cache = self.files.cache();
+        let mut cache = self.files.cache.lock();
         cache.has_lock = false;
         cache.is_lock_reported = false;
         drop(cache);

@@ -6,8 +6,8 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::{self, Read as _};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use futures::io::{AsyncRead, AsyncWrite};
@@ -52,12 +52,6 @@ pub(super) struct PipeState {
 /// arti's stream of a link. Dropping it closes the link.
 pub(crate) struct LinkPipe(Arc<SharedLink>);
 
-impl SharedLink {
-    pub(super) fn pipe(&self) -> MutexGuard<'_, PipeState> {
-        self.pipe.lock()
-    }
-}
-
 impl LinkPipe {
     pub(crate) fn new(link: Arc<SharedLink>) -> LinkPipe {
         LinkPipe(link)
@@ -69,7 +63,7 @@ impl LinkPipe {
     }
 
     fn close(&self) {
-        self.0.pipe().is_dropped = true;
+        self.0.pipe.lock().is_dropped = true;
         self.notify_task();
     }
 }
@@ -86,7 +80,7 @@ impl AsyncRead for LinkPipe {
         cx: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.0.pipe();
+        let mut state = self.0.pipe.lock();
         if state.inward.is_empty() {
             let Some(end) = state.end else {
                 state.reader = Some(cx.waker().clone());
@@ -110,7 +104,7 @@ impl AsyncWrite for LinkPipe {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.0.pipe();
+        let mut state = self.0.pipe.lock();
         if let Some(end) = state.end {
             return Poll::Ready(Err(end.err().unwrap_or(io::ErrorKind::BrokenPipe).into()));
         }

@@ -62,7 +62,7 @@ impl LinkPort {
             has_turn: AtomicBool::new(false),
             engine_waker,
         });
-        let number = link.connection().as_mut()?.attach(&state, padding_range)?;
+        let number = link.connection.lock().as_mut()?.attach(&state, padding_range)?;
         link.task_waker.wake();
         Some(LinkPort {
             link: Arc::clone(link),
@@ -144,7 +144,7 @@ impl LinkPort {
             || self.state.credits.load(Ordering::SeqCst) == LOCAL_CREDITS;
         let message = if self.is_local
             && is_in_order
-            && let Some(connection) = &mut *self.link.connection()
+            && let Some(connection) = &mut *self.link.connection.lock()
             && !connection.is_handing_over()
         {
             self.has_queued.store(false, Ordering::Relaxed);

@@ -119,7 +119,7 @@ impl LinkTask {
                 if has_room && is_artis_turn && self.send_for_arti(connection) {
                     continue;
                 }
-                if self.link.pipe().is_dropped && !connection.stays_for_guest() {
+                if self.link.pipe.lock().is_dropped && !connection.stays_for_guest() {
                     return Poll::Ready(Ok(()));
                 }
             }
@@ -170,7 +170,7 @@ impl LinkTask {
 
     /// Sends the bytes that arti has written. Returns whether there were any.
     fn send_for_arti(&mut self, connection: &mut LinkConnection) -> bool {
-        let mut pipe = self.link.pipe();
+        let mut pipe = self.link.pipe.lock();
         // If arti has dropped its end, the flag stays set, so that `poll_send` notices the drop.
         self.link.pipe_changed.store(pipe.is_dropped, Ordering::SeqCst);
         let bytes = std::mem::take(&mut pipe.outward);
@@ -212,7 +212,7 @@ impl LinkTask {
     fn deliver(&mut self, parties: &mut LinkParties) -> bool {
         parties.late_destroys.release(&mut parties.for_arti, time::cached_now());
         if !parties.for_arti.is_empty() || self.is_pipe_full {
-            let mut pipe = self.link.pipe();
+            let mut pipe = self.link.pipe.lock();
             pipe.inward.extend(std::mem::take(&mut parties.for_arti));
             if pipe.is_dropped {
                 pipe.inward.clear();
@@ -247,7 +247,7 @@ impl Future for LinkTask {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let link = Arc::clone(&self.link);
-        if let Some(connection) = &mut *link.connection() {
+        if let Some(connection) = &mut *link.connection.lock() {
             let end = ready!(self.poll_link(connection, cx));
             self.end = end
                 .inspect_err(|error| tracing::debug!("a link has ended: {error}"))
@@ -260,7 +260,7 @@ impl Future for LinkTask {
 /// Closes the link and wakes all parties. This also runs if the task's core dies.
 impl Drop for LinkTask {
     fn drop(&mut self) {
-        let Some(mut connection) = self.link.connection().take() else { return };
+        let Some(mut connection) = self.link.connection.lock().take() else { return };
         if let Some(lost) = self.lost_guard_link.upgrade().filter(|_| connection.is_guest()) {
             lost.get_or_init(DialHold::new);
         }
@@ -270,7 +270,7 @@ impl Drop for LinkTask {
         self.deliver(&mut connection.parties);
         self.link.is_closed.store(true, Ordering::SeqCst);
         connection.parties.ports.values().for_each(|port| port.engine_waker.wake_by_ref());
-        let mut pipe = self.link.pipe();
+        let mut pipe = self.link.pipe.lock();
         pipe.end = Some(self.end);
         let waiting = [pipe.reader.take(), pipe.writer.take()];
         drop(pipe);

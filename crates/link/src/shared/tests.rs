@@ -211,7 +211,7 @@ fn an_engine_that_takes_nothing_stops_the_reading_and_loses_no_cell() {
         let port = attach(&link).await;
         port.send(numbered(1, 0).to_vec());
         let is_stopped =
-            || link.connection().as_ref().is_some_and(|open| open.parties.has_ports_to_wake());
+            || link.connection.lock().as_ref().is_some_and(|open| open.parties.has_ports_to_wake());
         until(is_stopped).await;
         let mut got = Vec::new();
         until(|| {

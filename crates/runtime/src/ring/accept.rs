@@ -48,7 +48,7 @@ impl Accept {
 
     /// Handle a completion: a client has connected, or accepting has failed.
     pub(super) fn complete(self, completion: Completion, tick: &mut Tick<'_>) -> Next<Accept> {
-        let mut state = self.listener.state();
+        let mut state = self.listener.state.lock();
         match completion.result {
             Ok(raw_fd) => {
                 // SAFETY: the kernel has just created this descriptor for us; no other code has it.

@@ -3,8 +3,8 @@
 //! (`receive.rs`, `send.rs`).
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
 use std::task::Waker;
 use std::time::Instant;
 
@@ -120,10 +120,6 @@ pub(super) struct ConnectedSocket {
 }
 
 impl ConnectedSocket {
-    pub(super) fn state(&self) -> MutexGuard<'_, SocketState> {
-        self.state.lock()
-    }
-
     /// Returns the raw descriptor, for an operation that keeps this socket alive.
     pub(super) fn fd(&self) -> RawFd {
         self.fd.as_raw_fd()
@@ -144,7 +140,7 @@ impl ConnectedSocket {
 
 impl Drop for ConnectedSocket {
     fn drop(&mut self) {
-        let unread = self.state().received.len();
+        let unread = self.state.lock().received.len();
         self.note_read(unread);
     }
 }

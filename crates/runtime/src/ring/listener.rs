@@ -63,7 +63,7 @@ impl Listener {
     /// Polls for the next connection, and returns its file descriptor.
     pub fn poll_descriptor(&self, cx: &mut Context<'_>) -> Poll<io::Result<OwnedFd>> {
         let (connection, must_request) = {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             let connection = state.accepted.pop_front();
             if connection.is_none() {
                 state.waker = Some(cx.waker().clone());
@@ -88,7 +88,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         let key = {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             state.closed = true;
             state.accepted.clear();
             state.operation_key

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::MutexGuard;
 use std::task::Waker;
 
 use nix::sys::socket::SockFlag;
@@ -39,14 +38,10 @@ pub(super) struct AcceptState {
 }
 
 impl ListeningSocket {
-    pub(super) fn state(&self) -> MutexGuard<'_, AcceptState> {
-        self.state.lock()
-    }
-
     /// Record that an accept operation with this key starts. Returns `false` if it must not start,
     /// because another is in flight or the handle was dropped.
     pub(super) fn try_start(&self, key: OpKey) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_start_requested = false;
         if state.operation_key.is_some() || state.closed {
             return false;

@@ -110,7 +110,7 @@ impl Receive {
         key: OpKey,
         is_uring: bool,
     ) -> Option<Receive> {
-        let mut state = socket.state();
+        let mut state = socket.state.lock();
         state.is_receive_requested = false;
         let waits_for_reader = state.is_reader_behind && state.received.len() > 0;
         let has_ended = state.closed || state.has_stopped_receiving || state.receive_end.is_some();
@@ -180,7 +180,7 @@ impl Receive {
             self.complete_piece(completion, tick);
             return Next::Done;
         }
-        let mut state = self.socket.state();
+        let mut state = self.socket.state.lock();
         match completion.result {
             Ok(0) => state.receive_end = Some(ReceiveEnd::Eof),
             Ok(length) => match completion.buffer {
@@ -223,7 +223,7 @@ impl Receive {
     /// piece has fewer bytes than a long buffer holds, the read-ahead resumes.
     fn complete_piece(self, completion: Completion, tick: &mut Tick<'_>) {
         let Receive { socket, mut piece, .. } = self;
-        let mut state = socket.state();
+        let mut state = socket.state.lock();
         state.receiving = None;
         state.is_cancelling_receive = false;
         state.is_reader_behind = false;

@@ -68,7 +68,7 @@ impl Send {
     /// Creates a send of the socket's outgoing bytes, which `key` will identify. Returns `None` if
     /// there are no bytes, a send is in flight, or sending has failed.
     pub(super) fn next(socket: &Arc<ConnectedSocket>, key: OpKey) -> Option<Send> {
-        let mut state = socket.state();
+        let mut state = socket.state.lock();
         state.is_send_requested = false;
         if state.sending.is_some() || state.send_failed.is_some() {
             return None;
@@ -118,7 +118,7 @@ impl Send {
             Ok(length) => self.bytes.advance(length as usize),
             Err(libc::EINTR | libc::EAGAIN) => {}
             Err(errno) => {
-                let mut state = self.socket.state();
+                let mut state = self.socket.state.lock();
                 state.sending = None;
                 state.send_failed = Some(errno);
                 state.outgoing = None;
@@ -126,7 +126,7 @@ impl Send {
                 return Next::Done;
             }
         }
-        let mut state = self.socket.state();
+        let mut state = self.socket.state.lock();
         let must_stop = tick.has_ring_ended || state.send_failed.is_some();
         if self.bytes.len() == 0 || must_stop {
             tick.to_wake.extend(state.writer.take());

@@ -67,7 +67,7 @@ impl Socket {
     /// byte that the ring has already received, and then end of file.
     #[doc(hidden)]
     pub fn stop_receiving(&self) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.has_stopped_receiving = true;
         if let Some(key) = state.receiving.filter(|_| !state.is_cancelling_receive) {
             state.is_cancelling_receive = true;
@@ -87,7 +87,7 @@ impl Socket {
     }
 
     pub(super) fn has_received(&self) -> bool {
-        self.shared.state().received.len() > 0
+        self.shared.state.lock().received.len() > 0
     }
 
     /// Pass received bytes directly to `write`, so that the caller need not copy them first. The
@@ -117,7 +117,7 @@ impl Socket {
         &self,
         write: impl FnOnce(&mut ByteQueue) -> Option<Poll<io::Result<usize>>>,
     ) -> Option<Poll<io::Result<usize>>> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let written = write(&mut state.received)?;
         if let Poll::Ready(Ok(length)) = written {
             state.received.consume(length);
@@ -158,7 +158,7 @@ impl Socket {
         cx: &mut Context<'_>,
         read: impl FnOnce(&mut SocketState) -> Option<usize>,
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let length = read(&mut state);
         // `needs_receive`: the ring has to start a receive. `must_request`: in addition, the ring
         // has not been asked yet, so this call must ask it.
@@ -229,7 +229,8 @@ impl Socket {
     #[doc(hidden)]
     pub fn set_outgoing_bytes_max(&self, bytes: usize) {
         let reduction = crate::limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(bytes);
-        self.shared.state().outgoing_reduction_bytes = reduction.try_into().unwrap_or(u16::MAX);
+        self.shared.state.lock().outgoing_reduction_bytes =
+            reduction.try_into().unwrap_or(u16::MAX);
     }
 
     /// Wait until [`Socket::has_room`] is true.
@@ -250,7 +251,7 @@ impl Socket {
 
     /// Locks the state; fails if nothing more can be sent.
     fn lock_for_send(&self) -> io::Result<MutexGuard<'_, SocketState>> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         match state.send_failed {
             Some(errno) => Err(error(errno)),
             None if self.shared.remote_queue.has_ended() => Err(io::ErrorKind::NotConnected.into()),
@@ -304,7 +305,7 @@ fn store_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
 impl Drop for Socket {
     fn drop(&mut self) {
         let has_operations = {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             state.closed = true;
             state.reader = None;
             state.writer = None;

@@ -38,7 +38,7 @@ impl Watch {
     /// poll has ended but is still needed, request a new one. `tick` collects the wakers and
     /// requests, which the core's I/O driver (the ring) handles afterwards.
     pub(super) fn complete(self, completion: Completion, tick: &mut Tick<'_>) -> Next<Watch> {
-        let mut state = self.socket.state();
+        let mut state = self.socket.state.lock();
         match completion.result {
             Ok(events) => state.ready_events |= events & (WATCHED_EVENTS | ERROR_EVENTS),
             Err(libc::ECANCELED | libc::EINTR) => {}

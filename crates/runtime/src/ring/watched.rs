@@ -72,7 +72,7 @@ impl Watched {
     /// # Errors
     /// When the socket cannot be watched: out of memory, or the ring has ended.
     pub fn poll_ready(&self, cx: &mut Context<'_>, interest: Interest) -> Poll<io::Result<()>> {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.ready_events & interest.events() != 0 {
             return Poll::Ready(Ok(()));
         }
@@ -98,14 +98,14 @@ impl Watched {
 
     /// Whether the kernel has reported that no more bytes will arrive.
     pub fn has_end(&self) -> bool {
-        self.shared.state().ready_events & END_EVENTS != 0
+        self.shared.state.lock().ready_events & END_EVENTS != 0
     }
 
     /// Mark the socket as not ready for `interest` until the next event. Call this after a system
     /// call has returned `EAGAIN` or a short count. If [`Watched::has_end`] is true, the socket
     /// stays readable, because the kernel reports the end of input only once.
     pub fn drained(&self, interest: Interest) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if interest == Interest::Write || state.ready_events & END_EVENTS == 0 {
             state.ready_events &= !(interest.events() & !END_EVENTS);
         }
@@ -121,7 +121,7 @@ impl Watched {
     /// Mark the socket as not ready for `interest`, after a system call has returned `EAGAIN`.
     /// Unlike [`Watched::drained`], this also forgets a reported end of input or error.
     pub fn would_block(&self, interest: Interest) {
-        self.shared.state().ready_events &= !interest.events();
+        self.shared.state.lock().ready_events &= !interest.events();
     }
 }
 
@@ -134,7 +134,7 @@ impl AsFd for Watched {
 impl Drop for Watched {
     fn drop(&mut self) {
         let key = {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             state.closed = true;
             state.waker = None;
             state.operation_key

@@ -3,7 +3,6 @@
 //! poll operation (`watch.rs`) that runs on the core's *ring*, its io_uring or epoll driver.
 
 use std::os::fd::OwnedFd;
-use std::sync::MutexGuard;
 use std::task::Waker;
 
 use rustbalance_types::sync::Mutex;
@@ -44,14 +43,10 @@ pub(super) struct WatchState {
 }
 
 impl WatchedSocket {
-    pub(super) fn state(&self) -> MutexGuard<'_, WatchState> {
-        self.state.lock()
-    }
-
     /// Record that a poll operation with this key starts. Returns `false` if it must not start,
     /// because another is in flight, an earlier one has failed, or the handle was dropped.
     pub(super) fn try_start(&self, key: OpKey) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_start_requested = false;
         if state.closed || state.operation_key.is_some() || state.errno.is_some() {
             return false;

@@ -15,7 +15,6 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::MutexGuard;
 
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
@@ -79,7 +78,7 @@ impl Cache {
     /// Remove the documents, because they cannot be read for this `reason`. Call only while no
     /// other process uses the state directory.
     pub(super) fn discard(&self, reason: &str) {
-        *self.database() = None;
+        *self.database.lock() = None;
         let path = self.config.cache_dir.display();
         match database::remove(&self.config.cache_dir) {
             Ok(()) => {
@@ -91,7 +90,7 @@ impl Cache {
 
     /// Returns arti's handle; opens the database first if that is necessary.
     pub(super) fn store(&self) -> Result<DirMgrStore<CoreRuntime>, StackError> {
-        let mut database = self.database();
+        let mut database = self.database.lock();
         if let Some(open) = &*database {
             return Ok(open.store.clone());
         }
@@ -141,7 +140,7 @@ impl Cache {
 
     /// Whether the database file was neither deleted nor replaced.
     pub(super) fn is_intact(&self) -> bool {
-        self.database().as_ref().is_none_or(|open| open.id == database_id(&self.config))
+        self.database.lock().as_ref().is_none_or(|open| open.id == database_id(&self.config))
     }
 
     /// Add the documents of another cache. After a failure, arti downloads them.
@@ -173,10 +172,6 @@ impl Cache {
     fn other(&self, kind: CacheKind, folder: TempDir) -> Cache {
         let config = DirMgrConfig { cache_dir: folder.path().to_owned(), ..self.config.clone() };
         Cache { kind, config, database: Mutex::default(), _folder: Some(folder) }
-    }
-
-    fn database(&self) -> MutexGuard<'_, Option<OpenDatabase>> {
-        self.database.lock()
     }
 
     fn parent(&self) -> &Path {

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
 
 use bytes::Bytes;
@@ -77,13 +77,9 @@ pub struct NativeStream {
 }
 
 impl CircuitInbox {
-    fn events(&self) -> MutexGuard<'_, CircuitEvents> {
-        self.events.lock()
-    }
-
     /// Record an event. The driver wakes the inbox afterwards.
     pub(super) fn note(&self, event: Event) {
-        let mut events = self.events();
+        let mut events = self.events.lock();
         match event {
             Event::Extended(_) | Event::Established(_) => events.is_answered = true,
             Event::Begin { stream, port, .. } => events.new_streams.push_back((stream, port)),
@@ -93,14 +89,14 @@ impl CircuitInbox {
     }
 
     pub(super) fn note_introduction(&self, data: Vec<u8>) {
-        self.events().introductions.push(data);
+        self.events.lock().introductions.push(data);
     }
 
     /// Wait until `check` returns `Some`, and return that value. `check` runs after each change.
     async fn wait_for<T>(&self, check: impl Fn(&mut CircuitEvents) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(value) = check(&mut self.events()) {
+            if let Some(value) = check(&mut self.events.lock()) {
                 return value;
             }
             changed.await;
@@ -151,7 +147,7 @@ impl NativeCircuit {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.inbox.events().closed.is_none()
+        self.inbox.events.lock().closed.is_none()
     }
 
     /// Returns arti's handle to the circuit's link.
@@ -229,7 +225,7 @@ impl NativeCircuit {
 
 impl Drop for NativeCircuit {
     fn drop(&mut self) {
-        let new_streams = std::mem::take(&mut self.inbox.events().new_streams);
+        let new_streams = std::mem::take(&mut self.inbox.events.lock().new_streams);
         self.driver.with(|state| {
             state.engine.close(self.key);
             for (stream, _) in new_streams {

@@ -1,6 +1,5 @@
 //! Shares a stack's record among its cores, and feeds it the clock and the state of the links.
 
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use rustbalance_link::open_links;
@@ -51,7 +50,7 @@ impl StackHealth {
     pub(crate) fn poll_links(&self) {
         let links = open_links();
         let of_stack = links.iter().filter(|link| link.stack == self.stack && !link.is_direct());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let guard_links = of_stack
             .map(|link| GuardLink { hop: link.first_hop(), second_link: link.second_link() });
         let now = time::cached_now();
@@ -71,7 +70,7 @@ impl StackHealth {
 
     /// Reads the state of the links, unless another core has just done so.
     pub(crate) fn poll_links_if_due(&self) {
-        let polled_at = self.state().polled_at;
+        let polled_at = self.state.lock().polled_at;
         if polled_at + Duration::from_millis(limits::POLL_MS / 2) <= time::cached_now() {
             self.poll_links();
         }
@@ -83,46 +82,46 @@ impl StackHealth {
     }
 
     pub(crate) fn verdicts(&self) -> Verdicts {
-        self.state().record.verdicts(time::cached_now())
+        self.state.lock().record.verdicts(time::cached_now())
     }
 
     /// Returns the pace to which the guards keep all new circuits, if any.
     pub(crate) fn pace(&self) -> Option<TokenRate> {
-        self.state().record.guards.pace(self.chooses_guards, time::cached_now())
+        self.state.lock().record.guards.pace(self.chooses_guards, time::cached_now())
     }
 
     /// Whether a guard has refused all circuits for some seconds, and no other takes them.
     pub(crate) fn are_guards_refusing(&self) -> bool {
-        self.state().are_guards_refusing
+        self.state.lock().are_guards_refusing
     }
 
     /// Whether a guard is silent, and no other has created a circuit since.
     pub(crate) fn are_guards_silent(&self) -> bool {
-        self.state().record.guards.are_silent(time::cached_now())
+        self.state.lock().record.guards.are_silent(time::cached_now())
     }
 
     /// Returns the time after which a build is late.
     pub(crate) fn late_after(&self) -> Duration {
-        self.state().record.hops.late_after()
+        self.state.lock().record.hops.late_after()
     }
 
     /// Counts a CREATE to `guard`. Returns `None` if the guard's ration allows none now, and else
     /// the index of the last hop whose outcome the caller reports.
     pub(crate) fn begin_build(&self, guard: &Ed25519Identity) -> Option<usize> {
-        let record = &mut self.state().record;
+        let record = &mut self.state.lock().record;
         record.guards.take_circuit(guard, time::cached_now()).then(|| record.hops.last_judged_hop())
     }
 
     pub(crate) fn note_unreachable(&self, guard: Ed25519Identity) {
-        self.state().record.guards.note_unreachable(guard, time::cached_now());
+        self.state.lock().record.guards.note_unreachable(guard, time::cached_now());
     }
 
     pub(crate) fn note_overdue(&self, path: &[Ed25519Identity], hop: usize) {
-        self.state().record.hops.note_overdue(path, hop, time::cached_now());
+        self.state.lock().record.hops.note_overdue(path, hop, time::cached_now());
     }
 
     pub(crate) fn note_failed(&self, path: &[Ed25519Identity], hop: usize) {
-        self.state().record.note_failed(path, hop, time::cached_now());
+        self.state.lock().record.note_failed(path, hop, time::cached_now());
     }
 
     /// Returns whether the circuit is among the slowest through its guard, and should be given up.
@@ -132,15 +131,11 @@ impl StackHealth {
         time: Duration,
         is_trial: bool,
     ) -> bool {
-        self.state().record.hops.note_built(path, time, is_trial, time::cached_now())
+        self.state.lock().record.hops.note_built(path, time, is_trial, time::cached_now())
     }
 
     /// Returns a relay that is due for a trial. A healthy guard sends something within `quiet_max`.
     pub(crate) fn take_trial(&self, quiet_max: Duration) -> Option<HopPosition> {
-        self.state().record.take_trial(quiet_max, time::cached_now())
-    }
-
-    fn state(&self) -> MutexGuard<'_, HealthState> {
-        self.state.lock()
+        self.state.lock().record.take_trial(quiet_max, time::cached_now())
     }
 }
