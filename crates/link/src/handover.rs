@@ -197,8 +197,8 @@ pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
             // The transcript is the recorded handshake. `age` is the time since it ended.
             let transcript = connection.transcript();
             let age = transcript.ended_at.map(|at| clock::since(at)).unwrap_or_default();
-            let pipe = LinkPipe::new(Arc::clone(&link));
-            Replay { stream: Some((pipe, transcript.certificate.clone())), age }
+            let pipe = LinkPipe::new(Arc::clone(&link), Some(transcript.certificate.clone()));
+            Replay { pipe: Some(pipe), age }
         });
         let Some(replay) = replay else { continue };
         let inherited = InheritedLink { relay, peer: record.peer, is_direct: record.is_direct() };

@@ -25,7 +25,7 @@ pub(crate) const WRITE_CELLS_MAX: usize = 63;
 
 /// The maximum number of cells in a batch. It lets eight circuits each send about one SENDME
 /// increment.
-pub const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
+pub(crate) const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
 
 /// The space that is reserved after a batch's cells for TLS: record headers, authentication tags
 /// and a KeyUpdate.

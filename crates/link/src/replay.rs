@@ -14,8 +14,8 @@ use crate::shared::LinkPipe;
 
 /// The data for one replay.
 pub(crate) struct Replay {
-    /// arti's end of the link, and the relay's TLS certificate. `None` once arti has taken them.
-    pub(crate) stream: Option<(LinkPipe, Vec<u8>)>,
+    /// arti's end of the link; `None` once arti has taken it.
+    pub(crate) pipe: Option<LinkPipe>,
     /// The time since the handshake.
     pub(crate) age: Duration,
 }
@@ -43,7 +43,7 @@ pub(crate) fn age() -> Option<Duration> {
     REPLAY.try_with(|replay| Some(replay.borrow().as_ref()?.age)).ok()?
 }
 
-/// Takes [`Replay::stream`] from the calling thread's replay. The TLS connector calls this.
-pub(crate) fn take_stream() -> Option<(LinkPipe, Vec<u8>)> {
-    REPLAY.with_borrow_mut(|replay| replay.as_mut()?.stream.take())
+/// Takes [`Replay::pipe`] from the calling thread's replay. The TLS connector calls this.
+pub(crate) fn take_pipe() -> Option<LinkPipe> {
+    REPLAY.with_borrow_mut(|replay| replay.as_mut()?.pipe.take())
 }

@@ -5,7 +5,7 @@
 //! owns the link, or on tokio if no data core does.
 //!
 //! During the handshakes, the socket is used as a byte stream. Afterwards the link's task passes
-//! whole `Vec`s in and out ([`LinkStream::poll_take`], [`LinkStream::send_parts`]), to save copies.
+//! whole `Vec`s in and out (`poll_take`, `send_parts`), to save copies.
 
 mod attempt;
 mod handover;
@@ -32,7 +32,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
 
 use self::attempt::Attempt;
-pub use self::handover::{DialHold, is_dialling};
+pub use self::handover::DialHold;
+pub(crate) use self::handover::is_dialling;
 use crate::group::current_group;
 use crate::limits;
 use crate::owner::{LinkOwner, opens_direct};
@@ -109,8 +110,7 @@ impl LinkStream {
     /// The errors of `bind(2)` and `connect(2)`; `EADDRNOTAVAIL` for a relay's IPv6 address if
     /// links have an IPv4 source address; `PermissionDenied` for an address that `reachable_addrs`
     /// excludes.
-    #[doc(hidden)]
-    pub async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
+    pub(crate) async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
         let reachable = group.as_ref().and_then(|group| group.reachable.get());
         let is_proxy = reachable.is_some_and(|reachable| reachable.is_proxy(peer));
@@ -165,14 +165,12 @@ impl LinkStream {
     }
 
     /// Returns the record with the link's counters and state.
-    #[doc(hidden)]
-    pub fn record(&self) -> Option<Arc<LinkRecord>> {
+    pub(crate) fn record(&self) -> Option<Arc<LinkRecord>> {
         self.record.clone()
     }
 
     /// Take the next received bytes; an empty vector means that the relay has closed the link.
-    #[doc(hidden)]
-    pub fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
+    pub(crate) fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         if let LinkSocket::Ring(socket) = &self.socket {
             return socket
                 .poll_take(cx)
@@ -186,8 +184,7 @@ impl LinkStream {
 
     /// Queue the byte ranges `parts` of `vector` for sending. If [`Self::has_room`] is `false`
     /// afterwards, the caller must wait with [`Self::poll_room`].
-    #[doc(hidden)]
-    pub fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
+    pub(crate) fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
         self.count_sent(parts.iter().map(Range::len).sum());
         match &mut self.socket {
             LinkSocket::Ring(socket) => socket.send_parts(vector, parts),
@@ -198,8 +195,7 @@ impl LinkStream {
     }
 
     /// Whether more may be sent now.
-    #[doc(hidden)]
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         match &self.socket {
             LinkSocket::Ring(socket) => socket.has_room(),
             LinkSocket::Tokio(_, unsent) => unsent.is_empty(),
@@ -207,8 +203,7 @@ impl LinkStream {
     }
 
     /// Wait until more may be sent.
-    #[doc(hidden)]
-    pub fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.socket {
             LinkSocket::Ring(socket) => socket.poll_room(cx),
             LinkSocket::Tokio(socket, unsent) => {
@@ -222,15 +217,13 @@ impl LinkStream {
     }
 
     /// Returns the bytes that the kernel has taken and not sent yet. Takes a system call.
-    #[doc(hidden)]
-    pub fn kernel_unsent_bytes(&self) -> usize {
+    pub(crate) fn kernel_unsent_bytes(&self) -> usize {
         unsent_bytes(self.socket.options().as_fd())
     }
 
     /// Lets the ring and the kernel each hold no more than about `bytes` unsent, where that is
     /// below their usual bounds. Takes a system call.
-    #[doc(hidden)]
-    pub fn set_unsent_bytes_max(&self, bytes: usize) {
+    pub(crate) fn set_unsent_bytes_max(&self, bytes: usize) {
         if let LinkSocket::Ring(socket) = &self.socket {
             socket.set_outgoing_bytes_max(bytes);
         }

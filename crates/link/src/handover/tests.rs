@@ -90,12 +90,12 @@ async fn next_process(circuit: u32) -> (InheritedLinks, LinkPipe) {
         let behind = clock::wall().duration_since(CoreRuntime.wallclock());
         let behind = behind.expect("the clock is set back");
         assert!(link.relay == RELAY && behind >= AGE && behind < 2 * AGE);
-        stream = replay::take_stream();
+        stream = replay::take_pipe();
     });
     verify_inherited(0, |_| panic!("arti has the link already"));
     assert!(CoreRuntime.wallclock() > clock::wall() - AGE / 2);
-    let (mut pipe, certificate) = stream.expect("the link was offered");
-    assert_eq!(certificate, b"certificate");
+    let mut pipe = stream.expect("the link was offered");
+    assert_eq!(pipe.certificate, Some(b"certificate".to_vec()));
     pipe.write_all(&VERSIONS).await.expect("the link is open");
     pipe.read_exact(&mut [0; VERSIONS.len()]).await.expect("VERSIONS comes");
     greet(&mut pipe, circuit).await;

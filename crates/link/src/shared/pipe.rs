@@ -50,20 +50,24 @@ pub(super) struct PipeState {
 }
 
 /// arti's stream of a link. Dropping it closes the link.
-pub(crate) struct LinkPipe(Arc<SharedLink>);
+pub struct LinkPipe {
+    link: Arc<SharedLink>,
+    /// The relay's TLS certificate. arti checks it against the relay's CERTS cell.
+    pub(crate) certificate: Option<Vec<u8>>,
+}
 
 impl LinkPipe {
-    pub(crate) fn new(link: Arc<SharedLink>) -> LinkPipe {
-        LinkPipe(link)
+    pub(crate) fn new(link: Arc<SharedLink>, certificate: Option<Vec<u8>>) -> LinkPipe {
+        LinkPipe { link, certificate }
     }
 
     fn notify_task(&self) {
-        self.0.pipe_changed.store(true, Ordering::SeqCst);
-        self.0.task_waker.wake();
+        self.link.pipe_changed.store(true, Ordering::SeqCst);
+        self.link.task_waker.wake();
     }
 
     fn close(&self) {
-        self.0.pipe.lock().is_dropped = true;
+        self.link.pipe.lock().is_dropped = true;
         self.notify_task();
     }
 }
@@ -80,7 +84,7 @@ impl AsyncRead for LinkPipe {
         cx: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.0.pipe.lock();
+        let mut state = self.link.pipe.lock();
         if state.inward.is_empty() {
             let Some(end) = state.end else {
                 state.reader = Some(cx.waker().clone());
@@ -92,7 +96,7 @@ impl AsyncRead for LinkPipe {
         let is_task_waiting = std::mem::take(&mut state.is_task_waiting);
         drop(state);
         if is_task_waiting {
-            self.0.task_waker.wake();
+            self.link.task_waker.wake();
         }
         Poll::Ready(length)
     }
@@ -104,7 +108,7 @@ impl AsyncWrite for LinkPipe {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.0.pipe.lock();
+        let mut state = self.link.pipe.lock();
         if let Some(end) = state.end {
             return Poll::Ready(Err(end.err().unwrap_or(io::ErrorKind::BrokenPipe).into()));
         }
@@ -119,7 +123,7 @@ impl AsyncWrite for LinkPipe {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        LAST_FLUSHED_CORE.set(Some(self.0.owner));
+        LAST_FLUSHED_CORE.set(Some(self.link.owner));
         Poll::Ready(Ok(()))
     }
 

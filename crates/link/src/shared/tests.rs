@@ -53,7 +53,7 @@ pub(crate) async fn link_to<T: Send + 'static>(
     });
     let (session, _) = connect(client_config(), &mut stream, "relay").await.expect("TLS agrees");
     let link = SharedLink::start(stream, session, b"certificate".to_vec());
-    let mut pipe = LinkPipe::new(Arc::clone(&link));
+    let mut pipe = LinkPipe::new(Arc::clone(&link), None);
     pipe.write_all(&VERSIONS).await.expect("the link is open");
     pipe.read_exact(&mut [0; VERSIONS.len()]).await.expect("VERSIONS comes");
     (link, pipe, outcome)

@@ -52,10 +52,9 @@ fn routed_source(peer: SocketAddr) -> Option<SocketAddr> {
     socket.local_addr().ok()?.as_socket()
 }
 
-#[doc(hidden)]
 impl LinkStream {
     /// Records the ends of the connection. Call when the stream has got its TCP socket.
-    pub fn note_connected(&self) {
+    pub(crate) fn note_connected(&self) {
         let Some(record) = self.record.as_ref().filter(|record| !record.is_direct()) else {
             return;
         };
@@ -67,7 +66,7 @@ impl LinkStream {
     }
 
     /// Records the error with which the link has ended.
-    pub fn note_error(&self, error: io::ErrorKind) {
+    pub(crate) fn note_error(&self, error: io::ErrorKind) {
         use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut, UnexpectedEof};
         let Some(record) = &self.record else { return };
         let end = match error {
