@@ -227,9 +227,10 @@ impl Handshake {
             }
         }
         let binding = Binding::new(*bytes_at(material, material.len() - size_of::<Binding>()));
-        let layer = match is_cgo {
-            true => RelayLayer::cgo(backend, bytes_at(material, 0)),
-            false => RelayLayer::tor1(backend, bytes_at(material, 0)),
+        let layer = if is_cgo {
+            RelayLayer::cgo(backend, bytes_at(material, 0))
+        } else {
+            RelayLayer::tor1(backend, bytes_at(material, 0))
         };
         Ok((layer, binding))
     }

@@ -157,7 +157,8 @@ impl FirstHopObserver {
 fn parse_identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
     let mut certs = Reader::from_slice(certs);
     for _ in 0..certs.take_u8()? {
-        let (kind, length) = (certs.take_u8()?, certs.take_u16()?);
+        let kind = certs.take_u8()?;
+        let length = certs.take_u16()?;
         let mut certificate = Reader::from_slice(certs.take(length.into())?);
         if kind != IDENTITY_V_SIGNING {
             continue;
@@ -166,7 +167,8 @@ fn parse_identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
         certificate.advance(1 + 1 + 4 + 1 + 32)?;
         for _ in 0..certificate.take_u8()? {
             let length = certificate.take_u16()?;
-            let (kind, _flags) = (certificate.take_u8()?, certificate.take_u8()?);
+            let kind = certificate.take_u8()?;
+            let _flags = certificate.take_u8()?;
             let data = certificate.take(length.into())?;
             if kind == SIGNED_WITH_KEY {
                 return Ok(data.try_into().ok());

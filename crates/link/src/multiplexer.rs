@@ -204,9 +204,10 @@ impl Ids {
             command::CREATE2 | command::CREATE_FAST => {
                 self.expire(now);
                 let is_free = id != 0 && !self.owners.contains_key(&id);
-                match is_free {
-                    true => drop(self.owners.insert(id, Some(party))),
-                    false => sink.refused(party, LinkCell::new(&cell::empty(id, command::DESTROY))),
+                if is_free {
+                    self.owners.insert(id, Some(party));
+                } else {
+                    sink.refused(party, LinkCell::new(&cell::empty(id, command::DESTROY)));
                 }
                 is_free
             }

@@ -30,13 +30,11 @@ impl ReachableAddrs {
     /// Fails if this address of a relay is not allowed.
     pub(crate) fn check(&self, relay: SocketAddr) -> io::Result<()> {
         // The kernel reaches an IPv4-mapped address over IPv4.
-        match (self.allows)(&SocketAddr::new(relay.ip().to_canonical(), relay.port())) {
-            true => Ok(()),
-            false => Err(io::Error::new(
-                io::ErrorKind::PermissionDenied,
-                "reachable_addrs does not allow the address",
-            )),
+        if (self.allows)(&SocketAddr::new(relay.ip().to_canonical(), relay.port())) {
+            return Ok(());
         }
+        let problem = "reachable_addrs does not allow the address";
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, problem))
     }
 }
 

@@ -113,9 +113,10 @@ struct GuardTask(FutureObj<'static, ()>);
 
 /// Wraps `task` in a [`GuardTask`] if arti's guard manager has spawned it.
 fn mark_guard_task(task: FutureObj<'static, ()>, caller: &Location<'_>) -> FutureObj<'static, ()> {
-    match caller.file().contains("tor-guardmgr") && caller.file().ends_with("src/lib.rs") {
-        true => Box::new(GuardTask(task)).into(),
-        false => task,
+    if caller.file().contains("tor-guardmgr") && caller.file().ends_with("src/lib.rs") {
+        Box::new(GuardTask(task)).into()
+    } else {
+        task
     }
 }
 
@@ -189,9 +190,10 @@ impl SleepProvider for CoreRuntime {
     fn sleep(&self, duration: Duration) -> Self::SleepFuture {
         // arti sleeps for a zero duration before it dials. That sleep must not yield while the
         // handshake of an inherited link is replayed, since a replay has to finish in one poll.
-        match duration.is_zero() && replay::age().is_some() {
-            true => time::no_sleep(),
-            false => time::sleep(duration),
+        if duration.is_zero() && replay::age().is_some() {
+            time::no_sleep()
+        } else {
+            time::sleep(duration)
         }
     }
 

@@ -91,7 +91,8 @@ fn machine_bytes(meminfo: &str) -> Option<u64> {
 /// Parses `RssAnon`, `RssShmem` and `RssFile` from the text of `/proc/self/status`.
 fn parse_resident(status: &str) -> Option<Resident> {
     let field = |name| field_bytes(status, name);
-    let (shared, files) = (field("RssShmem:").unwrap_or(0), field("RssFile:").unwrap_or(0));
+    let shared = field("RssShmem:").unwrap_or(0);
+    let files = field("RssFile:").unwrap_or(0);
     field("RssAnon:").map(|own| Resident { own, shared, files })
 }
 

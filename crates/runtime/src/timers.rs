@@ -112,7 +112,9 @@ impl Wheel {
             next.previous = index;
         }
         let entry = &mut self.entries[index];
-        (entry.slot, entry.previous, entry.next) = ((level, slot), NONE, next);
+        entry.slot = (level, slot);
+        entry.previous = NONE;
+        entry.next = next;
     }
 
     /// Returns the entry with this key, unless its timer has fired or was cancelled.

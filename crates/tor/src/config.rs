@@ -185,7 +185,8 @@ impl ArtiSettings {
         if !self.memory_is_set
             && let Some(memory) = queues::quota(bytes, 0)
         {
-            (self.memory, self.budget_bytes_max) = (memory, Some(bytes));
+            self.memory = memory;
+            self.budget_bytes_max = Some(bytes);
         }
         self
     }

@@ -85,9 +85,10 @@ struct HiddenFromGuardTasks(Arc<dyn NetDirProvider>);
 
 impl NetDirProvider for HiddenFromGuardTasks {
     fn netdir(&self, timeliness: Timeliness) -> tor_netdir::Result<Arc<NetDir>> {
-        match is_guard_manager_task() {
-            true => Err(tor_netdir::Error::NoInfo),
-            false => self.0.netdir(timeliness),
+        if is_guard_manager_task() {
+            Err(tor_netdir::Error::NoInfo)
+        } else {
+            self.0.netdir(timeliness)
         }
     }
 

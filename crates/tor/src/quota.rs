@@ -44,10 +44,12 @@ impl QueueQuota {
     /// queued data can then fill the rest of the added room. So while the process exceeds its
     /// memory budget (`is_overrun`), only the smaller advance of a new circuit or stream is added.
     pub fn follow(&self, circuits_and_streams: u64, is_overrun: bool) {
-        let advances = circuits_and_streams.saturating_mul(match is_overrun {
-            true => limits::QUEUE_ADVANCES_BYTES_NEW,
-            false => limits::QUEUE_ADVANCES_BYTES_MAX,
-        });
+        let advance = if is_overrun {
+            limits::QUEUE_ADVANCES_BYTES_NEW
+        } else {
+            limits::QUEUE_ADVANCES_BYTES_MAX
+        };
+        let advances = circuits_and_streams.saturating_mul(advance);
         let quota = self.data_bytes_max.and_then(|bytes| quota(bytes, advances));
         let Some(quota) = quota else { return };
         if let Err(error) = self.tracker.reconfigure(quota, Reconfigure::AllOrNothing) {

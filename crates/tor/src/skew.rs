@@ -200,7 +200,8 @@ impl Skews {
 
 /// Returns the median of a sorted list. Of two middle values it returns the one closer to zero.
 fn median(skews: &[i64]) -> Option<i64> {
-    let (low, high) = (*skews.get(skews.len().checked_sub(1)? / 2)?, *skews.get(skews.len() / 2)?);
+    let low = *skews.get(skews.len().checked_sub(1)? / 2)?;
+    let high = *skews.get(skews.len() / 2)?;
     Some(if low.unsigned_abs() <= high.unsigned_abs() { low } else { high })
 }
 

@@ -363,7 +363,9 @@ impl TorStack {
             let has_expired = last.lifetime().valid_until() < clock::wall();
             let is_usable = netdir(Timeliness::Timely).is_some();
             if !has_expired {
-                (asked_at, expired_at, renew_after) = (None, None, DIRECTORY_RENEW * 3);
+                asked_at = None;
+                expired_at = None;
+                renew_after = DIRECTORY_RENEW * 3;
             }
             if !is_usable
                 || has_expired && asked_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW)
@@ -388,7 +390,8 @@ impl TorStack {
                 }
                 // If the network has no consensus, or the clock is wrong, a new manager does not
                 // help: wait longer each time.
-                (expired_at, renew_after) = (None, (renew_after * 2).min(DIRECTORY_RENEW_MAX));
+                expired_at = None;
+                renew_after = (renew_after * 2).min(DIRECTORY_RENEW_MAX);
             }
         }
     }
@@ -396,10 +399,10 @@ impl TorStack {
     /// Returns a message that explains why there is no link to any relay; `None` if one is open or
     /// no connection has failed.
     pub fn why_unreachable(&self) -> Option<String> {
-        match open_links().is_empty() {
-            true => network::unreachable(connect_attempts().failures),
-            false => None,
+        if !open_links().is_empty() {
+            return None;
         }
+        network::unreachable(connect_attempts().failures)
     }
 
     /// The network's directory: current consensus, parameters, and events when they change.

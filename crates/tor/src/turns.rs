@@ -203,9 +203,10 @@ impl Turns {
     /// here does not sort them by proof-of-work effort.
     pub(crate) fn client_turns_free(&self) -> usize {
         let mut clients = self.waiting[Purpose::Rendezvous as usize].iter();
-        match self.is_rate_limited() {
-            true => usize::from(clients.all(|waiting| waiting.grant.is_closed())),
-            false => usize::MAX,
+        if self.is_rate_limited() {
+            usize::from(clients.all(|waiting| waiting.grant.is_closed()))
+        } else {
+            usize::MAX
         }
     }
 
@@ -286,8 +287,9 @@ impl GuardAllowance {
         let regained = elapsed.saturating_mul(limits::GUARD_CREATES_PER_SECOND);
         let spent = started.saturating_sub(self.started).saturating_mul(1_000);
         let remaining = self.remaining_milli.saturating_add(regained).min(ALLOWANCE_MILLI);
-        (self.remaining_milli, self.updated_at, self.started) =
-            (remaining.saturating_sub(spent), now, started);
+        self.remaining_milli = remaining.saturating_sub(spent);
+        self.updated_at = now;
+        self.started = started;
     }
 
     /// Record that another process has used a part of the allowance: assume that no more than

@@ -125,7 +125,8 @@ impl Vegas {
             return false;
         }
         if self.smoothed_rtt_us == 0 {
-            (self.smoothed_rtt_us, self.min_rtt_us) = (sample, sample);
+            self.smoothed_rtt_us = sample;
+            self.min_rtt_us = sample;
             return true;
         }
         let VegasParameters { ewma_ss, ewma_cwnd_pct, ewma_max, .. } = self.parameters;
@@ -151,7 +152,8 @@ impl Vegas {
         let VegasParameters { sendme_inc, cwnd_full_gap, cwnd_full_minpct, .. } = self.parameters;
         // The window is full if at most `cwnd_full_gap` SENDMEs' worth of cells is unused. It is no
         // longer full if less than `cwnd_full_minpct` percent is used.
-        let (used, window) = (u64::from(used), u64::from(self.window));
+        let used = u64::from(used);
+        let window = u64::from(self.window);
         if used + u64::from(sendme_inc) * u64::from(cwnd_full_gap) >= window {
             self.is_full = true;
         } else if 100 * used < u64::from(cwnd_full_minpct) * window {
@@ -165,13 +167,16 @@ impl Vegas {
     fn update_in_slow_start(&mut self, bdp: u32) {
         let VegasParameters { sendme_inc, sscap, gamma, ss_max, .. } = self.parameters;
         if self.window - bdp >= gamma || self.was_blocked {
-            (self.window, self.is_slow_start) = (bdp.saturating_add(gamma), false);
+            self.window = bdp.saturating_add(gamma);
+            self.is_slow_start = false;
         } else if self.is_full {
-            let (increment, window) = (u64::from(sendme_inc), u64::from(self.window));
+            let increment = u64::from(sendme_inc);
+            let window = u64::from(self.window);
             // `step` is the growth at this SENDME, in cells. Both divisions round to nearest.
-            let step = match self.window <= sscap {
-                true => (u64::from(self.parameters.cwnd_inc_pct_ss) * increment + 50) / 100,
-                false => ((increment * u64::from(sscap) + window) / (2 * window)).max(1),
+            let step = if self.window <= sscap {
+                (u64::from(self.parameters.cwnd_inc_pct_ss) * increment + 50) / 100
+            } else {
+                ((increment * u64::from(sscap) + window) / (2 * window)).max(1)
             };
             self.window = u32::try_from(window + step).unwrap_or(u32::MAX);
             // Slow start also ends once it grows the window no faster than the steady state would.
@@ -180,7 +185,8 @@ impl Vegas {
                 step * u64::from(self.sendmes_per_window()) > u64::from(steady_growth);
         }
         if self.window >= ss_max {
-            (self.window, self.is_slow_start) = (ss_max, false);
+            self.window = ss_max;
+            self.is_slow_start = false;
         }
     }
 

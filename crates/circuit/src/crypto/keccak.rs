@@ -16,7 +16,9 @@ const ROUNDS: usize = 24;
 
 /// The constant that iota adds in each round (FIPS 202, algorithms 5 and 6).
 const ROUND_CONSTANTS: [u64; ROUNDS] = {
-    let (mut constants, mut register, mut step) = ([0; ROUNDS], 1_u8, 0);
+    let mut constants = [0; ROUNDS];
+    let mut register = 1_u8;
+    let mut step = 0;
     while step < 7 * ROUNDS {
         constants[step / 7] |= ((register & 1) as u64) << ((1 << (step % 7)) - 1);
         register = (register << 1) ^ ((register >> 7) * 0x71);
@@ -27,10 +29,14 @@ const ROUND_CONSTANTS: [u64; ROUNDS] = {
 
 /// How far rho rotates each lane (FIPS 202, algorithm 2).
 const ROTATIONS: [u32; LANES] = {
-    let (mut rotations, mut x, mut y, mut t) = ([0; LANES], 1, 0, 0);
+    let mut rotations = [0; LANES];
+    let mut x = 1;
+    let mut y = 0;
+    let mut t = 0;
     while t < 24 {
         rotations[x + 5 * y] = (t + 1) * (t + 2) / 2 % u64::BITS;
-        (x, y, t) = (y, (2 * x + 3 * y) % 5, t + 1);
+        (x, y) = (y, (2 * x + 3 * y) % 5);
+        t += 1;
     }
     rotations
 };

@@ -183,7 +183,9 @@ impl Engine {
             client.hop = Some(run.hop);
             client.served_at = now;
             client.is_scheduled = client.queued_cells() > 0;
-            if let (true, Some(link)) = (client.is_scheduled, self.links.get_mut(circuit.link.0)) {
+            if client.is_scheduled
+                && let Some(link) = self.links.get_mut(circuit.link.0)
+            {
                 link.ready.push_back(key);
                 link.mark_sendable(circuit.link, &mut self.sendable);
             }
@@ -227,10 +229,12 @@ impl Engine {
             && client.queued_cells() > 0
             && let Some(link) = self.links.get_mut(circuit.link.0)
         {
-            (client.is_scheduled, client.served_at) = (true, now);
-            match client.queued_cells() <= limits::QUANTUM_CELLS_MIN {
-                true => link.sparse.push_back(key),
-                false => link.ready.push_back(key),
+            client.is_scheduled = true;
+            client.served_at = now;
+            if client.queued_cells() <= limits::QUANTUM_CELLS_MIN {
+                link.sparse.push_back(key);
+            } else {
+                link.ready.push_back(key);
             }
             link.mark_sendable(circuit.link, &mut self.sendable);
         }
@@ -241,7 +245,8 @@ impl Engine {
     pub(super) fn wake_writers(&mut self, key: CircuitKey, now: Instant) {
         let Some(client) = client(&mut self.circuits, key) else { return };
         set_pacing_timer(key, client, &mut self.timers, now);
-        let (room, writers) = (client.room(now), client.blocked_writers.len());
+        let room = client.room(now);
+        let writers = client.blocked_writers.len();
         let is_too_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW
             || client.window.paced_until(now).is_some();
         if room == 0 || writers == 0 || is_too_early {
@@ -252,7 +257,8 @@ impl Engine {
         let share = (writers > 1).then(|| (room / writers).max(1));
         for key in client.blocked_writers.drain(..room.min(writers)) {
             let Some(stream) = self.streams.get_mut(key.0) else { continue };
-            (stream.is_queued, stream.turn_cells_left) = (false, share);
+            stream.is_queued = false;
+            stream.turn_cells_left = share;
             wake_writer(key, stream, &mut self.events);
         }
         // Wake the remaining writers later, even if the woken ones write nothing.

@@ -70,7 +70,9 @@ pub(crate) fn answer_ntor(
 ) -> Option<(Vec<u8>, [u8; 72])> {
     let (id, rest) = request.split_first_chunk::<20>()?;
     let ([b, x, ..], _) = rest.as_chunks::<32>() else { return None };
-    let (y, xy, xb) = (&public_key(secret), agree(secret, x).ok()?, agree(onion_secret, x).ok()?);
+    let y = &public_key(secret);
+    let xy = agree(secret, x).ok()?;
+    let xb = agree(onion_secret, x).ok()?;
     let secret_input = [&xy[..], &xb[..], id, b, x, y, PROTOID].concat();
     let verify = hmac(T_VERIFY, &[&secret_input]);
     let auth = hmac(T_MAC, &[&*verify, id, b, y, x, PROTOID, b"Server"]);

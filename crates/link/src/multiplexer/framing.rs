@@ -77,9 +77,10 @@ impl Framer {
 
     /// Parses the header of a whole cell. The stream's first cell is taken to be VERSIONS.
     fn parse_cell<'a>(&mut self, bytes: &'a [u8]) -> LinkCell<'a> {
-        match std::mem::replace(&mut self.is_past_versions, true) {
-            true => LinkCell::new(bytes),
-            false => LinkCell { circuit: 0, command: command::VERSIONS, bytes },
+        if std::mem::replace(&mut self.is_past_versions, true) {
+            LinkCell::new(bytes)
+        } else {
+            LinkCell { circuit: 0, command: command::VERSIONS, bytes }
         }
     }
 }

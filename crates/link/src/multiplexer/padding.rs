@@ -45,7 +45,8 @@ impl Padding {
     /// Records a sent cell. Each idle period gets a new random timeout. If a long timeout were
     /// kept, a link whose idle periods are all shorter would never be padded again.
     pub(super) fn note_sent(&mut self, now: Instant) {
-        (self.sent_at, self.timeout) = (Some(now), None);
+        self.sent_at = Some(now);
+        self.timeout = None;
     }
 
     /// Returns when the keepalive is due. A link that has sent nothing yet counts from `now`.

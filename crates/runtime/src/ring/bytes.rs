@@ -73,9 +73,10 @@ impl ByteQueue {
 
     /// Add an empty piece for `length` bytes that are about to be appended. They may not all fit.
     fn add_piece(&mut self, length: usize) {
-        let piece = match self.unread + length <= limits::SOCKET_BYTES_KEPT {
-            true => Vec::with_capacity(length.next_power_of_two().max(PIECE_BYTES_MIN)),
-            false => pool::take(PIECE_BYTES),
+        let piece = if self.unread + length <= limits::SOCKET_BYTES_KEPT {
+            Vec::with_capacity(length.next_power_of_two().max(PIECE_BYTES_MIN))
+        } else {
+            pool::take(PIECE_BYTES)
         };
         self.pieces.push_back(piece);
     }

@@ -49,9 +49,10 @@ impl Connect {
     /// not matter for its later use.
     pub(super) fn attempt(&self, is_first_call: bool) -> OpAttempt {
         let socket = SockRef::from(&self.fd);
-        let result = match is_first_call {
-            true => socket.set_nonblocking(true).and_then(|()| socket.connect(&self.peer)),
-            false => socket.take_error().and_then(|error| error.map_or(Ok(()), Err)),
+        let result = if is_first_call {
+            socket.set_nonblocking(true).and_then(|()| socket.connect(&self.peer))
+        } else {
+            socket.take_error().and_then(|error| error.map_or(Ok(()), Err))
         };
         match result.map_err(|error| error.raw_os_error().unwrap_or(libc::EIO)) {
             Ok(()) => OpAttempt::Ended(Ok(0)),

@@ -19,9 +19,10 @@ use crate::limits;
 
 /// Returns how many received bytes may wait for a reader: fewer while memory is scarce.
 pub(super) fn unread_bytes_max() -> usize {
-    match overload::is_scarce() {
-        true => limits::SOCKET_RECEIVED_BYTES_SHORT,
-        false => limits::SOCKET_RECEIVED_BYTES_MAX,
+    if overload::is_scarce() {
+        limits::SOCKET_RECEIVED_BYTES_SHORT
+    } else {
+        limits::SOCKET_RECEIVED_BYTES_MAX
     }
 }
 

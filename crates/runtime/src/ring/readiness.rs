@@ -237,19 +237,20 @@ impl Readiness {
         match operation {
             Op::Send(_) | Op::Connect(_) => waiters.writer = Some(key),
             Op::Receive(_) | Op::Accept(_) => waiters.reader = Some(key),
-            Op::Wake(_) => (waiters.reader, waiters.is_edge_triggered) = (Some(key), true),
+            Op::Wake(_) => {
+                waiters.reader = Some(key);
+                waiters.is_edge_triggered = true;
+            }
             Op::Watch(_) => {
                 waiters.reader = Some(key);
                 waiters.writer = Some(key);
                 waiters.is_edge_triggered = true;
             }
         }
-        let (needed, armed) = (waiters.needed_events(), waiters.armed);
+        let needed = waiters.needed_events();
+        let armed = waiters.armed;
         // Keep events that are no longer needed: that costs less than removing and re-adding them.
-        match armed.contains(needed) {
-            true => Ok(()),
-            false => self.arm(fd, needed | armed),
-        }
+        if armed.contains(needed) { Ok(()) } else { self.arm(fd, needed | armed) }
     }
 
     /// Unregister an operation that no longer waits.
@@ -275,10 +276,12 @@ impl Readiness {
         // SAFETY: the operation that waits owns the descriptor, and this is called before it ends.
         let descriptor = unsafe { BorrowedFd::borrow_raw(fd) };
         let mut event = EpollEvent::new(needed, u64::try_from(fd).unwrap_or(u64::MAX));
-        let result = match (armed_before.is_empty(), needed.is_empty()) {
-            (true, _) => self.epoll.add(descriptor, event),
-            (_, true) => self.epoll.delete(descriptor),
-            _ => self.epoll.modify(descriptor, &mut event),
+        let result = if armed_before.is_empty() {
+            self.epoll.add(descriptor, event)
+        } else if needed.is_empty() {
+            self.epoll.delete(descriptor)
+        } else {
+            self.epoll.modify(descriptor, &mut event)
         };
         result.map_err(|error| {
             self.waiters_of(fd).armed = EpollFlags::empty();

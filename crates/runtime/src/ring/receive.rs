@@ -95,11 +95,14 @@ fn next_piece(state: &mut SocketState) -> Vec<u8> {
     let previous_at = state.piece_begun_at.replace(now);
     let is_quick =
         previous_at.is_some_and(|at| now < at + Duration::from_millis(limits::PIECE_QUICK_MS));
-    pool::take(match is_quick && !overload::is_scarce() {
-        true if state.takes_pieces => limits::LINK_PIECE_BYTES_MAX,
-        true => limits::SHARED_BUFFER_BYTES_MAX,
-        false => limits::RING_BUFFER_BYTES,
-    })
+    let capacity = if !is_quick || overload::is_scarce() {
+        limits::RING_BUFFER_BYTES
+    } else if state.takes_pieces {
+        limits::LINK_PIECE_BYTES_MAX
+    } else {
+        limits::SHARED_BUFFER_BYTES_MAX
+    };
+    pool::take(capacity)
 }
 
 impl Receive {
@@ -119,13 +122,14 @@ impl Receive {
         }
         state.receiving = Some(key);
         state.full_in_a_row = 0;
-        let mode = match is_uring {
-            false => ReceiveMode::Epoll,
-            true if state.is_reader_behind => ReceiveMode::IntoPiece,
-            true if state.single_receives_left == 0 && !overload::is_scarce() => {
-                ReceiveMode::Multishot
-            }
-            true => ReceiveMode::Once,
+        let mode = if !is_uring {
+            ReceiveMode::Epoll
+        } else if state.is_reader_behind {
+            ReceiveMode::IntoPiece
+        } else if state.single_receives_left == 0 && !overload::is_scarce() {
+            ReceiveMode::Multishot
+        } else {
+            ReceiveMode::Once
         };
         let piece =
             if mode == ReceiveMode::IntoPiece { next_piece(&mut state) } else { Vec::new() };
@@ -142,7 +146,8 @@ impl Receive {
             return opcode::RecvMulti::new(fd, buffers::SHORT_GROUP_ID).build();
         }
         if self.mode == ReceiveMode::IntoPiece {
-            let (start, room) = (self.piece.as_ptr().cast_mut(), self.piece.capacity() as u32);
+            let start = self.piece.as_ptr().cast_mut();
+            let room = self.piece.capacity() as u32;
             return opcode::Recv::new(fd, start, room).flags(libc::MSG_DONTWAIT).build();
         }
         // The kernel chooses the buffer; the length only bounds the number of bytes.

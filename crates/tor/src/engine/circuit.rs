@@ -169,9 +169,12 @@ impl NativeCircuit {
 
     /// Wait for the bodies of the next INTRODUCE2 messages; `None` once the circuit has closed.
     pub(crate) async fn next_introductions(&self) -> Option<Vec<Vec<u8>>> {
-        let next = |events: &mut CircuitEvents| match events.introductions.is_empty() {
-            true => events.closed.map(|_| None),
-            false => Some(Some(std::mem::take(&mut events.introductions))),
+        let next = |events: &mut CircuitEvents| {
+            if events.introductions.is_empty() {
+                events.closed.map(|_| None)
+            } else {
+                Some(Some(std::mem::take(&mut events.introductions)))
+            }
         };
         self.inbox.wait_for(next).await
     }

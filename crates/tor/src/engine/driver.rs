@@ -186,7 +186,8 @@ impl EngineDriver {
         let deadline = driver.with_lock(|state, to_wake| {
             state.exchange_cells(cx.waker(), time::cached_now());
             state.dispatch_events(to_wake);
-            (state.task, state.deadline) = (Some(cx.waker().clone()), state.next_deadline());
+            state.task = Some(cx.waker().clone());
+            state.deadline = state.next_deadline();
             state.deadline
         });
         if deadline != timer.as_ref().map(|(at, _)| *at) {

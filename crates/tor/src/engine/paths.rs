@@ -132,9 +132,10 @@ impl StackPaths {
 
     /// Returns the minimum and maximum idle time before a link is padded.
     pub(super) fn padding(&self, params: &NetParameters) -> (Duration, Duration) {
-        let (low, high) = match self.has_reduced_padding {
-            true => (params.nf_ito_low_reduced, params.nf_ito_high_reduced),
-            false => (params.nf_ito_low, params.nf_ito_high),
+        let (low, high) = if self.has_reduced_padding {
+            (params.nf_ito_low_reduced, params.nf_ito_high_reduced)
+        } else {
+            (params.nf_ito_low, params.nf_ito_high)
         };
         let time = |ms: u32| Duration::from_millis(ms.into());
         (time(low.as_millis().get_u32()), time(high.as_millis().get_u32()))

@@ -137,11 +137,13 @@ impl StemBuilds {
     /// take the stem of a running build.
     fn builds_to_start(&self, target: usize, ready: usize, waiting: usize) -> usize {
         let missing = target.saturating_sub(ready + self.in_time.saturating_sub(waiting));
-        let builds_max = match self.is_stalled {
-            true => usize::from(self.in_time == 0),
+        let builds_max = if self.is_stalled {
+            usize::from(self.in_time == 0)
+        } else if missing < (target / 4).min(limits::STEM_REFILL_THRESHOLD_MAX) {
             // Wait until several stems are missing: builds that start together share writes.
-            false if missing < (target / 4).min(limits::STEM_REFILL_THRESHOLD_MAX) => 0,
-            false => missing,
+            0
+        } else {
+            missing
         };
         missing.min(builds_max).min(self.free_capacity())
     }
@@ -376,8 +378,9 @@ impl StemPool {
     /// client whose rendezvous point it can lead to, or else into the pool, unless it is slow. An
     /// error goes only to the request that started the build.
     fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>) {
-        let (paths, mut state, now) =
-            (&self.builder.planner.paths, self.state.lock(), time::cached_now());
+        let paths = &self.builder.planner.paths;
+        let mut state = self.state.lock();
+        let now = time::cached_now();
         state.waiting.retain(|request| !request.answer.is_canceled());
         let requester = state.waiting.iter().position(|request| Some(request.number) == number);
         let stem = match built {
@@ -452,7 +455,8 @@ impl StemPool {
     /// Also drop stems beyond the target size, once they are [`limits::STEM_SURPLUS_SECONDS`] old.
     fn drop_unneeded_stems(&self) {
         let verdicts = self.builder.planner.paths.guards.health.verdicts();
-        let (mut state, now) = (self.state.lock(), time::cached_now());
+        let mut state = self.state.lock();
+        let now = time::cached_now();
         state.ready.retain(|ready| !verdicts.harm(&ready.stem.observer.relays));
         let mut surplus = state.ready.len().saturating_sub(state.demand.target_size(now));
         state.ready.retain(|ready| {

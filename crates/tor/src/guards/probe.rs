@@ -241,10 +241,8 @@ impl Probe {
                 let seconds = time::cached_now().saturating_duration_since(since).as_secs();
                 tracing::info!("a guard is reachable again, after {seconds} s");
             }
-            self.primary_link = match guard.is_primary {
-                true => Some(link),
-                false => self.use_non_primary(link, guard).await,
-            };
+            self.primary_link =
+                if guard.is_primary { Some(link) } else { self.use_non_primary(link, guard).await };
             others_tried = RelayIdSet::new();
         }
     }

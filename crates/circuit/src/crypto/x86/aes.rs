@@ -21,10 +21,14 @@ const UP_TWO_WORDS: Block = [128, 128, 128, 128, 128, 128, 128, 128, 0, 1, 2, 3,
 
 /// The round constants (Rcon), each repeated in all four words of a block.
 const ROUND_CONSTANTS: [Block; 10] = {
-    let (mut constants, mut power, mut index) = ([[0; BLOCK_BYTES]; 10], 1_u8, 0);
+    let mut constants = [[0; BLOCK_BYTES]; 10];
+    let mut power = 1_u8;
+    let mut index = 0;
     while index < constants.len() {
+        // The factor is 1 in each of the four words.
         constants[index] = (power as u128 * (u128::MAX / u32::MAX as u128)).to_le_bytes();
-        (power, index) = ((power << 1) ^ ((power >> 7) * 0x1b), index + 1);
+        power = (power << 1) ^ ((power >> 7) * 0x1b);
+        index += 1;
     }
     constants
 };

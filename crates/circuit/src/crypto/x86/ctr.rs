@@ -49,7 +49,8 @@ pub(super) fn apply<V: Vectors, const KEY: usize>(
 ) {
     let cipher = Encryptor::new(v, key);
     let [mut current, mut next] = [&mut Buffer([0; _]), &mut Buffer([0; _])];
-    let (mut counter, mut skip) = (at / BLOCK_BYTES as u64, at as usize % BLOCK_BYTES);
+    let mut counter = at / BLOCK_BYTES as u64;
+    let mut skip = at as usize % BLOCK_BYTES;
     let mut first = [v.splat(&u128::from(counter).to_be_bytes())];
     cipher.encrypt(v, &mut first);
     v.store(&mut next.0[NEW_BLOCKS_AT - V::BYTES..], first[0]);
@@ -69,7 +70,8 @@ pub(super) fn apply<V: Vectors, const KEY: usize>(
         let carried: Block = *bytes_at(&next.0, NEW_BLOCKS_AT + (blocks - 1) * BLOCK_BYTES);
         current.0[NEW_BLOCKS_AT - BLOCK_BYTES..NEW_BLOCKS_AT].copy_from_slice(&carried);
         (current, next) = (next, current);
-        (current_skip, skip) = (skip, (skip + BODY_BYTES) % BLOCK_BYTES);
+        current_skip = skip;
+        skip = (skip + BODY_BYTES) % BLOCK_BYTES;
         counter += blocks as u64;
     }
 }

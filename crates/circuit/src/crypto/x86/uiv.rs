@@ -33,7 +33,8 @@ const COUNTER_MASK: Block = (!(COUNTER_BITS as u128)).to_be_bytes();
 
 /// The offset that each block of a cell adds to the cell's first counter.
 static INCREMENTS: [Block; MESSAGE_BLOCKS] = {
-    let (mut increments, mut index) = ([[0; BLOCK_BYTES]; MESSAGE_BLOCKS], 0);
+    let mut increments = [[0; BLOCK_BYTES]; MESSAGE_BLOCKS];
+    let mut index = 0;
     while index < MESSAGE_BLOCKS {
         increments[index] = (index as u128).to_be_bytes();
         index += 1;
@@ -173,9 +174,10 @@ impl<V: Vectors> InterleavedWork for MessageHash<'_, V> {
     fn step(&mut self, index: usize) {
         const FIRST_BLOCK: [Block; 4] = [[0xff; _], [0; _], [0; _], [0; _]];
         let v = self.v;
-        let mut vector = match index == Self::LAST {
-            true => v.load_end(self.cell),
-            false => v.load(&self.cell[MESSAGE_AT + index * V::BYTES..]),
+        let mut vector = if index == Self::LAST {
+            v.load_end(self.cell)
+        } else {
+            v.load(&self.cell[MESSAGE_AT + index * V::BYTES..])
         };
         if index == 0 {
             // Replace the first block with the tweak.
