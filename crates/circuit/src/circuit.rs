@@ -52,10 +52,10 @@ pub(crate) struct Circuit {
 
 /// The handshake with a circuit's next relay.
 pub(crate) enum PendingHandshake {
-    /// It waits in the engine, to begin together with other handshakes.
+    /// The handshake waits in the engine, to begin together with other handshakes.
     Queued,
-    /// It waits for the relay's reply. If the relay grants congestion control, the reply is checked
-    /// against the second field, the consensus parameter `cc_sendme_inc`.
+    /// The handshake waits for the relay's reply. If the relay grants congestion control, the reply
+    /// is checked against the second field, the consensus parameter `cc_sendme_inc`.
     Sent(Box<Handshake>, u8),
 }
 
@@ -336,7 +336,9 @@ impl Client {
     fn fill_last_cell(&mut self, stream: u16, bytes: &[u8]) -> usize {
         let (last_stream, free_bytes) = self.last_data_cell;
         let more = if last_stream == stream { free_bytes.min(bytes.len()) } else { 0 };
-        if let (1.., Some(cell)) = (more, self.queue.last_copied()) {
+        if more > 0
+            && let Some(cell) = self.queue.last_copied()
+        {
             let length = message::length_before(DATA_AT, cell);
             cell[DATA_AT + length..][..more].copy_from_slice(&bytes[..more]);
             message::set_length_before(DATA_AT, cell, length + more);

@@ -192,8 +192,8 @@ impl Handshake {
         }
     }
 
-    /// Returns the input of the agreement with the relay's key, with which a reply begins. A reply
-    /// that is too short for a key gets one of small order.
+    /// Returns the input of the key agreement with the relay's key, which is at the start of
+    /// `reply`. If `reply` is too short, a key of small order is used, so that the handshake fails.
     fn pair_for<'a>(&'a self, reply: &'a [u8]) -> KeyPair<'a> {
         let exchange = match &self.state {
             State::Ntor(state) => &state.exchange,

@@ -28,7 +28,7 @@ const IDENTITY_V_SIGNING: u8 = 4;
 /// The type of the certificate extension that contains the identity key.
 const SIGNED_WITH_KEY: u8 = 4;
 
-/// The shared record of a busy link learns only this often that bytes have come.
+/// The shortest time between two updates of `FirstHop::heard_at`, each of which takes a lock.
 const HEARD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The circuits whose CREATE has no answer yet, each with the time at which it was sent.

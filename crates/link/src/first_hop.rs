@@ -141,7 +141,8 @@ fn is_older(at: Option<Instant>, span: Duration, now: Instant) -> bool {
     at.is_some() && !is_within(at, span, now)
 }
 
-/// The facts that outlive a link: which guard it led to, and when it closed or failed to open.
+/// The history of the links that have ended: the guards to which they led, and when they closed or
+/// failed to open.
 #[derive(Debug, Default)]
 pub(crate) struct GuardHistory {
     /// The guards of the last day, each with the last time at which it had a link.

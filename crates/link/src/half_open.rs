@@ -1,15 +1,20 @@
-//! Remembers the links to guards that have ended here while the guard may still hold them:
-//! *half-open* connections (RFC 9293, section 3.5.1), as an outage of the uplink or a power cut
-//! leaves them.
+//! Remembers the links to guards that have ended here while the guard may still hold them open. An
+//! outage of the uplink or a power cut leaves such *half-open* connections (RFC 9293, section
+//! 3.5.1).
 //!
-//! A guard that counts two connections from one address refuses that address's circuits for an hour
-//! once it has asked for too many. So the next link to that guard is opened from the same port. The
-//! guard's kernel answers the SYN with an ACK of the old connection, our kernel resets that
-//! connection, and only then can the new one open. Where the port cannot be had, or a proxy holds
-//! the guard's connection, the new link is a [`SecondLink`], and `rustbalance_tor` rations it.
+//! A guard limits the rate of circuits from an address that has two connections to it. If the
+//! address exceeds that rate, the guard refuses its circuits for an hour. So the next link to such
+//! a guard is opened from the same port, which ends the old connection:
 //!
-//! `LinkStream` and `LinkRecord` call this module. `rustbalance_node` stores the ports, for the
-//! start after a power cut. Nothing here does I/O or reads a clock.
+//! 1. The guard's kernel answers our SYN with an ACK of the old connection.
+//! 2. Our kernel resets the old connection.
+//! 3. The new connection opens.
+//!
+//! That does not work if the port is taken, or if a proxy holds the connection to the guard. The
+//! new link is then a [`SecondLink`], and `rustbalance_tor` limits the rate of its circuits.
+//!
+//! `LinkStream` and `LinkRecord` call this module. `rustbalance_components` stores the ports, for
+//! the start after a power cut. Nothing here does I/O or reads a clock.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::MutexGuard;
@@ -26,15 +31,15 @@ pub struct LinkEnds {
     pub peer: SocketAddr,
     /// Our port.
     pub port: u16,
-    /// Eight bits that depend on our address. They tell that the address has changed, and a stored
-    /// copy does not tell the address.
+    /// A hash of our address. It shows whether the address has changed, and is so short that a
+    /// stored copy does not reveal the address.
     pub source_hash: u8,
 }
 
-/// A link beside which the guard may still count an earlier one.
+/// Marks a new link to a guard that may still count an earlier, half-open link from us.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SecondLink {
-    /// When the earlier link last carried a circuit's request to the guard, as far as is known.
+    /// When the earlier link was last known to work. No circuit has begun on it since.
     pub unused_since: Instant,
     /// By this time the guard has noticed the end of the earlier link.
     pub until: Instant,
@@ -88,13 +93,14 @@ impl HalfOpenLinks {
         self.current(now).iter().filter(|link| link.can_reset).map(|link| link.ends).collect()
     }
 
-    /// Records that a connection has opened. An earlier one with the same ends is gone then.
+    /// Records that a connection has opened. That has reset any half-open connection with the same
+    /// ends.
     pub(crate) fn note_connected(&self, ends: LinkEnds, now: Instant) {
         self.current(now).retain(|link| !(link.can_reset && link.ends == ends));
     }
 
-    /// Records that a link has completed its handshake, so packets pass again. Returns whether the
-    /// guard may count an earlier link too.
+    /// Records that a link has completed its handshake, which proves that packets pass again.
+    /// Returns `Some` if the guard may still count an earlier link too.
     pub(crate) fn note_handshake(&self, ends: LinkEnds, now: Instant) -> Option<SecondLink> {
         let mut links = self.current(now);
         let earlier = links.iter_mut().find(|link| link.ends.has_addresses_of(&ends))?;
@@ -103,6 +109,7 @@ impl HalfOpenLinks {
         Some(SecondLink { unused_since: earlier.unused_since, until: earlier.forget_at })
     }
 
+    /// Forgets the links that have expired, and returns the others.
     fn current(&self, now: Instant) -> MutexGuard<'_, Vec<HalfOpenLink>> {
         let mut links = self.0.lock();
         links.retain(|link| now < link.forget_at);

@@ -37,25 +37,25 @@ pub(crate) const BATCH_TLS_BYTES_MAX: usize = 256;
 /// congestion control.
 pub(crate) const BATCHES_OUTWARD_MAX: usize = 2;
 
-/// A link's *budget* is what it sends in this time. The engines together queue about so many bytes
-/// of downloads for the link, and then wait for their turns.
+/// A link's *budget* is the number of bytes that it sends in this time. The engines together queue
+/// about that many bytes of downloads for the link, and then wait for their turns.
 pub(crate) const BUDGET_MS: u64 = 10;
 
 /// The budget of the slowest link: two batches of 16 cells.
 pub(crate) const BUDGET_BYTES_MIN: usize = 2 * 16 * CELL_BYTES;
 
-/// With so many unsent bytes the kernel counts as full, whatever the budget is. The send buffer of
-/// a slow link may have no room for more.
+/// With this many unsent bytes the kernel counts as full, whatever the budget is. The send buffer
+/// of a slow link may have no room for more.
 pub(crate) const KERNEL_FULL_BYTES_MAX: usize = 32 * 1024;
 
-/// The budget of a link that takes all that the cores send.
+/// The largest budget, for a link that is as fast as the cores.
 pub(crate) const BUDGET_BYTES_MAX: usize = 4 << 20;
 
 /// The shortest and the longest time over which the rate of a full link is measured.
 pub(crate) const RATE_SAMPLE_MS: std::ops::Range<u64> = 100..1_000;
 
-/// How long engines have to use their turns, before the next engines get theirs. A core that stands
-/// still holds up a link's other cores for no longer.
+/// How long engines have to use their turns, before the next engines get theirs. So a core that
+/// hangs delays the link's other cores by at most this time.
 pub(crate) const TURN_MS: u64 = 1;
 
 /// Reading from a link pauses while one engine, or arti, has this many received bytes that it has
@@ -81,7 +81,7 @@ pub(crate) const ENGINES_MAX: usize = 2 * INSTANCES_MAX as usize;
 /// dropped.
 pub(crate) const ID_HELD_SECONDS: u64 = 60;
 
-/// A link that has sent nothing for this long sends a PADDING, also if it is not padded otherwise.
+/// A link that has sent nothing for this long sends a PADDING, even if padding is switched off.
 /// A NAT or firewall then keeps its entry. This is C tor's `KeepalivePeriod`.
 pub(crate) const KEEPALIVE_SECONDS: u64 = 300;
 
@@ -155,8 +155,8 @@ pub const REFUSED_WINDOW_MS: u64 = 10_000;
 /// A guard's refusals of circuits are forgotten after this time without another.
 pub const REFUSED_SLOW_SECONDS: u64 = 60;
 
-/// How long a guard may hold a link whose packets do not arrive. Linux gives up after 15 minutes of
-/// retransmissions (`tcp_retries2`), and an idle link may have its first one after 5 minutes.
+/// How long a guard may keep a half-open link. Linux gives up after 15 minutes of
+/// retransmissions (`tcp_retries2`), and on an idle link these may begin only after 5 minutes.
 pub const HALF_OPEN_SECONDS_MAX: u64 = 1800;
 
 /// Once packets pass again, a guard notices a half-open link by its next retransmission. Linux
@@ -166,8 +166,9 @@ pub(crate) const HALF_OPEN_NOTICED_SECONDS: u64 = 125;
 /// How many half-open links are remembered at most; one more replaces the oldest.
 pub(crate) const HALF_OPEN_LINKS_MAX: usize = 1024;
 
-/// A silent link is closed this much later than the kernel gives up its unacknowledged bytes, so
-/// that the kernel tells lost packets from a relay that hangs.
+/// A silent link is closed this long after the kernel's timeout for unacknowledged bytes. So if
+/// packets are lost, the kernel ends the link first, and we can distinguish that from a relay that
+/// hangs.
 pub(crate) const SILENT_LINK_GRACE_MS: u64 = 5_000;
 
 const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);

@@ -40,8 +40,8 @@ pub trait CellSink {
     fn received(&mut self, party: LinkParty, cell: LinkCell<'_>);
 
     /// Called when a CREATE of `party` is not sent because its circuit ID is not free. `destroy` is
-    /// a locally made DESTROY that must be delivered to `party` as the answer. Each DESTROY of arti
-    /// gets such an answer too.
+    /// a locally made DESTROY that must be delivered to `party` as the answer. Each DESTROY that
+    /// arti sends is answered in the same way.
     fn refused(&mut self, party: LinkParty, destroy: LinkCell<'_>);
 
     /// Called with each cell that a party sends to the relay.

@@ -44,7 +44,7 @@ pub struct LinkRecord {
     pub(crate) ends: OnceLock<LinkEnds>,
     /// Set with the handshake if the relay may count an earlier link too.
     second_link: OnceLock<SecondLink>,
-    /// Set if the link's end shows whether the relay knows of that end.
+    /// How the link has ended. Set only if that shows whether the relay knows of the end.
     pub(crate) end: OnceLock<LinkEnd>,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     is_direct: bool,
@@ -237,7 +237,7 @@ impl LinkRecord {
     }
 }
 
-/// Records a link that an earlier process has left without the guard's knowledge.
+/// Records a link of an earlier process, whose end the guard may not have seen.
 pub fn add_half_open(ends: LinkEnds) {
     if let Some(group) = current_group() {
         group.registry.history.half_open.add(ends, true, time::cached_now(), time::cached_now());
@@ -247,14 +247,14 @@ pub fn add_half_open(ends: LinkEnds) {
 /// Selects the open links that [`guard_link_ends`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnansweredLinks {
-    /// Those on which the guard does not answer.
+    /// Only the links on which the guard does not answer.
     Only,
-    /// All.
+    /// All open links to guards.
     AndOthers,
 }
 
-/// Returns the ends of the half-open links, and of open links to guards. Behind a proxy there are
-/// none, because the proxy ends its connections itself.
+/// Returns the addresses of the half-open links, and of the `selected` open links to guards. Behind
+/// a proxy there are none, because the proxy ends its connections itself.
 pub fn guard_link_ends(selected: UnansweredLinks) -> Vec<LinkEnds> {
     let Some(group) = current_group() else { return Vec::new() };
     let now = time::cached_now();

@@ -82,7 +82,7 @@ pub struct SharedLink {
 /// A message from a port to the task.
 enum PortMessage {
     /// A batch to send. A port on the link's core uses this message only while the TLS state is
-    /// being handed over. The number is the bytes that it counts towards the budget.
+    /// being handed over. The number says how many bytes count towards the budget.
     Cells(Vec<u8>, usize),
     /// A port on the link's core has sent a batch directly. The port may send its next batch once
     /// the task has handled this message and returned the port's credit.

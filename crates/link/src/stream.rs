@@ -221,8 +221,8 @@ impl LinkStream {
         unsent_bytes(self.socket.options().as_fd())
     }
 
-    /// Lets the ring and the kernel each hold no more than about `bytes` unsent, where that is
-    /// below their usual bounds. Takes a system call.
+    /// Limits the unsent bytes of the ring, and those of the kernel, to about `bytes` each. The
+    /// limits never exceed their defaults. Takes a system call.
     pub(crate) fn set_unsent_bytes_max(&self, bytes: usize) {
         if let LinkSocket::Ring(socket) = &self.socket {
             socket.set_outgoing_bytes_max(bytes);

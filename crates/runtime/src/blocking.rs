@@ -3,8 +3,9 @@
 //! * [`spawn`] uses a small pool. `rustbalance_link` runs arti's rare blocking calls there, and the
 //!   passing of links to another process.
 //! * [`on_disk`] uses the one thread `disk`, which runs its jobs in order. It does the file
-//!   operations of the data cores, and those that arti would do under a lock that data cores take.
-//!   A disk that stalls holds up only this thread. Each caller bounds the jobs that it queues.
+//!   operations of the data cores. It also writes arti's state, which arti itself would write while
+//!   it holds a lock that data cores take. A disk that stalls holds up only this thread. Each
+//!   caller bounds the jobs that it queues.
 //!
 //! When a job finds no free thread, one is started, up to the pool's limit. Threads do not end.
 

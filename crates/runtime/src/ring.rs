@@ -234,9 +234,8 @@ impl Ring {
         }
     }
 
-    /// Carry out a request of a socket's handle, or of a completed operation. Despite the name, the
-    /// request may also come from this thread.
-    fn run_remote(&mut self, operation: RemoteOperation) {
+    /// Carry out a request of a socket's handle, or of a completed operation.
+    fn carry_out(&mut self, operation: RemoteOperation) {
         let runs_in_shutdown = matches!(
             operation,
             RemoteOperation::Send(_) | RemoteOperation::Close(_) | RemoteOperation::Cancel(_)
@@ -288,7 +287,7 @@ impl Ring {
         wake: &mut Vec<Waker>,
     ) -> io::Result<()> {
         while let Some(operation) = self.remote_queue.operations.pop() {
-            self.run_remote(operation);
+            self.carry_out(operation);
         }
         self.start_sends();
         let wait_max = self.end_lingering(wait_max);
@@ -411,7 +410,7 @@ impl Ring {
         // more sockets than buffers.
         let mut starved = std::mem::take(&mut self.starved);
         let mut later = std::mem::take(&mut self.later);
-        starved.drain(..).chain(later.drain(..)).for_each(|operation| self.run_remote(operation));
+        starved.drain(..).chain(later.drain(..)).for_each(|operation| self.carry_out(operation));
         self.starved = starved;
         self.later = later;
     }

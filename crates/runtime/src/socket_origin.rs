@@ -16,8 +16,8 @@ use socket2::{Domain, SockRef, Socket, Type};
 /// How a passed socket differs from one that this process would open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OriginDifference {
-    /// The socket is in another network namespace. Linux reports that since version 5.14; before,
-    /// only the source address shows it.
+    /// The socket is in another network namespace. Linux reports the namespace since version 5.14.
+    /// On an older kernel, only another source address shows the difference.
     Namespace,
     /// Another user or group has opened the socket.
     Owner,
@@ -25,8 +25,8 @@ pub enum OriginDifference {
     Route,
 }
 
-/// Compares the connected `socket` with a new socket to `peer`. `sources` are the addresses to
-/// which this process binds such sockets.
+/// Compares the connected `socket` with a new socket to `peer`. `sources` are the source addresses
+/// to which this process binds its sockets.
 ///
 /// # Errors
 /// The error of `socket(2)` or `fstat(2)`.

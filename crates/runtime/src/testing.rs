@@ -29,8 +29,8 @@ pub fn on_ring<F: Future<Output = ()>>(main: impl Fn() -> F) {
     }
 }
 
-/// Busy-wait until the system's clock has reached `at`. On a data core [`crate::time::now`] does
-/// not advance meanwhile, because it is cached while tasks run.
+/// Busy-wait until the system's clock has reached `at`. On a data core [`crate::time::cached_now`]
+/// does not advance meanwhile, because it is cached while tasks run.
 pub fn spin_until(at: Instant) {
     while clock::now() < at {
         std::hint::spin_loop();

@@ -62,8 +62,8 @@ impl Drop for Clock {
     }
 }
 
-/// A future that is ready at a deadline. On a data core it is not ready before the cached
-/// [`cached_now`] has reached the deadline. It may be polled and dropped on any core.
+/// A future that is ready at a deadline. On a data core it is not ready before [`cached_now`] has
+/// reached the deadline. It may be polled and dropped on any core.
 #[derive(Debug)]
 pub struct Sleep(TimerKind);
 

@@ -1,11 +1,11 @@
-//! Reads how many written bytes wait in a socket of the kernel (tcp(7)).
+//! Reads how many written bytes still wait in a socket of the kernel (tcp(7)). Links use the number
+//! to measure their rate, and `Watched` to see whether the peer has received everything.
 
 #![expect(unsafe_code, reason = "neither nix nor socket2 reads SIOCOUTQ or SIOCOUTQNSD")]
 
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
-/// Returns the bytes that the kernel has not sent yet (`SIOCOUTQNSD`); 0 for other sockets than
-/// TCP.
+/// Returns the bytes that the kernel has not sent yet (`SIOCOUTQNSD`); 0 unless the socket is TCP.
 pub fn unsent_bytes(socket: BorrowedFd<'_>) -> usize {
     read_count(socket, libc::SIOCOUTQNSD)
 }
@@ -15,7 +15,7 @@ pub(crate) fn undelivered_bytes(socket: BorrowedFd<'_>) -> usize {
     read_count(socket, libc::TIOCOUTQ)
 }
 
-/// Returns 0 if the request fails.
+/// Makes an ioctl that returns a count of bytes. Returns 0 if the ioctl fails.
 fn read_count(socket: BorrowedFd<'_>, request: libc::Ioctl) -> usize {
     let mut bytes: libc::c_int = 0;
     // SAFETY: both requests write one `int` to the pointer, or fail and write nothing.

@@ -12,19 +12,21 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::turns::GuardShare;
 
-/// For each circuit pool, the schedules of its background tasks. The pool owns them, so a `Weak`
-/// is dead once its pool is dropped.
-type PoolSchedules = Vec<Weak<Vec<TaskHandle>>>;
-
 /// Suspends and resumes the tasks that build circuits in advance. A *schedule* is arti's
 /// `TaskHandle`, which controls when one such task runs.
 #[derive(Debug)]
 pub(crate) struct AdvanceBuilds {
     /// The schedules of arti's circuit manager. Dropping them would end the manager's tasks.
     manager_schedules: Vec<TaskHandle>,
-    /// This process's share of the guards' rate limit (`None` if no other process uses them), and
-    /// the pools' schedules.
-    state: Mutex<(Option<GuardShare>, PoolSchedules)>,
+    state: Mutex<SuspensionState>,
+}
+
+#[derive(Debug)]
+struct SuspensionState {
+    /// This process's share of the guards' rate limit; `None` if no other process uses them.
+    share: Option<GuardShare>,
+    /// For each circuit pool, the schedules of its background tasks. The pool owns them.
+    pools: Vec<Weak<Vec<TaskHandle>>>,
 }
 
 /// Suspend schedules, or resume them.
@@ -42,14 +44,17 @@ impl AdvanceBuilds {
         if share.is_some() {
             set_suspended(&schedules, true);
         }
-        AdvanceBuilds { manager_schedules: schedules, state: Mutex::new((share, Vec::new())) }
+        AdvanceBuilds {
+            manager_schedules: schedules,
+            state: Mutex::new(SuspensionState { share, pools: Vec::new() }),
+        }
     }
 
     /// Add the schedules of a circuit pool, and suspend them if the guards are shared. The pool's
     /// tasks must not have been polled yet.
     pub(crate) fn add_pool(&self, schedules: &Arc<Vec<TaskHandle>>) {
         let mut state = self.state.lock();
-        let (share, pools) = &mut *state;
+        let SuspensionState { share, pools } = &mut *state;
         if share.is_some() {
             set_suspended(schedules, true);
         }
@@ -61,10 +66,10 @@ impl AdvanceBuilds {
     /// `None` resumes them. Returns whether the share has changed.
     pub(crate) fn set_guard_share(&self, share: Option<GuardShare>) -> bool {
         let mut state = self.state.lock();
-        let before = std::mem::replace(&mut state.0, share);
+        let before = std::mem::replace(&mut state.share, share);
         if before.is_some() != share.is_some() {
             set_suspended(&self.manager_schedules, share.is_some());
-            let pools = state.1.iter().filter_map(Weak::upgrade);
+            let pools = state.pools.iter().filter_map(Weak::upgrade);
             pools.for_each(|schedules| set_suspended(&schedules, share.is_some()));
         }
         before != share

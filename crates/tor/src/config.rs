@@ -124,10 +124,8 @@ impl ArtiSettings {
     ) -> Result<ArtiSettings, Vec<ArtiSettingsError>> {
         let mut errors = Vec::new();
         let mut table = tables.clone();
-        for key in ["storage"] {
-            if table.remove(key).is_some() {
-                errors.push(ArtiSettingsError::Ours { key: key.to_owned() });
-            }
+        if table.remove("storage").is_some() {
+            errors.push(ArtiSettingsError::Ours { key: "storage".to_owned() });
         }
         // Check the proxy's URL here, because arti's error would print it with its password.
         let proxy = value_at(tables, "channel.outbound_proxy").and_then(toml::Value::as_str);

@@ -108,8 +108,8 @@ impl Directory {
         self.manager.subscribe()
     }
 
-    /// Whether there is a timely directory with nearly all of its microdescriptors. arti is content
-    /// with fewer, but the HSDir ring is not.
+    /// Whether there is a timely directory with nearly all of its microdescriptors. arti builds
+    /// circuits with fewer, but every missing relay can shift the HSDir ring.
     pub(crate) fn is_complete(&self) -> bool {
         self.netdir(Timeliness::Timely).is_ok_and(|netdir| is_few(netdir.n_missing(), &netdir))
     }
@@ -183,7 +183,7 @@ impl Directory {
     /// in memory, so only a new manager would fetch them again.
     pub(crate) fn has_incomplete_cache(&self) -> bool {
         let has_lost = || self.has_lost_microdescs.load(Ordering::Relaxed);
-        // Read the cache again: a manager may have fetched them since.
+        // `update_cache` reads the cache again, because a manager may have fetched them since.
         self.cache().kind == CacheKind::Permanent && has_lost() && self.update_cache() && has_lost()
     }
 

@@ -65,7 +65,7 @@ pub(crate) struct GuardSupervisor {
     pub(crate) manager: GuardMgr<CoreRuntime>,
     /// The Tor directory, which has the addresses of relays. Set when the stack's tasks start.
     pub(crate) directory: OnceLock<Weak<dyn NetDirProvider>>,
-    /// The record of how the stack's guards and vanguards do.
+    /// The verdicts on how well the stack's guards and vanguards work.
     pub(crate) health: Arc<StackHealth>,
     links: Arc<ChanMgr<CoreRuntime>>,
     stack: u16,

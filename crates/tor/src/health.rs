@@ -1,20 +1,24 @@
-//! The one record of how the guards and vanguards of a Tor stack do. The rate limit, the probe,
-//! stems, introduction points and requests to HSDirs all ask it, through [`StackHealth`].
+//! Judges how well the guards and vanguards of a Tor stack work. Each stack has one
+//! [`StackHealth`]. The rate limit, the probe of guards, the builders of circuits and the
+//! introduction points all consult it.
 //!
-//! ```text
-//!   links: refusals, silence, second links --> guards --.          .--> choice of a path
-//!                                                       +- Verdicts +--> points that move
-//!   builds: failed hops, build times --------> hops ----'   Pace    '--> turns
-//!                 ^                                         trials
-//!                 '-------------------------------------------'
-//! ```
+//! | module | input | result |
+//! |---|---|---|
+//! | `guards` | refusals, silence and second links | verdicts on guards; a rate for new circuits |
+//! | `hops` | failed hops and build times | verdicts on guards and vanguards |
+//! | `build_timeout` | build times | the slow circuits to give up |
 //!
-//! A relay with a verdict gets no circuit while its layer has a better one. Only *trials* lead
-//! through it: stems that no client gets, whose outcome keeps or ends the verdict.
+//! A *verdict* says what is wrong with a relay, such as that it is slow or silent. New circuits
+//! avoid a relay with a verdict as long as a better relay is available for the same hop. Only
+//! *trials* then lead through the relay: test circuits that no client gets. The outcome of a trial
+//! keeps or ends the verdict.
 //!
-//! An attacker who slows or floods relays must not steer us. So a verdict only ranks relays that
-//! are in use anyway, and the record never names another; it judges no hop that a client has named;
-//! it calls one vanguard of a layer slow at most; and it closes no link.
+//! An attacker can slow or flood relays, and must not be able to steer our paths that way. So:
+//!
+//! * Verdicts only rank the guards and vanguards that are in use anyway. They never add a relay.
+//! * A hop that a client has chosen is never judged.
+//! * At most one vanguard of each layer counts as slow.
+//! * No verdict closes a link.
 //!
 //! Except for [`StackHealth`], nothing here does I/O or reads a clock.
 

@@ -1,7 +1,7 @@
 //! Counts the circuits on each link of a Tor stack, and makes requests for circuits wait while they
 //! are rate-limited. The stack's circuit pools and circuit engines all share one `Load`.
 //!
-//! Circuits are rate-limited while [no guard takes them at any rate](crate::health), or while
+//! Circuits are rate-limited while [every guard is in trouble](crate::health), or while
 //! another process has a link to the same guard. Each request then waits for a *turn*, the
 //! permission to start one circuit; [`crate::turns`] decides the order. Even without a rate limit,
 //! descriptor uploads and polls of HSDirs start one after another, because all services may want
@@ -107,15 +107,19 @@ impl Load {
         let now = clock::now();
         let mut turns = Turns::default();
         turns.set_share(share, now);
-        let allowance = Mutex::new(GuardAllowance::new(now));
-        let links = Mutex::default();
-        let refused_total = AtomicU64::new(0);
-        let (upload_spacing, poll_spacing) = Default::default();
-        let turns = Mutex::new(turns);
-        Load { health, links, turns, upload_spacing, poll_spacing, allowance, refused_total }
+        Load {
+            health,
+            links: Mutex::default(),
+            turns: Mutex::new(turns),
+            upload_spacing: tokio::sync::Mutex::default(),
+            poll_spacing: tokio::sync::Mutex::default(),
+            allowance: Mutex::new(GuardAllowance::new(now)),
+            refused_total: AtomicU64::new(0),
+        }
     }
 
-    /// Returns the turns, at the pace that the guards allow now.
+    /// Locks the turns, and updates their rate limit from the guards' health. If the limit has
+    /// changed, that grants the turns that are now due.
     fn turns(&self) -> MutexGuard<'_, Turns> {
         let mut turns = self.turns.lock();
         turns.set_guard_pace(self.health.pace(), clock::now());
@@ -181,12 +185,12 @@ impl Load {
         self.turns().client_turns_free()
     }
 
-    /// Takes a turn if that needs no wait, and delays no request.
+    /// Takes a turn if one is due now and no request waits for it.
     pub(crate) fn take_spare_turn(&self) -> bool {
         self.turns().take_spare_turn(clock::now())
     }
 
-    /// Reads the state of the links if that is due, and lets the requests go that it allows.
+    /// Reads the state of the links if that is due, and applies the resulting rate limit.
     pub(crate) fn poll_health(&self) {
         self.health.poll_links_if_due();
         drop(self.turns());
@@ -306,10 +310,11 @@ impl Load {
 
     /// Record a failed build, but only if the first relay has refused the circuit.
     fn note_failed(&self, error: &ArtiError) {
-        let (true, ArtiError::Protocol { unique_id, .. }) = (is_refusal(error), error) else {
-            return;
-        };
-        self.note_refused(unique_id.as_ref().and_then(|circuit| self.load_of_circuit(circuit)));
+        if let ArtiError::Protocol { unique_id, .. } = error
+            && is_refusal(error)
+        {
+            self.note_refused(unique_id.as_ref().and_then(|circuit| self.load_of_circuit(circuit)));
+        }
     }
 
     /// Record that the relay of this channel has refused a circuit of the engine.

@@ -176,8 +176,8 @@ impl TorStack {
         TorStack::launch_beside(first, managers, settings, number, share)
     }
 
-    /// As [`TorStack::beside`], but does not block on the disk. The guards of `leader`, if that is
-    /// another stack, are written first.
+    /// Like [`TorStack::beside`], but does not block on the disk. `leader` is given if another
+    /// stack chooses this stack's guards; its guards are written to disk first.
     #[doc(hidden)]
     pub async fn open_beside(
         first: &TorStack,
@@ -207,20 +207,18 @@ impl TorStack {
         // Restrict the guards before any task of the managers runs and asks for a guard.
         let reachable = settings.reachable().to_vec();
         plan.relay_share(number).apply(&reachable, &managers.guards.manager, &directory);
-        let fetcher = None;
-        let skews = Skews::default();
         let load = Arc::new(Load::new(Arc::clone(&managers.guards.health), share));
         Ok(Arc::new(TorStack {
             paths: managers.paths(settings, number, &load, &directory)?,
             managers,
-            fetcher,
+            fetcher: None,
             locked_cache_download: None,
             directory,
             plan,
             number,
             reachable,
             allows_local_addrs: first.allows_local_addrs,
-            skews,
+            skews: Skews::default(),
             load,
             advance_builds,
             queue_quota,
@@ -358,6 +356,7 @@ impl TorStack {
         // When the manager was last replaced. It needs some time to fill an incomplete cache.
         let mut replaced_at: Option<Instant> = None;
         loop {
+            // Check periodically, and at once when this process gets the lock on the state.
             let _ = runtime::timeout(NETWORK_RETRY, self.managers.state.wait_for_new_lock()).await;
             let Some(last) = netdir(Timeliness::Unchecked) else { continue };
             let has_expired = last.lifetime().valid_until() < clock::wall();

@@ -174,7 +174,8 @@ impl StateMgr for StateFiles {
         let loaded = self.files.cache.lock().values.get(key).map(D::deserialize).transpose();
         match loaded {
             Ok(loaded) => Ok(loaded),
-            // Only arti can make its error for a damaged file, and that error ends the start.
+            // The value is damaged. Let arti read the file again, because only arti can construct
+            // its own error type. That error ends the start.
             Err(_) => self.files.source_of(key).load(key),
         }
     }

@@ -1,6 +1,7 @@
 //! Decides in which order, and how fast, requests for circuits may start while circuits are
-//! rate-limited. They are rate-limited while no guard takes circuits at any rate, and while another
-//! process has links to the same guards. A *turn* is the permission to start one circuit.
+//! rate-limited. They are rate-limited while every guard refuses circuits, is silent or limits our
+//! rate, and while another process has links to the same guards. A *turn* is the permission to
+//! start one circuit.
 //!
 //! Each [`Purpose`] has a queue. In order of priority, the queues hold introduction points,
 //! descriptor uploads, clients' rendezvous, and polls ([`Purpose::Look`]). A turn goes to the head
@@ -229,7 +230,7 @@ impl Turns {
         }
     }
 
-    /// Sets the pace to which the guards keep all circuits; `None` lifts the limit.
+    /// Sets the rate limit that results from the guards' health; `None` lifts the limit.
     pub(crate) fn set_guard_pace(&mut self, pace: Option<TokenRate>, now: Instant) {
         if pace == self.guard_limit.as_ref().map(TokenBucket::pace) {
             return;

@@ -32,8 +32,9 @@ use super::uiv_keys::UivKeys;
 use super::{Block, KeyPair};
 use crate::cell::Cell;
 
-/// The fewest X25519 agreements for which the vector code runs. Its pass of eight takes as long as
-/// five single ones on Skylake. Vectors of 256 bits were no faster than single agreements there.
+/// The fewest X25519 agreements for which the vector code runs. On Skylake, one pass for eight
+/// agreements takes as long as five single agreements. Vectors of 256 bits were no faster than
+/// single agreements there.
 const AGREEMENTS_TOGETHER_MIN: usize = 6;
 
 /// The vector extensions that a back end uses.
@@ -43,7 +44,7 @@ pub(super) enum Extensions {
     Vaes(Vaes),
     /// For the Xeons of Skylake's family. A vector of 512 bits would lower their clock by a quarter
     /// for all code, so cells use AVX-512 instructions only for Keccak, on vectors of 256 bits.
-    /// Only a pass of X25519 agreements, which gains more than that, takes the whole width.
+    /// Only X25519 uses 512 bits, because it gains more than the lower clock costs.
     Avx512Vl(Avx2, Avx512F),
     Avx512(Avx512),
 }
@@ -156,8 +157,8 @@ impl Extensions {
         }
     }
 
-    /// Computes the first X25519 agreements in one pass of vectors, if that pays. Returns their
-    /// number.
+    /// Computes the first X25519 agreements in one pass of vectors, if that is faster. Returns
+    /// their number.
     pub(super) fn agree_together(self, pairs: &[KeyPair<'_>], shared: &mut [[u8; 32]]) -> usize {
         if self.avx512f().is_none() || pairs.len() < AGREEMENTS_TOGETHER_MIN {
             return 0;

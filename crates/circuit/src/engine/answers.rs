@@ -25,7 +25,7 @@ impl Engine {
             let Some((cell, later)) = rest.split_first_mut() else { break };
             self.receive_from_relay(key, cell)?;
             rest = later;
-            // A further cell is read with the hop that a reply adds.
+            // If this cell was a handshake's reply, the next cell needs the layer of the new hop.
             if !rest.is_empty() {
                 self.finish_handshakes();
             }
@@ -89,9 +89,11 @@ impl Engine {
     }
 }
 
-/// Removes the `layers` of relays from cells that have to come from further out. Returns how many
-/// cells do, up to the first that ends the circuit: a cell that is not RELAY, or that one of these
-/// relays has sent. With such a cell, also returns the cause for closing the circuit.
+/// Removes the `layers` of relays from cells that must all come from a hop beyond these relays.
+///
+/// A cell is invalid if it is not RELAY, or if one of these relays has sent it. Returns the number
+/// of cells before the first invalid one, and the cause for closing the circuit if there is an
+/// invalid cell.
 pub(super) fn remove_layers(
     layers: &mut [RelayLayer],
     cells: &mut [Cell],

@@ -1,7 +1,9 @@
 //! Computes the handshakes of several circuits together, because key agreements are faster in
-//! groups. A handshake begins when the engine next makes a batch of cells, and ends with the call
-//! that receives its reply. So no handshake waits for another: groups form only while a core has
-//! several to do.
+//! groups.
+//!
+//! A queued handshake begins when the engine next makes a batch of cells. It is finished in the
+//! same call that receives its reply. So no handshake is delayed to fill a group: groups form only
+//! when a core has several handshakes to do at the same moment.
 
 use super::{Engine, Hop};
 use crate::cell::{self, BODY_AT};
@@ -11,7 +13,7 @@ use crate::handshake::Handshake;
 use crate::message::{Message, command};
 
 impl Engine {
-    /// Has the handshake of a circuit on `link` with `hop` begin before the next batch.
+    /// Queues a circuit's handshake with `hop`. It begins before the next batch of cells is made.
     pub(super) fn queue_handshake(&mut self, key: CircuitKey, link: LinkKey, hop: &Hop) {
         let Some(link_state) = self.links.get_mut(link.0) else { return };
         link_state.queued_handshakes += 1;
@@ -19,8 +21,8 @@ impl Engine {
         self.queued_handshakes.push((key, link, hop.clone()));
     }
 
-    /// Turns each queued handshake into a CREATE2 or an EXTEND2. A relay's unusable key closes the
-    /// circuit.
+    /// Turns each queued handshake into a CREATE2 or an EXTEND2. If a relay's key is unusable, its
+    /// circuit is closed.
     pub(super) fn begin_handshakes(&mut self) {
         let mut queued = std::mem::take(&mut self.queued_handshakes);
         queued.retain(|(key, link, _)| {
@@ -60,6 +62,7 @@ impl Engine {
         });
     }
 
+    /// Queues the CREATE2 or EXTEND2 with `request`, and stores `handshake` until the reply comes.
     fn send_handshake(
         &mut self,
         key: CircuitKey,

@@ -160,11 +160,11 @@ impl Engine {
         // `slots` holds the state of each stream ID. A half-closed stream is one that we have
         // ended. For a while the client's messages for it are checked against flow control, and
         // dropped. The SENDME or XON that the client owes for unread data has no time limit.
-        let is_of_reader = matches!(message.command, command::SENDME | command::XON);
+        let is_read_signal = matches!(message.command, command::SENDME | command::XON);
         let stream = match client.slots.get_mut(&message.stream) {
             Some(Slot::Open(stream)) => Some(*stream),
             Some(Slot::HalfClosed { until, flow })
-                if now <= *until || is_of_reader && flow.awaits_reader() =>
+                if now <= *until || is_read_signal && flow.awaits_reader() =>
             {
                 match message.command {
                     command::DATA => flow.note_received()?,

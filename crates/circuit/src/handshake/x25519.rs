@@ -1,8 +1,8 @@
 //! The X25519 key agreement (RFC 7748), which all handshakes use.
 //!
 //! The crate `graviola` computes it in half the time of `curve25519-dalek`. The latter is the
-//! fallback on processors that lack the instructions that `graviola` needs. Several agreements at
-//! once are faster still in our own vector code, with AVX-512.
+//! fallback on processors that lack the instructions that `graviola` needs. With AVX-512, our own
+//! vector code is faster still if it computes several agreements at once.
 
 use curve25519_dalek::MontgomeryPoint;
 use zeroize::Zeroizing;

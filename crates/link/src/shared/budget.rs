@@ -1,18 +1,21 @@
-//! Bounds the bytes that wait for a link whose relay or path is slower than the cores.
+//! Bounds the bytes that wait for a link whose relay or path is slower than the cores. The link's
+//! task and the engines' ports share one [`SendBudget`].
 //!
 //! Cells that have left their engine keep their order. So a short answer waits for all bytes that
-//! are queued before it: in the link's messages, in the ring and in the kernel. The *budget* is
-//! what the link sends in [`limits::BUDGET_MS`], and each of these queues holds a part of it. The
-//! downloads then wait in their engines, and *urgent* cells (handshakes and short answers) pass
-//! them: an urgent batch needs no share of the budget.
+//! are queued before it: in the link's messages, in the ring and in the kernel. The *budget* is the
+//! number of bytes that the link sends in [`limits::BUDGET_MS`]. The drawing shows how much of it
+//! each queue may hold.
 //!
 //! ```text
 //!   engines --bulk, in turns--> messages --> ring --> kernel --> relay
-//!           --urgent---------->  budget      half     half
+//!           --urgent---------->  all         half     half
 //! ```
 //!
-//! The link's task measures the rate, and only while the kernel has unsent bytes. A core that is
-//! short of CPU time therefore never lowers a budget.
+//! Once the budget is used up, downloads (*bulk* cells) wait in their engines. *Urgent* cells, such
+//! as handshakes and short answers, need no share of the budget, and so pass the downloads.
+//!
+//! The link's task measures the rate only while the kernel has unsent bytes. So a core that is
+//! short of CPU time never lowers a budget.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -25,12 +28,12 @@ use crate::limits;
 
 /// The budget of one link, and the ports that wait for a share of it.
 pub(super) struct SendBudget {
-    /// Written by the link's task.
+    /// The budget. Written by the link's task.
     bytes: AtomicUsize,
     /// The bytes of bulk batches in the link's messages. Ports add, and the task subtracts.
     queued_bytes: AtomicUsize,
-    /// The numbers of the ports that wait for a *turn*: leave to send one bulk batch. Holds each
-    /// port at most once.
+    /// The numbers of the ports that wait for a *turn*: the permission to send one bulk batch.
+    /// Holds each port at most once.
     waiting: SegQueue<u32>,
 }
 
@@ -60,8 +63,8 @@ impl SendBudget {
         self.bytes.load(Relaxed) / 2
     }
 
-    /// Returns the unsent bytes from which the kernel counts as full. The kernel takes further
-    /// bytes when half of its part of the budget has left.
+    /// Returns the number of unsent bytes at which the kernel counts as full. That is half of what
+    /// the kernel may hold, because it accepts further bytes only below that mark.
     pub(super) fn kernel_full_bytes(&self) -> usize {
         (self.half_bytes() / 2).min(limits::KERNEL_FULL_BYTES_MAX)
     }
@@ -88,14 +91,17 @@ impl SendBudget {
         self.waiting.push(port);
     }
 
-    /// Returns the ports whose turn it is: the longest waiting, as many as fill the budget.
+    /// Returns the ports whose turn it is: the longest waiting, as many as the unused budget
+    /// allows.
     pub(super) fn take_turns(&self) -> impl Iterator<Item = u32> {
         let free_bytes = self.bytes.load(Relaxed).saturating_sub(self.queued_bytes.load(SeqCst));
         let turns = free_bytes.div_ceil(self.batch_cells_max() * CELL_BYTES);
         std::iter::from_fn(|| self.waiting.pop()).take(turns)
     }
 
-    /// Sets the budget from the link's last two samples.
+    /// Sets the budget from the link's last two samples. While the kernel stays full, the budget
+    /// follows the measured rate. Otherwise the link could send more, and the budget grows
+    /// fourfold.
     pub(super) fn adjust(&self, previous: Option<RateSample>, current: RateSample) {
         let span_max = Duration::from_millis(limits::RATE_SAMPLE_MS.end);
         let bytes = match previous {

@@ -30,7 +30,7 @@ pub struct LinkPort {
     state: Arc<PortState>,
     /// Whether the engine runs on the same core as the link's task, and so can send directly.
     is_local: bool,
-    /// Whether the last batch went into the link's messages. A direct send must not pass it.
+    /// Whether the last batch was queued for the link's task. A direct send must not overtake it.
     has_queued: AtomicBool,
 }
 
@@ -95,6 +95,7 @@ impl LinkPort {
         if credits.load(Ordering::SeqCst) <= 1 {
             return false;
         }
+        // A port that has asked for a turn at the budget must wait for that turn.
         if wants_turn.load(Ordering::Relaxed) {
             return has_turn.load(Ordering::SeqCst);
         }
@@ -140,6 +141,7 @@ impl LinkPort {
 
     /// Sends a batch, of which `counted_bytes` count towards the budget while it waits.
     fn send_counted(&self, batch: Vec<u8>, counted_bytes: usize) {
+        // With all credits back, the task has sent every batch that this port has queued.
         let is_in_order = !self.has_queued.load(Ordering::Relaxed)
             || self.state.credits.load(Ordering::SeqCst) == LOCAL_CREDITS;
         let message = if self.is_local

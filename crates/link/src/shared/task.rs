@@ -34,7 +34,8 @@ pub(super) struct LinkTask {
     keepalive_timer: Option<Sleep>,
     /// DESTROY cells reach arti after a delay. This timer expires when the next one is due.
     destroy_timer: Option<Sleep>,
-    /// Runs while engines have time to use the turns that they were given last.
+    /// Expires when the engines have had time to use their turns, so that the next engines get
+    /// theirs.
     turn_timer: Option<Sleep>,
     /// The timer for the next sample of the link's rate. It runs only while the socket is often
     /// full.
@@ -144,8 +145,9 @@ impl LinkTask {
         Poll::Pending
     }
 
-    /// Adjusts the link's budget, and gives the ports that wait for it their turns. A timer takes
-    /// the samples: at the moments when the socket gets room, the kernel is less full than usual.
+    /// Adjusts the link's budget, and gives the ports that wait for it their turns. A timer
+    /// triggers the samples. Samples taken whenever the socket gets room would find the kernel less
+    /// full than it usually is.
     fn poll_budget(&mut self, connection: &LinkConnection, cx: &mut Context<'_>) {
         let budget = &self.link.budget;
         poll_timer(&mut self.rate_timer, cx, || {

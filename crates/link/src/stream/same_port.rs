@@ -1,5 +1,8 @@
-//! Dials a guard from the port of a [half-open](crate::half_open) link to it, and records what the
-//! next link has to know of this one.
+//! Dials a guard from the port of a [half-open](crate::half_open) link, so that the guard drops
+//! that link. `LinkStream::open` tries this before it dials from any port.
+//!
+//! This module also records each link's addresses and the way in which it ends. They decide whether
+//! the link counts as half-open afterwards.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,7 +15,7 @@ use crate::half_open::LinkEnds;
 use crate::registry::{LinkEnd, is_proxy};
 
 /// Connects to `peer` from the port of a half-open link. Returns `None` if there is no such link
-/// from today's source address, or if the port is taken.
+/// from the current source address, or if the port is taken.
 pub(super) async fn connect(
     group: Option<&CoreGroup>,
     peer: SocketAddr,
@@ -26,13 +29,15 @@ pub(super) async fn connect(
     }
 }
 
+/// Returns a socket that is bound to the port of a half-open link to `peer`.
 fn bind(group: &CoreGroup, peer: SocketAddr, source: Option<Ipv4Addr>) -> Option<socket2::Socket> {
     let mut half_open = group.registry.history.half_open.to_reset(time::cached_now());
     half_open.retain(|ends| ends.peer == peer);
     if half_open.is_empty() {
         return None;
     }
-    // The address is the one that any link would have now, so no link bypasses a new route.
+    // Use the source address that a new link would get now, and not the old one: the route may have
+    // changed, and no link may bypass it.
     let mut local = match source {
         Some(source) => SocketAddr::from((source, 0)),
         None => routed_source(peer)?,
@@ -53,7 +58,7 @@ fn routed_source(peer: SocketAddr) -> Option<SocketAddr> {
 }
 
 impl LinkStream {
-    /// Records the ends of the connection. Call when the stream has got its TCP socket.
+    /// Records the addresses of the connection. Call when the stream has got its TCP socket.
     pub(crate) fn note_connected(&self) {
         let Some(record) = self.record.as_ref().filter(|record| !record.is_direct()) else {
             return;

@@ -71,7 +71,7 @@ pub(super) struct SocketState {
     pub(super) reader: Option<Waker>,
     /// Written and not given to the kernel yet.
     pub(super) outgoing: Option<Box<OutgoingBytes>>,
-    /// By how many bytes the bound of `outgoing` is below [`limits::SOCKET_OUTGOING_BYTES_MAX`].
+    /// The bound of `outgoing` is [`limits::SOCKET_OUTGOING_BYTES_MAX`] minus this number.
     pub(super) outgoing_reduction_bytes: u16,
     /// The operation that sends, while there is one.
     pub(super) sending: Option<OpKey>,

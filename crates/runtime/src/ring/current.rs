@@ -88,7 +88,7 @@ impl RemoteQueue {
                 && Arc::ptr_eq(&ring.remote_queue, self)
                 && let Some(operation) = operation.take()
             {
-                ring.run_remote(operation);
+                ring.carry_out(operation);
             }
         });
         let Some(operation) = operation else { return };

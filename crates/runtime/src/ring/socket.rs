@@ -224,8 +224,8 @@ impl Socket {
         self.lock_for_send().is_ok_and(|state| state.room() > 0)
     }
 
-    /// Lets no more than `bytes` wait behind the send in flight, where that is below the usual
-    /// bound.
+    /// Limits the bytes that may wait behind the send in flight. The limit never exceeds
+    /// [`crate::limits::SOCKET_OUTGOING_BYTES_MAX`].
     #[doc(hidden)]
     pub fn set_outgoing_bytes_max(&self, bytes: usize) {
         let reduction = crate::limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(bytes);

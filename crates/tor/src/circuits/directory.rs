@@ -156,7 +156,7 @@ impl CircuitPool {
     }
 
     /// Builds a circuit to `hsdir` on a path of the planner's choice. A second attempt begins if
-    /// the first fails or is late, so a relay that hangs costs a request seconds.
+    /// the first fails or is late, so a relay that hangs delays a request only by seconds.
     async fn planned_tunnel(
         &self,
         planner: &PathPlanner,

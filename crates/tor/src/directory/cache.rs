@@ -145,7 +145,8 @@ impl Cache {
 
     /// Add the documents of another cache. After a failure, arti downloads them.
     pub(super) fn copy_from(&self, other: &Cache) {
-        // arti makes the tables. The caller meets the error when it makes a manager.
+        // `store` has arti create the tables. If that fails, the caller gets the same error when it
+        // makes a manager.
         if self.store().is_ok()
             && let Err(error) = database::copy(&other.config.cache_dir, &self.config.cache_dir)
         {

@@ -4,8 +4,8 @@
 //! arti deletes a microdescriptor seven days after its date `last_listed`, and does not advance
 //! that date while the directory is complete (tor-dirmgr 0.47, `state.rs`). So [`mark_listed`] sets
 //! the date of each listed microdescriptor far into the future, and back to the present once the
-//! consensus stops listing it. Unlike a date that is renewed with each consensus, this one also
-//! outlasts a week without a network, and an unchanged row is not written.
+//! consensus stops listing it. Renewing the date with each consensus would be worse: it would write
+//! every row each hour, and a week without a network would empty the cache.
 //!
 //! Everything here blocks. Call it on the thread that runs arti's directory manager: the manager's
 //! task ends if it finds the database locked by another writer.
@@ -41,12 +41,13 @@ pub(super) enum DatabaseError {
     Consensus(#[from] io::Error),
 }
 
-/// What happens to a microdescriptor that the consensus has stopped listing.
+/// The treatment of a microdescriptor that the consensus has stopped listing.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Unlisted {
-    /// arti deletes it after seven days, so a relay that returns sooner needs no download.
+    /// arti deletes the microdescriptor after seven days, so a relay that returns sooner needs no
+    /// download.
     Expire,
-    /// It is deleted at once.
+    /// The microdescriptor is deleted at once.
     Delete,
 }
 

@@ -26,7 +26,8 @@ use crate::direct::FixedTimeout;
 /// A circuit up to the hop before its rendezvous or introduction point.
 pub(super) struct Stem {
     pub(super) circuit: NativeCircuit,
-    /// Has the stem's relays, and judges the hop to an introduction point.
+    /// Lists the stem's relays. It also reports the outcome of a further hop to an introduction
+    /// point.
     pub(super) observer: BuildObserver,
     /// The time from sending CREATE2 until the stem's last relay answered.
     pub(super) build_time: Duration,
@@ -65,7 +66,8 @@ impl StemBuilder {
         }
         created?;
         let extended = extend(&circuit, &hops[1..], &mut observer).await;
-        // Trials lead through relays that are known to fail.
+        // Trials do not count towards path bias, because they lead through relays that are known to
+        // fail.
         if extended != Err(NativeError::Stem(CloseCause::LinkLost)) && needs.trial.is_none() {
             paths.counts.path_bias.note(observer.relays[0], extended.is_ok());
         }
@@ -101,8 +103,8 @@ impl StemBuilder {
         // Reuse a link that this core has, except in single onion mode (`paths.direct` is `Some`).
         // In that mode the link may have been opened for a one-hop circuit, without padding. arti
         // starts to pad the link only after the planner's request.
-        if let (Some(link), None) =
-            (self.existing_link(&plan.relays[0]), &self.planner.paths.direct)
+        if self.planner.paths.direct.is_none()
+            && let Some(link) = self.existing_link(&plan.relays[0])
         {
             return Ok(link);
         }
@@ -174,7 +176,7 @@ async fn await_hop(
     circuit: &NativeCircuit,
     observer: &mut BuildObserver,
 ) -> Result<(), NativeError> {
-    let is_of_link = |cause: &_| matches!(cause, CloseCause::Refused | CloseCause::LinkLost);
-    let answer = observer.next_hop(circuit.wait_for_answer(), is_of_link).await;
+    let is_link_error = |cause: &_| matches!(cause, CloseCause::Refused | CloseCause::LinkLost);
+    let answer = observer.next_hop(circuit.wait_for_answer(), is_link_error).await;
     answer.ok_or(NativeError::Timeout)?.map_err(NativeError::Stem)
 }

@@ -7,10 +7,10 @@
 //! [`limits::GUARD_CACHE_MS`], or until a guard has no link. Only the first stem through each
 //! cached guard reports that guard's status to arti.
 //!
-//! Of the guards that do best, a stem for a client prefers a *local* guard: one whose link runs on
-//! the same core. The client's cells then stay on that core. Each client still gets a random guard:
-//! a new client is handed to the core of a randomly drawn guard, unless that core is busy (ADR
-//! 0028).
+//! Among the guards with the best rank, a stem for a client prefers a *local* guard: one whose link
+//! runs on the same core. The client's cells then stay on that core. Each client still gets a
+//! random guard: a new client is handed to the core of a randomly drawn guard, unless that core is
+//! busy (ADR 0028).
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
-//! Waits for the hops of one build, and reports the build's outcome to the stack's record of
-//! [health](crate::health), once.
+//! Waits for each hop of one circuit build, and reports the build's outcome to the stack's
+//! [health](crate::health), exactly once. The builders of stems and of circuits to HSDirs use it.
 //!
-//! Only the guard, the vanguards and one hop behind them are judged. A rendezvous point always lies
-//! further out, so a client cannot cause a verdict by the relay that it names.
+//! Only the guard, the vanguards and the one hop after them are judged. A rendezvous point always
+//! lies further out, so a client cannot cause a verdict by its choice of that relay.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub(super) struct BuildObserver {
     /// The identities of the stem's relays, the guard first.
     pub(super) relays: PointPath,
     is_trial: bool,
+    /// How long a relay may take to answer before the hop counts as overdue.
     late_after: Duration,
     pub(super) started_at: Instant,
     /// Whether the build was among the slowest through its guard.
@@ -38,7 +39,7 @@ pub(super) struct BuildObserver {
 }
 
 impl BuildObserver {
-    /// Call just before the CREATE2 is sent. Fails if the guard's ration allows no circuit now.
+    /// Call just before the CREATE2 is sent. Fails if the guard's rate limit allows no circuit now.
     pub(super) fn begin(
         paths: &Arc<StackPaths>,
         relays: PointPath,
@@ -59,13 +60,17 @@ impl BuildObserver {
         })
     }
 
-    /// Waits for the `answer` to the next CREATE2 or EXTEND2. `is_of_link` tells the errors that
-    /// the guard's link shows itself: a refusal, and its own end. Returns `None` without an answer
-    /// in [`ANSWER_TIME_MAX`].
+    /// Waits for the `answer` to the next CREATE2 or EXTEND2. Returns `None` if no answer comes
+    /// within [`ANSWER_TIME_MAX`].
+    ///
+    /// A hop that is judged is reported as overdue after `late_after`, and as failed after
+    /// [`HOP_TIME_MAX`]; the wait continues in both cases. An error is reported as a failure unless
+    /// `is_link_error` accepts it. A refused CREATE and a closed link are such errors: the guard is
+    /// judged for them by the state of its link.
     pub(super) async fn next_hop<T, E>(
         &mut self,
         answer: impl Future<Output = Result<T, E>>,
-        is_of_link: impl FnOnce(&E) -> bool,
+        is_link_error: impl FnOnce(&E) -> bool,
     ) -> Option<Result<T, E>> {
         let mut answer = pin!(answer);
         let health = &self.paths.guards.health;
@@ -86,7 +91,7 @@ impl BuildObserver {
                 self.is_slow = health.note_built(&self.relays, time, self.is_trial);
                 self.paths.load.note_built();
             }
-            Ok(Err(error)) if is_of_link(error) => {}
+            Ok(Err(error)) if is_link_error(error) => {}
             Ok(Err(_)) | Err(_) => health.note_failed(&self.relays, hop),
         }
         match answered {

@@ -61,6 +61,7 @@ pub(crate) struct StackPaths {
     /// Bytes that the engines of the process may hold.
     pub(super) memory_bytes_max: u64,
     has_reduced_padding: bool,
+    /// Whether relays pad their side of our links, as they do with normal padding.
     pub(super) has_padding_of_relays: bool,
     pub(super) chooser: RelayChooser,
     /// In the vanguard mode `lite`, the manager that rotates the engine's own vanguards. The field
@@ -144,8 +145,13 @@ impl StackPaths {
 
 impl RelayChooser {
     fn new(mode: VanguardMode, vanguards: StoredVanguards, subnets: SubnetConfig) -> RelayChooser {
-        let (substitutes, middles) = Default::default();
-        RelayChooser { mode, vanguards, substitutes, subnets, middles }
+        RelayChooser {
+            mode,
+            vanguards,
+            substitutes: Mutex::default(),
+            subnets,
+            middles: Mutex::default(),
+        }
     }
 
     /// Whether arti has not chosen the vanguards yet, as is the case just after the start.

@@ -1,9 +1,10 @@
 //! Chooses the relays of a *stem*, and opens the link to its guard. A stem is a circuit up to the
 //! hop before its rendezvous point, introduction point or HSDir.
 //!
-//! The choice asks the stack's record of [health](crate::health), which only ranks the guards that
-//! arti has in use and the vanguards of the sets. A guard is reported to arti as failed only if no
-//! link to it opens. Failures that clients can cause, such as late or refused circuits, are not.
+//! The relays are chosen among the guards that arti has in use and the current vanguards. The
+//! stack's [health](crate::health) ranks them. A guard is reported to arti as failed only if no
+//! link to it opens. Failures that clients can cause, such as late or refused circuits, are not
+//! reported.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ const LINK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often to check whether arti has chosen the vanguards yet.
 const VANGUARDS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a stem is wanted for.
+/// The requirements for a stem.
 #[derive(Clone, Copy)]
 pub(super) struct StemNeeds<'a> {
     pub(super) kind: StemKind,
@@ -42,7 +43,7 @@ pub(super) struct StemNeeds<'a> {
     /// Given for an introduction point, which prefers relays that its instance's other points do
     /// not use.
     pub(super) slot: Option<PathSlot<'a>>,
-    /// Given for a trial: the relay through which the stem has to lead.
+    /// Given for a *trial*, a test circuit: the relay through which the stem has to lead.
     pub(super) trial: Option<HopPosition>,
 }
 
@@ -74,7 +75,8 @@ impl<'a> StemNeeds<'a> {
     fn rank(&self, verdicts: &Verdicts, position: HopPosition) -> impl Ord + use<> {
         let verdict = match self.trial {
             Some(trial) if trial == position => None,
-            // A trial tells most beside relays that are above suspicion.
+            // The other hops of a trial avoid suspected relays, so that a failure points to the
+            // tested relay.
             Some(_) => Some(verdicts.of(position)),
             None => Some(verdicts.rank(position)),
         };
@@ -87,7 +89,7 @@ impl PathPlanner {
         PathPlanner { paths, guards: Mutex::default() }
     }
 
-    /// Waits until arti has chosen the vanguards, which it has not just after the start.
+    /// Waits until arti has chosen the vanguards, which takes a moment after the start.
     pub(super) async fn wait_for_vanguards(&self) {
         while self.paths.chooser.lacks_vanguards() {
             runtime::sleep(VANGUARDS_POLL_INTERVAL).await;
@@ -130,7 +132,8 @@ impl PathPlanner {
             return Err(NativeError::Guard);
         };
         self.shared_link(&channel, identity).await.ok_or(NativeError::Guard)?;
-        // A new link may have to be rationed from its first circuit on.
+        // Read the new link's state now, because its rate limit may apply to the first circuit
+        // already.
         health.poll_links();
         Ok(channel)
     }
@@ -183,7 +186,8 @@ impl PathPlanner {
         };
         let stem = chooser.choose_stem(&netdir, relay, needs.kind, needs.point, rank)?;
         let relays: PointPath = stem.iter().map(|relay| *relay.id()).collect();
-        // A relay that is no longer in use gets no trial, and neither does one behind a dead guard.
+        // Drop a trial if its relay is no longer in use, or if the guard before that relay takes no
+        // circuits.
         if let Some((hop, relay)) = needs.trial
             && (relays.get(hop) != Some(&relay)
                 || hop > 0 && verdicts.of((0, guard)) > RelayVerdict::Failing)

@@ -1,8 +1,11 @@
-//! Decides when an introduction point moves to another path: when a relay of its path is lastingly
-//! silent, failing or slow, or when all points of its instance are behind one of several guards.
+//! Decides when an introduction point moves to another path. `CircuitPool::wait_for_better_path`
+//! calls this module. A point moves in two cases:
 //!
-//! A point moves only if a better path exists, and only so often, because an attacker can slow a
-//! path by flooding its point. The new path has the same guards and vanguards to choose from.
+//! * A relay of its path has been silent, failing or slow for some time.
+//! * All points of its instance use the same guard, although the stack has several.
+//!
+//! A point moves only if a better path exists. Moves are also rate-limited, because an attacker can
+//! slow a path by flooding its point. The new path is chosen from the same guards and vanguards.
 
 use std::time::Duration;
 
@@ -16,8 +19,8 @@ use super::point_paths::PathSlot;
 use crate::health::RelayVerdict;
 use crate::limits;
 
-/// How often a point on a bad path looks for a better one. A guard that stops refusing circuits
-/// causes no notification.
+/// How often a point on a bad path checks for a better one. It has to poll, because it is not
+/// notified when a guard stops refusing circuits.
 const RETRY_INTERVAL: Duration = Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX);
 
 impl PathPlanner {
@@ -41,6 +44,7 @@ impl PathPlanner {
         slot.note_move(time::cached_now());
     }
 
+    /// Whether the point has a reason to move, and a newly planned path would remove that reason.
     async fn has_better_path(
         &self,
         path: &[Ed25519Identity],

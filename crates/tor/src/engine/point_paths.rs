@@ -76,10 +76,9 @@ impl PathSlot<'_> {
     }
 
     pub(super) fn note_move(self, now: Instant) {
-        let pause = Duration::from_secs(limits::POINT_MOVE_SECONDS);
-        let new = || {
-            TokenBucket::new(TokenRate { burst: limits::POINT_MOVES_BURST, interval: pause }, now)
-        };
+        let interval = Duration::from_secs(limits::POINT_MOVE_SECONDS);
+        let new =
+            || TokenBucket::new(TokenRate { burst: limits::POINT_MOVES_BURST, interval }, now);
         self.paths.moves.lock().entry(self.slot).or_insert_with(new).take(now);
     }
 

@@ -17,8 +17,8 @@
 //! builds are slow, more of them would not help.
 //!
 //! The slowest fifth of the stems through each guard is closed and replaced, and so are such
-//! circuits to introduction points. That is only done with time to spare: not while a client waits,
-//! the pool is empty, the core is busy, or circuits are rate-limited.
+//! circuits to introduction points. That is done only if another build costs little: not while a
+//! client waits, the pool is empty, the core is busy, or circuits are rate-limited.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -56,7 +56,7 @@ struct StemPool {
 struct Stems {
     /// Unused stems, the oldest first.
     ready: Vec<ReadyStem>,
-    /// Tells other cores the length of `ready`. Written after each change.
+    /// The length of `ready`, for other cores to read. Written after each change.
     ready_count: Arc<AtomicUsize>,
     /// Clients without a stem, the oldest first.
     waiting: Vec<StemRequest>,
@@ -190,12 +190,11 @@ impl CoreEngine {
         let paths = &planner.paths;
         let driver = EngineDriver::start(Arc::clone(&paths.counts), core_memory_bytes_max(paths));
         let demand = StemDemand::new(time::cached_now());
-        let (ready, ready_count, waiting, builds) = Default::default();
         let state = Mutex::new(Stems {
-            ready,
-            ready_count,
-            waiting,
-            builds,
+            ready: Vec::new(),
+            ready_count: Arc::default(),
+            waiting: Vec::new(),
+            builds: StemBuilds::default(),
             last_request_number: 0,
             demand,
         });
@@ -206,7 +205,7 @@ impl CoreEngine {
         CoreEngine(pool)
     }
 
-    /// Keeps the number of ready stems in `count` from now on.
+    /// From now on, stores the number of ready stems in `count` whenever it changes.
     pub fn report_ready_stems(&self, count: &Arc<AtomicUsize>) {
         let mut state = self.0.state.lock();
         state.ready_count = Arc::clone(count);
@@ -436,7 +435,8 @@ impl StemPool {
         }
     }
 
-    /// Starts trials, and replaces the stems that a new verdict spoils, until the pool is dropped.
+    /// Starts trials, and replaces the stems that lead through a relay with a new verdict, until
+    /// the pool is dropped.
     async fn follow_health(pool: Weak<StemPool>) {
         let changes = pool.upgrade().map(|pool| pool.builder.planner.paths.guards.health.changes());
         let Some(mut changes) = changes else { return };

@@ -1,5 +1,6 @@
-//! Builds the *trials* that the stack's record of [health](crate::health) asks for: stems through a
-//! suspected relay, which no client gets. Each data core's engine polls for them.
+//! Builds *trials*: test circuits through a suspected relay, which no client gets. The stack's
+//! [health](crate::health) decides when a relay needs one. Each data core's engine calls
+//! [`start_due`] periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use super::paths::StemKind;
 use super::planner::StemNeeds;
 use crate::limits::health as limits;
 
-/// Reads the links, and starts the trials that are due.
+/// Reads the state of the links, and starts the trials that are due.
 pub(super) fn start_due(builder: &Arc<StemBuilder>) {
     let paths = &builder.planner.paths;
     paths.load.poll_health();
     let quiet_max = quiet_max(paths);
     while let Some(position) = paths.guards.health.take_trial(quiet_max) {
-        // A trial does not wait for a turn: the next one is due soon.
+        // A trial does not wait for the rate limit on circuits, because the next trial is due soon
+        // anyway.
         if !paths.load.take_spare_turn() {
             return;
         }

@@ -1,5 +1,6 @@
-//! Builds a circuit of arti's to an HSDir, on a path of our own choice. arti's reactor carries the
-//! request; the guard and the vanguards are chosen, and judged, as those of any stem.
+//! Builds a circuit to an HSDir, for `CircuitPool::ask_hsdir`. The circuit runs on arti, which
+//! calls it a *tunnel*, but its path is our own choice. So its guard and vanguards are chosen and
+//! judged in the same way as those of the engine's circuits.
 
 use std::sync::Arc;
 
@@ -16,8 +17,9 @@ use crate::direct::pending_tunnel;
 use crate::load::CircuitLaunchError;
 
 impl PathPlanner {
-    /// Builds a circuit to `hsdir`, in one attempt, for an upload or else for a download. The
-    /// caller must first wait for a turn, and must apply a timeout.
+    /// Builds a circuit to `hsdir`, in one attempt. `is_upload` says whether it will carry an
+    /// upload or a download. The caller must first wait until the rate limit allows a circuit, and
+    /// must apply a timeout.
     pub(crate) async fn tunnel_to(
         &self,
         hsdir: &OwnedCircTarget,
@@ -27,6 +29,7 @@ impl PathPlanner {
         // As in arti, a download has a middle hop behind the vanguards, and an upload has none.
         let kind = if is_upload { StemKind::Introduction } else { StemKind::Rendezvous };
         let point = RelayIds::from_relay_ids(hsdir);
+        // `Braked` is the error for a build that was never started.
         let not_started = |error| {
             tracing::debug!("no circuit to an HSDir: {error}");
             CircuitLaunchError::Braked

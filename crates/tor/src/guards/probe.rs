@@ -15,8 +15,8 @@
 //! | `NonPrimary` | uses the guard that was found | `Primary`; or `Probing` if the link closes |
 //!
 //! Each round dials the primary guards, and then one non-primary guard. After a refusal the next
-//! round takes another one. Silence everywhere points to our own network, so the rounds then take
-//! turns among the few best ([`silent_guards_max`]).
+//! round takes another one. If every guard is silent, our own network is probably down. The rounds
+//! then only cycle through the few best non-primary guards ([`silent_guards_max`]).
 //!
 //! No failure counts against a guard until a newly opened link proves that our network is up. That
 //! link may lead to a non-primary guard. Before such a guard gets a circuit, all guards that arti
@@ -266,7 +266,7 @@ impl Probe {
                 other => break other,
             }
         };
-        // Guards that already have a link come first, and of those the ones that do well.
+        // Guards that already have a link come first, ordered by their health.
         let verdicts = self.guards.health.verdicts();
         primaries.sort_by_cached_key(|guard| {
             (!self.has_link(guard), verdicts.rank((0, guard.identity)))

@@ -1,9 +1,10 @@
-//! Tells the slowest fifth of the circuits through one guard, by their build time. C tor gives
-//! these up (path-spec, "Learning when to give up on circuit construction"), and so do we: a
-//! circuit that was slow to build is slow for every cell of its client.
+//! Finds the slowest fifth of the circuits through one guard, by their build times. C tor gives
+//! these circuits up (path-spec, "Learning when to give up on circuit construction"), and so do we:
+//! a circuit that was slow to build is slow for every cell of its client. `hops` keeps one
+//! [`BuildTimeout`] for each guard.
 //!
-//! The rule never prefers near relays more than C tor's does. It rejects at most one circuit in
-//! five, whatever an attacker does to the build times, and it ranks none of the others.
+//! This rule favours nearby relays no more than C tor's rule does. However an attacker changes the
+//! build times, at most one circuit in five is rejected, and the others are all treated alike.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,7 +20,8 @@ pub(super) struct BuildTimeout {
     timeout: Option<Duration>,
     /// Builds since `timeout` was computed.
     new_builds: usize,
-    /// Builds that no rejection has used up. A rejection takes [`limits::REJECTED_ONE_OF`].
+    /// Limits the share of rejections. Each build adds 1, and each rejection costs
+    /// [`limits::REJECTED_ONE_OF`].
     credit: usize,
 }
 
@@ -36,6 +38,7 @@ impl BuildTimeout {
         is_rejected
     }
 
+    /// Records a build time, and computes `timeout` again once enough builds are new.
     fn note(&mut self, time: Duration) {
         if self.latest.len() >= limits::TIMEOUT_BUILDS.end {
             self.latest.pop_front();
@@ -47,7 +50,8 @@ impl BuildTimeout {
         }
         self.new_builds = 0;
         let mut times = Vec::from_iter(self.latest.iter().copied());
-        // A further build is as likely to fall into each of the gaps beside the known times.
+        // The n known times divide all times into n + 1 ranges, and the next build is equally
+        // likely to fall into each. So a fifth of these ranges must lie above the timeout.
         let index = times.len() - (times.len() + 1) / limits::REJECTED_ONE_OF;
         let timeout = *times.select_nth_unstable(index).1;
         self.timeout = Some(timeout.max(Duration::from_millis(limits::TIMEOUT_MS_MIN)));

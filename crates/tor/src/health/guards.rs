@@ -1,7 +1,12 @@
-//! Judges guards by their links: refusals, silence, and links that a guard may count twice.
+//! Judges guards by the state of their links, for [`super::StackHealth`]. A guard can be in three
+//! kinds of trouble:
 //!
-//! A guard's defence against denial of service refuses every CREATE, and a relay that is only
-//! overloaded refuses a part. So refusals count only in a row, and one created circuit ends them.
+//! * It *refuses* circuits. A guard's defence against denial of service refuses every CREATE, while
+//!   a guard that is only overloaded refuses some. So only several refusals in a row count, and one
+//!   created circuit ends the verdict.
+//! * It is *silent*: it sends nothing after a CREATE, or no link to it opens.
+//! * It may count a half-open link from us beside the open one, and then limits our rate of
+//!   circuits. We keep below that rate with a token bucket, the guard's *ration*.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,12 +34,13 @@ struct GuardRecord {
     verdict: RelayVerdict,
     /// When the verdict began.
     since: Instant,
+    /// The earliest time of the next trial, a test circuit through the guard.
     next_trial_at: Instant,
-    /// The circuits that the guard may get while it may count two links, and the end of that time.
+    /// While the guard may count two links: its ration, and when the ration ends.
     ration: Option<(TokenBucket, Instant)>,
 }
 
-/// The guards that have a link, or that have lost theirs in silence or taken none.
+/// The records of the guards that have a link, and of the silent guards without one.
 #[derive(Debug, Default)]
 pub(super) struct GuardRecords(BTreeMap<Ed25519Identity, GuardRecord>);
 
@@ -47,6 +53,7 @@ impl GuardRecord {
         GuardRecord { link: None, verdict, since: now, next_trial_at: now, ration: None }
     }
 
+    /// Updates the verdict and the ration from the state of the guard's link.
     fn note_link(&mut self, GuardLink { hop, second_link }: GuardLink, now: Instant) {
         let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
         let verdict = if hop.silent_since.is_some_and(|at| has_passed(health::SILENT_MS, at, now)) {
@@ -68,6 +75,7 @@ impl GuardRecord {
         });
     }
 
+    /// Returns the pause between two circuits, which grows while the verdict holds.
     fn refusal_pause(&self, now: Instant) -> Duration {
         back_off(self.since, limits::REFUSED_PAUSE_MS_MIN, limits::REFUSED_PAUSE_MS_MAX, now)
     }
@@ -76,6 +84,7 @@ impl GuardRecord {
         has_passed(health::GUARD_LASTING_MS, self.since, now)
     }
 
+    /// Whether the ration, if there is one, allows a circuit now.
     fn has_allowance(&self, now: Instant) -> bool {
         self.ration.as_ref().is_none_or(|(rate, _)| rate.next_token_at(now) <= now)
     }
@@ -90,7 +99,7 @@ impl GuardRecord {
         })
     }
 
-    /// Returns the pace to which the guard's trouble keeps new circuits.
+    /// Returns the rate of circuits for a guard that refuses them, or that stays silent.
     fn trouble_pace(&self, now: Instant) -> Option<TokenRate> {
         let is_slowed = self.verdict == RelayVerdict::Refusing
             || self.verdict == RelayVerdict::Silent && self.is_lasting(now);
@@ -98,7 +107,8 @@ impl GuardRecord {
     }
 }
 
-/// Returns the ration of a guard whose allowance has been refilling since `unused_since`.
+/// Returns a new ration. Its burst is what the guard's own bucket has regained since
+/// `unused_since`, minus a reserve.
 fn ration(unused_since: Instant, now: Instant) -> TokenBucket {
     let regained =
         limits::GUARD_CREATES_PER_SECOND * now.saturating_duration_since(unused_since).as_secs();
@@ -111,7 +121,7 @@ fn ration(unused_since: Instant, now: Instant) -> TokenBucket {
 }
 
 impl GuardRecords {
-    /// Takes in the state of all open links.
+    /// Updates the records from the state of all open links.
     pub(super) fn note_links(&mut self, links: &[GuardLink], now: Instant) {
         let had_link = self.link_count() > 0;
         for record in self.0.values_mut() {
@@ -122,7 +132,8 @@ impl GuardRecords {
             let new = || GuardRecord::new(RelayVerdict::Good, now);
             self.0.entry(relay.into()).or_insert_with(new).note_link(*link, now);
         }
-        // If no guard had a link, the fault was probably our own network's.
+        // If no guard had a link, our own network was probably down. When the first link opens
+        // again, the silent guards are therefore forgotten.
         let is_outage_over = !had_link && self.link_count() > 0;
         self.0.retain(|_, record| {
             record.link.is_some()
@@ -147,10 +158,15 @@ impl GuardRecords {
         is_allowed
     }
 
-    /// Returns a guard that is due for a trial: it refuses circuits, has no link, or has sent
-    /// nothing for `quiet_max`. Half that time is enough if all guards are quiet, as they are when
-    /// our own network is down. When a guard falls silent, the others are due too. A silent link
-    /// needs none, because a CREATE already waits there.
+    /// Returns a guard that is due for a trial, and schedules its next trial. A guard needs trials
+    /// in any of these cases:
+    ///
+    /// * It has no link, or refuses circuits.
+    /// * It has sent nothing for `quiet_max`. Half that time is enough if all guards are quiet, as
+    ///   they are when our own network is down.
+    /// * It has created no circuit since another guard fell silent.
+    ///
+    /// The last two cases need no trial while a CREATE already waits on the link.
     pub(super) fn take_trial(
         &mut self,
         quiet_max: Duration,
@@ -161,6 +177,7 @@ impl GuardRecords {
         let last_heard = guard_links.filter_map(|hop| hop.heard_at).max();
         let are_all_quiet = last_heard.is_some_and(|at| at + quiet_max / 2 <= now);
         let fell_silent = self.last_fell_silent();
+        // The pause after a trial of this guard; `None` if the guard needs no trial.
         let pause = |record: &GuardRecord| match (record.link, record.verdict) {
             (None, _) => {
                 Some(back_off(record.since, health::TRIAL_MS_MIN, health::TRIAL_MS_MAX, now))
@@ -175,11 +192,15 @@ impl GuardRecords {
             }
         };
         self.0.iter_mut().find_map(|(guard, record)| {
-            record.next_trial_at = now + pause(record).filter(|_| record.next_trial_at <= now)?;
+            if now < record.next_trial_at {
+                return None;
+            }
+            record.next_trial_at = now + pause(record)?;
             Some(*guard)
         })
     }
 
+    /// Returns the verdicts other than `Good`. A guard whose ration is used up gets `Rationed`.
     pub(super) fn findings(&self, now: Instant) -> impl Iterator<Item = RelayFinding> {
         self.0.iter().flat_map(move |(guard, record)| {
             let finding =
@@ -193,19 +214,22 @@ impl GuardRecords {
         })
     }
 
-    /// Returns the pace for all new circuits, or `None` if a guard takes them at any rate. Unless
-    /// we `choose_guards`, any circuit may go to a rationed guard.
+    /// Returns the rate limit for all new circuits, or `None` if some guard needs no limit.
+    /// `choose_guards` says whether we choose each circuit's guard. If arti chooses it, any circuit
+    /// may go to a rationed guard, so the smallest ration applies to all.
     pub(super) fn pace(&self, choose_guards: bool, now: Instant) -> Option<TokenRate> {
         let in_use = self.0.values().filter(|record| record.is_in_use(now));
         let working = in_use.clone().filter(|record| record.trouble_pace(now).is_none());
         let rations = working.clone().filter_map(|record| Some(record.ration.as_ref()?.0.pace()));
         let Some(smallest) = rations.clone().min_by_key(|pace| pace.burst) else {
+            // No working guard has a ration. Use the fastest guard's rate; `None` sorts first.
             let slowed = in_use.map(|record| record.trouble_pace(now));
             return slowed.min_by_key(|pace| pace.map(|pace| pace.interval))?;
         };
         if !choose_guards {
             return Some(smallest);
         }
+        // A limit is needed only if every working guard has a ration. The rations then add up.
         let count = rations.clone().count();
         (count == working.count()).then(|| TokenRate {
             burst: rations.map(|pace| pace.burst).sum(),
@@ -231,7 +255,7 @@ impl GuardRecords {
         !links.any(|hop| awaits_trial || hop.created_at >= Some(since))
     }
 
-    /// Returns when the last of the guards that are silent now has got that verdict.
+    /// Returns the latest time at which a guard fell silent, among the guards that still are.
     fn last_fell_silent(&self) -> Option<Instant> {
         let silent = self.0.values().filter(|record| record.verdict == RelayVerdict::Silent);
         silent.map(|record| record.since).max()

@@ -1,10 +1,14 @@
-//! Judges guards and vanguards by the circuits that are built through them.
+//! Judges guards and vanguards by the circuits that are built through them, for
+//! [`super::StackHealth`].
 //!
-//! An extension that fails counts against both its relays, because either may be the cause. A relay
-//! is cleared when it has extended a circuit itself. A build is *slow* if it takes half as long
-//! again as the median build through its guard; that counts against its vanguards, and a build that
-//! is not slow clears them. The innocent relays are on other paths too, so only the guilty one
-//! collects a run.
+//! * If a circuit cannot be extended from one relay to the next, the failure counts against both,
+//!   because either may be the cause. A relay's count is reset when it extends a circuit.
+//! * A build is *slow* if it takes 1.5 times the *usual time*: the median of the builds through its
+//!   guard. A slow build counts against its vanguards. A build that is not slow resets their
+//!   counts.
+//!
+//! A good relay is on other paths too, which reset its counts. So only a bad relay collects several
+//! bad builds in a row, and gets a verdict.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -15,7 +19,7 @@ use super::build_timeout::BuildTimeout;
 use super::verdict::{HopPosition, RelayFinding, RelayVerdict, back_off};
 use crate::limits::health as limits;
 
-/// The run of bad builds through one relay.
+/// The counts of consecutive bad builds through one relay.
 #[derive(Debug)]
 struct HopRecord {
     failed_builds: u32,
@@ -32,7 +36,7 @@ struct HopRecord {
     next_trial_at: Instant,
 }
 
-/// The relays with a run of bad builds, and the usual time of a build.
+/// The relays whose last builds were bad, and the usual time of a build through each guard.
 #[derive(Debug)]
 pub(super) struct HopRecords {
     /// How many hops of a path are guard or vanguard.
@@ -89,7 +93,7 @@ impl GuardBuildTimes {
 }
 
 impl HopRecords {
-    /// Creates the record for paths with so many layers of vanguards.
+    /// Creates the record for paths with this number of vanguard layers.
     pub(super) fn new(vanguard_layers: usize) -> HopRecords {
         HopRecords {
             fixed_hops: 1 + vanguard_layers,
@@ -98,7 +102,7 @@ impl HopRecords {
         }
     }
 
-    /// Returns the index of the last hop that is judged: the one behind the last vanguard.
+    /// Returns the index of the last hop that is judged: the one after the last vanguard.
     pub(super) fn last_judged_hop(&self) -> usize {
         self.fixed_hops
     }
@@ -113,6 +117,7 @@ impl HopRecords {
     /// Records that a circuit on `path` has not reached `hop`.
     pub(super) fn note_failed(&mut self, path: &[Ed25519Identity], hop: usize, now: Instant) {
         let blamed = self.blamed(path, hop);
+        // The relays before the two blamed ones have extended the circuit.
         for position in self.positions(path).take(hop.saturating_sub(1)) {
             self.records.entry(position).and_modify(HopRecord::note_extended);
         }
@@ -137,8 +142,10 @@ impl HopRecords {
         let usual = self.build_times.get(&path[0]).and_then(|times| times.usual);
         let excess_min = Duration::from_millis(limits::SLOW_EXCESS_MS_MIN);
         let is_slow = usual.is_some_and(|usual| time > usual + (usual / 2).max(excess_min));
+        // A vanguard that is known to be slow explains the time, so no other relay is blamed.
         let is_explained = self.positions(path).any(|position| self.is_slow(position));
-        // Trials lead through the worst relays, and would make their time the usual one.
+        // Trials and explained builds lead through the worst relays, and would raise the usual
+        // time. So their times are not recorded.
         let is_rejected = !is_trial && !is_explained && {
             let times = self.build_times.entry(path[0]).or_insert_with(|| GuardBuildTimes {
                 latest: VecDeque::new(),
@@ -155,20 +162,21 @@ impl HopRecords {
                 continue;
             }
             let counts = !is_explained || self.is_slow(position);
-            let is_layer_whole =
-                !self.records.keys().any(|other| other.0 == hop && self.is_slow(*other));
+            // At most one vanguard of a layer counts as slow.
+            let layer_has_slow_relay =
+                self.records.keys().any(|other| other.0 == hop && self.is_slow(*other));
             let record = self.record(position, now);
             record.note_extended();
             record.slow_builds = record.slow_builds.saturating_add(counts.into());
-            if is_layer_whole && counts && record.slow_builds >= limits::SLOW_BUILDS_MAX {
+            if !layer_has_slow_relay && counts && record.slow_builds >= limits::SLOW_BUILDS_MAX {
                 record.slow_since = Some(now);
             }
         }
         is_rejected
     }
 
-    /// Forgets the relays that no build has used for long, and gives a slow vanguard its share back
-    /// when its time is over.
+    /// Forgets the relays that no build has used for long, and ends the verdict `Slow` once it has
+    /// reached its maximum age.
     pub(super) fn expire(&mut self, now: Instant) {
         let is_over = |since| since + Duration::from_secs(limits::VERDICT_SECONDS_MAX) <= now;
         self.records.retain(|_, record| !is_over(record.noted_at));
@@ -187,7 +195,7 @@ impl HopRecords {
         }
     }
 
-    /// Returns a relay that is due for a trial.
+    /// Returns a relay that is due for a trial, and schedules its next trial.
     pub(super) fn take_trial(&mut self, now: Instant) -> Option<HopPosition> {
         self.records.iter_mut().find_map(|(position, record)| {
             let (verdict, since) = record.verdict();
@@ -200,11 +208,13 @@ impl HopRecords {
         })
     }
 
+    /// Returns the verdicts other than `Good`.
     pub(super) fn findings(&self, now: Instant) -> impl Iterator<Item = RelayFinding> {
         let lasting = Duration::from_millis(limits::VANGUARD_LASTING_MS);
         self.records.iter().filter_map(move |(position, record)| {
             let (verdict, since) = record.verdict();
-            // A guard that does not extend new circuits still carries the open ones.
+            // The verdict on a guard (hop 0) never counts as lasting: a guard that extends no new
+            // circuit still carries the open ones.
             let is_lasting = position.0 > 0 && since.is_some_and(|since| since + lasting <= now);
             (verdict != RelayVerdict::Good).then_some(RelayFinding {
                 position: *position,
@@ -215,7 +225,7 @@ impl HopRecords {
     }
 
     /// Returns the time after which a build is late: twice the usual time through the slowest guard
-    /// of the latest builds.
+    /// that was used recently.
     pub(super) fn late_after(&self) -> Duration {
         let newest = self.build_times.values().map(|times| times.noted_at).max();
         let span = Duration::from_secs(limits::VERDICT_SECONDS_MAX);
@@ -232,8 +242,8 @@ impl HopRecords {
         path.iter().copied().enumerate().take(self.fixed_hops)
     }
 
-    /// Returns the relays against which trouble at `hop` counts. If one of the two is known to
-    /// fail, that explains the trouble.
+    /// Returns the relays to blame for a failure at `hop`: that hop and the one before it. If one
+    /// of them is already known to fail, only that relay is blamed.
     fn blamed(&self, path: &[Ed25519Identity], hop: usize) -> Vec<HopPosition> {
         let mut blamed: Vec<_> =
             self.positions(path).filter(|(index, _)| *index == hop || index + 1 == hop).collect();
@@ -250,6 +260,7 @@ impl HopRecords {
         self.records.get(&position).is_some_and(|record| record.slow_since.is_some())
     }
 
+    /// Returns the record of a relay that is being blamed, and creates it if necessary.
     fn record(&mut self, position: HopPosition, now: Instant) -> &mut HopRecord {
         let record = self.records.entry(position).or_insert(HopRecord {
             failed_builds: 0,

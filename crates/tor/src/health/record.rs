@@ -1,4 +1,5 @@
-//! Joins what links and builds tell of a stack's relays.
+//! Combines the two sources of verdicts on a stack's relays: the state of the links to guards, and
+//! the outcomes of circuit builds. [`super::StackHealth`] holds the result behind a lock.
 
 use std::time::{Duration, Instant};
 
@@ -8,8 +9,8 @@ use super::guards::{GuardLink, GuardRecords};
 use super::hops::HopRecords;
 use super::verdict::{HopPosition, RelayVerdict, Verdicts};
 
-/// The record of one stack. Its size is bounded by the links, guards and vanguards of the last
-/// `VERDICT_SECONDS_MAX`.
+/// The health of one stack's relays. It has entries only for the open links, and for the guards and
+/// vanguards that were used in the last `VERDICT_SECONDS_MAX`.
 #[derive(Debug)]
 pub(super) struct RelayHealth {
     pub(super) guards: GuardRecords,
@@ -21,14 +22,14 @@ impl RelayHealth {
         RelayHealth { guards: GuardRecords::default(), hops: HopRecords::new(vanguard_layers) }
     }
 
-    /// Takes in the state of all open links, and lets time pass.
+    /// Updates the guards from the state of all open links, and expires old verdicts.
     pub(super) fn note_links(&mut self, links: &[GuardLink], now: Instant) {
         self.guards.note_links(links, now);
         self.hops.expire(now);
     }
 
-    /// Records that a circuit on `path` has not reached `hop`. Behind a silent guard that says
-    /// nothing of the other relays.
+    /// Records that a circuit on `path` has not reached `hop`. The failure is ignored if the guard
+    /// is silent, because it then says nothing about the other relays.
     pub(super) fn note_failed(&mut self, path: &[Ed25519Identity], hop: usize, now: Instant) {
         if self.verdicts(now).of((0, path[0])) != RelayVerdict::Silent {
             self.hops.note_failed(path, hop, now);
@@ -39,11 +40,13 @@ impl RelayHealth {
         Verdicts(self.guards.findings(now).chain(self.hops.findings(now)).collect())
     }
 
-    /// Returns a relay that is due for a trial. A healthy guard sends something within `quiet_max`.
+    /// Returns a relay that is due for a trial. `quiet_max` is the longest time for which a healthy
+    /// guard sends nothing.
     pub(super) fn take_trial(&mut self, quiet_max: Duration, now: Instant) -> Option<HopPosition> {
         let guard = self.guards.take_trial(quiet_max, now).map(|guard| (0, guard));
         guard.or_else(|| {
-            // While a guard's link is the trouble, a build through it tells nothing else.
+            // Skip a guard that refuses circuits, is silent or is rationed: a trial could not show
+            // whether it extends circuits.
             let verdicts = self.verdicts(now);
             let mut due = std::iter::from_fn(|| self.hops.take_trial(now));
             due.find(|position| verdicts.of(*position) <= RelayVerdict::Failing)

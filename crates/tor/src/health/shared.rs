@@ -1,4 +1,5 @@
-//! Shares a stack's record among its cores, and feeds it the clock and the state of the links.
+//! [`StackHealth`]: the verdicts on one stack's relays behind a lock, so that all cores share them.
+//! This is the only part of `health` that reads the clock and the state of the links.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use super::record::RelayHealth;
 use super::verdict::{HopPosition, Verdicts};
 use crate::limits::health as limits;
 
-/// The record of one stack. Every core reads and writes it.
+/// The health of one stack's guards and vanguards. Every core reads and writes it.
 #[derive(Debug)]
 pub(crate) struct StackHealth {
     stack: u16,
@@ -85,7 +86,7 @@ impl StackHealth {
         self.state.lock().record.verdicts(time::cached_now())
     }
 
-    /// Returns the pace to which the guards keep all new circuits, if any.
+    /// Returns the rate limit for all new circuits, if the state of the guards calls for one.
     pub(crate) fn pace(&self) -> Option<TokenRate> {
         self.state.lock().record.guards.pace(self.chooses_guards, time::cached_now())
     }
@@ -124,7 +125,8 @@ impl StackHealth {
         self.state.lock().record.note_failed(path, hop, time::cached_now());
     }
 
-    /// Returns whether the circuit is among the slowest through its guard, and should be given up.
+    /// Records a completed build. Returns whether the circuit is among the slowest through its
+    /// guard, and should be given up.
     pub(crate) fn note_built(
         &self,
         path: &[Ed25519Identity],
@@ -134,7 +136,8 @@ impl StackHealth {
         self.state.lock().record.hops.note_built(path, time, is_trial, time::cached_now())
     }
 
-    /// Returns a relay that is due for a trial. A healthy guard sends something within `quiet_max`.
+    /// Returns a relay that is due for a trial. `quiet_max` is the longest time for which a healthy
+    /// guard sends nothing.
     pub(crate) fn take_trial(&self, quiet_max: Duration) -> Option<HopPosition> {
         self.state.lock().record.take_trial(quiet_max, time::cached_now())
     }

@@ -1,4 +1,6 @@
-//! What the record says of a relay.
+//! The verdicts on guards and vanguards: what is wrong with a relay, if anything. `health` makes
+//! them. The planner of paths ranks relays by them, and introduction points leave a path that they
+//! show to be bad.
 
 use std::time::{Duration, Instant};
 
@@ -7,12 +9,12 @@ use tor_llcrypto::pk::ed25519::Ed25519Identity;
 /// A relay at one hop of a path: 0 is the guard, 1 and 2 are the layers of vanguards.
 pub(crate) type HopPosition = (usize, Ed25519Identity);
 
-/// How a relay does, the best first.
+/// How well a relay works. The best verdict comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RelayVerdict {
     Good,
     /// The last circuits through the relay have failed or were slow. It keeps its share of the
-    /// circuits until trials have told more.
+    /// circuits until test circuits (*trials*) have confirmed or cleared the suspicion.
     Suspected,
     /// Several circuits in a row through this vanguard were slow.
     Slow,
@@ -22,7 +24,8 @@ pub(crate) enum RelayVerdict {
     Refusing,
     /// The guard sends nothing on its link, or no link to it opens.
     Silent,
-    /// The guard may count two links from us, and one more circuit now could mark our address.
+    /// The guard may count two links from us, and one more circuit now could make it refuse our
+    /// address.
     Rationed,
 }
 
@@ -35,7 +38,7 @@ pub(super) struct RelayFinding {
     pub(super) is_lasting: bool,
 }
 
-/// The verdicts at one moment. The list is empty while all relays do well.
+/// The verdicts at one moment. The list is empty while all relays work well.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verdicts(pub(super) Vec<RelayFinding>);
 
@@ -47,6 +50,7 @@ impl RelayVerdict {
 }
 
 impl Verdicts {
+    /// Returns the worst verdict on a relay.
     pub(crate) fn of(&self, position: HopPosition) -> RelayVerdict {
         let findings = self.0.iter().filter(|finding| finding.position == position);
         findings.map(|finding| finding.verdict).max().unwrap_or(RelayVerdict::Good)
@@ -68,6 +72,7 @@ impl Verdicts {
         self.on(path).any(|finding| finding.is_lasting)
     }
 
+    /// Whether a relay of `path` is `Suspected`.
     pub(crate) fn suspect(&self, path: &[Ed25519Identity]) -> bool {
         self.on(path).any(|finding| finding.verdict == RelayVerdict::Suspected)
     }
@@ -78,6 +83,7 @@ impl Verdicts {
         self
     }
 
+    /// Returns the findings about the relays of `path`.
     fn on<'a>(&'a self, path: &'a [Ed25519Identity]) -> impl Iterator<Item = &'a RelayFinding> {
         self.0
             .iter()
@@ -86,7 +92,7 @@ impl Verdicts {
 }
 
 /// Returns the pause before the next circuit through a relay whose verdict began at `since`. The
-/// pause is the verdict's age, so it doubles from `ms_min` to `ms_max`.
+/// pause equals the verdict's age, within `ms_min` and `ms_max`. So it doubles with each circuit.
 pub(super) fn back_off(since: Instant, ms_min: u64, ms_max: u64, now: Instant) -> Duration {
     let age = now.saturating_duration_since(since);
     age.clamp(Duration::from_millis(ms_min), Duration::from_millis(ms_max))

@@ -1,16 +1,18 @@
-//! The limits by which [`crate::health`] judges guards and vanguards. A *trial* is a stem that no
-//! client gets, built to learn how one relay does.
+//! The limits by which [`crate::health`] judges guards and vanguards. A *trial* is a test circuit
+//! that no client gets, built to learn how well one relay works. A relay that is *passed over* gets
+//! no other circuit while a better relay is available. The *usual time* is the median build time
+//! through a guard.
 
 use std::ops::Range;
 
-/// How often the links are read, and trials begin.
+/// How often the state of the links is read, and the due trials are started.
 pub(crate) const POLL_MS: u64 = 1_000;
 
 /// A guard that sends nothing for this long after a CREATE gets no further circuit.
 pub(crate) const SILENT_MS: u64 = 2_000;
 
 /// A guard gets a trial when it has sent nothing for this many of the longest padding timeouts. One
-/// is too few: a relay also restarts its timer at each PADDING of ours.
+/// timeout is too short, because each PADDING that we send restarts the timer of the relay.
 pub(crate) const QUIET_PADDING_TIMEOUTS: u32 = 3;
 
 /// On a link without padding, a guard gets a trial after this time without a cell. C tor sends one
@@ -33,20 +35,20 @@ pub(crate) const SLOW_BUILDS_SUSPECTED: u32 = 2;
 /// After this many slow builds in a row a vanguard is passed over.
 pub(crate) const SLOW_BUILDS_MAX: u32 = 4;
 
-/// A build that takes less than this longer than the usual one is not slow.
+/// A build is slow only if it exceeds the usual time by more than this.
 pub(crate) const SLOW_EXCESS_MS_MIN: u64 = 250;
 
-/// The fewest and the most builds of which the median is the usual time.
+/// The usual time is the median of the latest builds. This is the range of their number.
 pub(crate) const BUILD_TIMES: Range<usize> = 5..31;
 
-/// The slowest of this many circuits is given up, as by C tor's `cbtquantile` of 80.
+/// One in this many circuits, the slowest, is given up. That equals C tor's `cbtquantile` of 80.
 pub(crate) const REJECTED_ONE_OF: usize = 5;
 
 /// The most circuits that are given up in a row.
 pub(crate) const REJECTED_BURST: usize = 10;
 
-/// The fewest and the most builds through a guard that tell which circuits are the slowest. The
-/// first number is also how often that is computed.
+/// The latest builds through a guard decide which circuits count as the slowest. This is the range
+/// of their number. The threshold is computed again after each `start` builds.
 pub(crate) const TIMEOUT_BUILDS: Range<usize> = 19..129;
 
 /// A circuit that is built within this time is never given up (C tor's `cbtmintimeout`).
@@ -55,7 +57,7 @@ pub(crate) const TIMEOUT_MS_MIN: u64 = 10;
 /// The most circuits to an introduction point that are given up before one is kept.
 pub(crate) const POINT_REJECTIONS_MAX: usize = 2;
 
-/// The most guards whose build times are kept; those of the longest unused one are dropped.
+/// The most guards whose build times are kept. The guard that was unused longest is dropped first.
 pub(crate) const GUARDS_TIMED_MAX: usize = 8;
 
 /// The shortest time between two trials of a relay. It doubles while the verdict holds.
@@ -64,15 +66,16 @@ pub(crate) const TRIAL_MS_MIN: u64 = 2_000;
 /// The longest time between two trials of a relay.
 pub(crate) const TRIAL_MS_MAX: u64 = 30_000;
 
-/// The longest that a vanguard is passed over as slow before it has its share again. Any other
-/// verdict ends after this time without a build that confirms it.
+/// The longest time for which a vanguard is passed over as slow. Any other verdict ends if no build
+/// has confirmed it for this long.
 pub(crate) const VERDICT_SECONDS_MAX: u64 = 600;
 
 /// A guard's silence or refusals count as lasting after this time. Introduction points then leave
 /// a silent guard.
 pub(crate) const GUARD_LASTING_MS: u64 = 3_000;
 
-/// Introduction points leave a vanguard whose verdict has held for this long: through three trials.
+/// Introduction points leave a vanguard whose verdict has held for this long, which is the time of
+/// three trials.
 pub(crate) const VANGUARD_LASTING_MS: u64 = 10_000;
 
 /// How often a point may move to another path without a pause.

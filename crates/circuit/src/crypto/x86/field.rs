@@ -68,10 +68,11 @@ impl Elements {
         }
     }
 
-    /// Writes the carried element of a slot as the least little-endian number of its class.
+    /// Writes the carried element of a slot as a little-endian number, fully reduced.
     pub(super) fn encode(&self, slot: usize, bytes: &mut [u8; 32]) {
-        // The element is below twice the prime. It is no less than the prime if adding 19 to it
-        // reaches 2^255. Then the 19 is added in earnest, and that bit is left out.
+        // The element is below twice the prime, so at most one subtraction is needed. It is needed
+        // if the element plus 19 reaches 2^255. Adding 19 and dropping bit 255 then subtracts the
+        // prime.
         let overflow =
             (0..LIMBS).fold(19, |carry, limb| (self.0[limb][slot] + carry) >> width(limb));
         let mut carry = 19 * overflow;

@@ -97,7 +97,8 @@ fn invert(
     z: &Elements,
     [eleven, run, shifted, ones_10, ones_50, spare]: &mut [Elements; 6],
 ) {
-    // The names tell exponents. `run` has one that consists of ones, and ever more of them.
+    // `eleven` becomes `z^11`. In the loop `run` is `z^(2^ones - 1)`, whose exponent is a run of
+    // binary ones. Each pass appends `more` ones to that run.
     field::square(run, z);
     square_repeatedly(shifted, run, 2, spare);
     field::multiply(out, shifted, z);

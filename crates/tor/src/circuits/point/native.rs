@@ -36,21 +36,8 @@ impl NativePoint {
         slot: PathSlot<'_>,
     ) -> Result<NativePoint, CircuitError> {
         let built = engine.introduction_circuit_to(netdir, relay, slot).await;
-        built.map(|(circuit, path)| NativePoint { circuit: circuit.into(), path }).map_err(
-            |error| {
-                tracing::debug!("no circuit to an introduction point: {error}");
-                match error {
-                    // The circuit has failed in its stem, the hops before the point's relay. The
-                    // caller must not blame the point's relay. So report `Braked` (throttled), the
-                    // error for a build that was never started.
-                    NativeError::Guard
-                    | NativeError::Stem(_)
-                    | NO_GUARD
-                    | NativeError::Build(BuildError::Closed) => CircuitLaunchError::Braked.into(),
-                    _ => CircuitError::Closed("its last hop"),
-                }
-            },
-        )
+        let (circuit, path) = built.map_err(circuit_error)?;
+        Ok(NativePoint { circuit: circuit.into(), path })
     }
 
     /// Send ESTABLISH_INTRO, and wait for INTRO_ESTABLISHED. `encode` builds the message's body
@@ -77,6 +64,21 @@ impl NativePoint {
             }
         });
         Ok(())
+    }
+}
+
+/// Converts the error of a build to the error that the point's owner gets.
+fn circuit_error(error: NativeError) -> CircuitError {
+    tracing::debug!("no circuit to an introduction point: {error}");
+    match error {
+        // The circuit has failed in its stem, the hops before the point's relay. The caller must
+        // not blame the point's relay. So report `Braked` (throttled), the error for a build that
+        // was never started.
+        NativeError::Guard
+        | NativeError::Stem(_)
+        | NO_GUARD
+        | NativeError::Build(BuildError::Closed) => CircuitLaunchError::Braked.into(),
+        _ => CircuitError::Closed("its last hop"),
     }
 }
 
