@@ -183,11 +183,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Become a member again, after [`Self::stop_membership`].
-    pub fn resume(&self) {
-        self.start_membership(true);
-    }
-
     /// Become a member of the cluster as soon as possible. `follows_process` says whether another
     /// process on this machine has been the node until now.
     pub fn start_membership(&self, follows_process: bool) {

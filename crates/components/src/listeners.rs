@@ -218,10 +218,10 @@ impl Listeners {
         (changed, errors)
     }
 
-    /// Take over the addresses from another process. If a listener cannot be opened, the current
-    /// listener with the same configuration stays. The other listeners are not affected. Returns
-    /// the errors.
-    pub fn take_over(&self, configs: &[ListenConfig]) -> Vec<ListenerError> {
+    /// Bind all listeners again, even at addresses where another process listens. If a listener
+    /// cannot be opened, the current listener with the same configuration stays. The other
+    /// listeners are not affected. Returns the errors.
+    pub fn rebind(&self, configs: &[ListenConfig]) -> Vec<ListenerError> {
         let mut planned = Vec::new();
         let mut errors = Vec::new();
         let existing = self.all();

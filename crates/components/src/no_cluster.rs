@@ -54,13 +54,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Does nothing: there is no membership to resume.
-    pub fn resume(&self) {}
-
     /// Does nothing: there is no membership to begin.
-    pub fn start_membership(&self, _: bool) {
-        self.resume();
-    }
+    pub fn start_membership(&self, _: bool) {}
 
     /// Does nothing: there is no membership to stop.
     pub fn stop_membership(&self) {}

@@ -185,11 +185,9 @@ impl Launch {
             // file. Log that choice if it still applies; otherwise remove the file.
             choice::log_or_remove(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
         }
-        // The names of the services that the old process serves.
-        let predecessors = predecessor.as_ref().map(upgrade::served_by);
-        let sealed_keys =
-            SealedKeysContext { unlocker: &unlocker, served: Vec::new(), predecessors };
-        let services = service_options(&config, keys, &sealed_keys, &mut notify)
+        let old_services = predecessor.as_ref().map(upgrade::served_by);
+        let sealed_keys = SealedKeysContext { unlocker: &unlocker, served: Vec::new() };
+        let services = service_options(&config, keys, &sealed_keys, old_services, &mut notify)
             .map_err(|problems| Error::new(ErrorKind::Key, problems))?;
         let options = Options {
             admin_socket: Some(config.admin_socket()),
@@ -356,15 +354,19 @@ pub(crate) fn cluster_keyed_services(config: &Config) -> Vec<FromCluster> {
 /// each configured service, `None` if it has no key yet. `sealed_keys` decides whether a service
 /// can run although its encrypted key file could not be opened. Omits services that still wait for
 /// keys from another node.
+///
+/// In an upgrade, `old_services` has the names of the old process's services. This process must be
+/// able to publish those.
 pub(crate) fn service_options(
     config: &Config,
     loaded_keys: Vec<Option<Found>>,
     sealed_keys: &SealedKeysContext<'_>,
+    old_services: Option<&[String]>,
     notify: &mut impl FnMut(Notice),
 ) -> Result<Vec<ServiceOptions>, Vec<String>> {
     let mut options_of = |(service, found): (&Service, Option<Found>)| {
         let keys = match found {
-            None if sealed_keys.old_process_serves(config, service) => {
+            None if old_services.is_some_and(|old| may_have_served(old, config, service)) => {
                 return Err(vec![format!(
                     "service {:?} has no keys, and the running process may serve it: restore the \
                      key file, or rename the file if the service was renamed; for a new service, \
@@ -381,6 +383,14 @@ pub(crate) fn service_options(
             }
             Some(found) => {
                 log_protection(&service.settings.name, found.guard());
+                if old_services.is_some() && matches!(found, Found::Sealed(_)) {
+                    return Err(vec![format!(
+                        "service {:?}: its keys are sealed, and a process that takes over has to \
+                         open them: unlock the running process (`rustbalance vault unlock`), or \
+                         give --passphrase-fd",
+                        service.settings.name
+                    )]);
+                }
                 sealed_keys.keys(config, service, found).map_err(|error| vec![error])?
             }
             None => {
@@ -405,6 +415,14 @@ pub(crate) fn service_options(
     };
     let services = config.services.iter().zip(loaded_keys);
     services.filter_map(|pair| options_of(pair).transpose()).collect()
+}
+
+/// Whether `service` may be one of the `old` process's services. A service with `key = "cluster"`
+/// may have been renamed, so it counts if any of the old names is no longer configured.
+fn may_have_served(old: &[String], config: &Config, service: &Service) -> bool {
+    let is_gone =
+        |name: &String| config.services.iter().all(|service| service.settings.name != *name);
+    old.contains(&service.settings.name) || service.has_clusters_key && old.iter().any(is_gone)
 }
 
 /// Log how a key file is protected; at debug level if only its file permissions protect it.

@@ -195,9 +195,8 @@ impl Running {
             return Err(Error::from_cause(ErrorKind::Busy, VaultError::LockedMeanwhile).transient());
         }
         let unlocker = self.components.vault.unlocker();
-        let sealed_keys =
-            SealedKeysContext { unlocker, served: registry.configured(), predecessors: None };
-        let wanted = service_options(config, keys, &sealed_keys, &mut notify)
+        let sealed_keys = SealedKeysContext { unlocker, served: registry.configured() };
+        let wanted = service_options(config, keys, &sealed_keys, None, &mut notify)
             .map_err(|problems| Error::new(ErrorKind::Key, problems))?;
         let from_cluster = cluster_keyed_services(config);
         let added = &self.components.added;
@@ -505,7 +504,7 @@ mod tests {
         let address = taken.local_addr().expect("it is bound");
         let ours = listen(BackendAddress::Unix(directory.path().join("listener.sock")), 10);
         let wanted = [listen(BackendAddress::Tcp(address), 10), ours.clone()];
-        let failed = listeners.take_over(&wanted);
+        let failed = listeners.rebind(&wanted);
         assert_eq!(failed.len(), 1);
         assert!(failed[0].to_string().contains(&address.to_string()), "{}", failed[0]);
         let serving = listeners.all();

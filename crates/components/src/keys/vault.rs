@@ -186,23 +186,9 @@ pub struct SealedKeysContext<'a> {
     pub unlocker: &'a Unlocker,
     /// The running services.
     pub served: Vec<Arc<ServiceShared>>,
-    /// In an upgrade, the names of the old process's services. The new process must be able to
-    /// publish those services. `None` if this is not an upgrade.
-    pub predecessors: Option<&'a [String]>,
 }
 
 impl SealedKeysContext<'_> {
-    /// Whether the old process of an upgrade serves this service. A service with `key = "cluster"`
-    /// may have been renamed. So it also counts as served if the old process has any service whose
-    /// name is no longer configured.
-    pub fn old_process_serves(&self, config: &Config, service: &Service) -> bool {
-        let is_gone =
-            |name: &String| config.services.iter().all(|service| service.settings.name != *name);
-        let served = self.predecessors.unwrap_or_default();
-        served.contains(&service.settings.name)
-            || service.has_clusters_key && served.iter().any(is_gone)
-    }
-
     /// Returns the keys with which to run a service: the open keys in `found`, or locked keys if
     /// its file stayed sealed.
     ///
@@ -221,13 +207,6 @@ impl SealedKeysContext<'_> {
                 save_address(&config.state_dir, name, sealed.path(), keys.onion_address());
             }
             return Ok(keys);
-        }
-        if self.predecessors.is_some() {
-            return Err(format!(
-                "service {name:?}: its keys are sealed, and a process that takes over has to open \
-                 them: unlock the running process (`rustbalance vault unlock`), or give \
-                 --passphrase-fd"
-            ));
         }
         if let Some(running) = self.served.iter().find(|shared| shared.name() == name) {
             let keys = Arc::clone(&running.keys.borrow());
@@ -309,10 +288,10 @@ impl Vault {
         self.lock_count.lock()
     }
 
-    /// Drop the keys from sealed files, and borrowed credentials, once the new process of an
-    /// upgrade has taken over. This process will not publish again, and the new process may run a
-    /// release whose lock and wipe commands do not reach this process.
-    pub fn drop_handed_over(&self) {
+    /// Drop the keys from sealed files, and borrowed credentials, for good. Call it once another
+    /// process publishes in place of this one. That process may run a release whose lock and wipe
+    /// commands do not reach this process.
+    pub fn drop_keys_for_good(&self) {
         let _guard = self.lock_count();
         for shared in self.registry.all() {
             let keys = Arc::clone(&shared.keys.borrow());

@@ -126,7 +126,7 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
     assert!(local().keys.has_borrowed_credentials(clock::wall()));
     assert!(local().needs_keys && !local().takes_credentials, "it asks for the master key alone");
     assert!(!directory.path().join("shop.periods").exists());
-    keys.vault.drop_handed_over();
+    keys.vault.drop_keys_for_good();
     assert_eq!(local().keys.until(), None, "the old process of an upgrade keeps none");
     take(&keys, &credentials(&own, 30)).expect("they are right");
     assert!(local().keys.until().is_some());

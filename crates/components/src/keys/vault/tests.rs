@@ -131,6 +131,6 @@ fn an_old_process_drops_its_sealed_keys() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (registry, vault) = process(directory.path());
     let keys = Arc::downgrade(&shut(&registry).keys.borrow());
-    vault.drop_handed_over();
+    vault.drop_keys_for_good();
     assert!(keys.upgrade().is_none() && shut(&registry).keys.borrow().leaves_live());
 }

@@ -227,7 +227,7 @@ impl HandOverHandler {
             }
         }
         // The new process may run a release whose lock and wipe commands do not reach this process.
-        self.components.vault.drop_handed_over();
+        self.components.vault.drop_keys_for_good();
     }
 
     fn stop_dialling(&self) {
@@ -250,11 +250,12 @@ impl HandOverHandler {
         for shared in serving(registry) {
             shared.service.publish_right.give_back(Reason::HandedOver);
         }
-        cluster.resume();
+        // The new process may have been the node in between.
+        cluster.start_membership(true);
         // Keep the limit on new circuits for a while: the new process's links may still be open.
         runtime::spawn(ration::lift_limit_later(Arc::clone(stacks), self.lifecycle.clone()));
         self.resumed.send_replace(());
-        for error in listeners.take_over(&listeners.configs()) {
+        for error in listeners.rebind(&listeners.configs()) {
             tracing::error!("{error}; free the address, and SIGHUP tries again");
         }
         tracing::warn!("the new process did not take over: this process continues");

@@ -167,7 +167,7 @@ impl TakeOver {
                 }
                 StartAction::UseStateDir => {
                     clients::read_all(registry);
-                    for error in listeners.take_over(&self.listens) {
+                    for error in listeners.rebind(&self.listens) {
                         // Not fatal: clients still come over Tor and through the other listeners.
                         tracing::error!("{error}; free the address, and SIGHUP tries again");
                     }
