@@ -1,14 +1,13 @@
 //! Builds the status document, which `rustbalance status` shows, from the status of each component.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. A
-//! *local* instance runs in this process. An *external* instance is a managed C tor daemon, a
-//! remote onion service, or another node of the cluster. The *publisher* builds and uploads a
-//! service's descriptors. In names, *named* means selected for the descriptors.
+//! The submodules have the parts about instances, about recent activity, and about whether a new
+//! client gets through. The *publisher* builds and uploads a service's descriptors.
 
 mod activity;
+mod instance_counts;
+mod instances;
 mod serving;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::{
     ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, DiskStatus, FullStatus,
-    InstanceRole, InstanceState, InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus,
-    ServiceStatus, ServingStatus, VaultStatus, VerificationStatus,
+    LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, ServingStatus, VaultStatus,
+    VerificationStatus,
 };
 use rustbalance_components::bootstrap::Bootstrap;
 use rustbalance_components::cores::Cores;
@@ -25,26 +24,22 @@ use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::stacks::Stacks;
 use rustbalance_link::LinkRecord;
 use rustbalance_link::group::SpawnKind;
-use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{
-    DescriptorStatus as PublishedDescriptor, Engine, ExternalState, HeldState, KeysState,
-    KeysStatus, PublisherStatus, ServiceState,
+    DescriptorStatus as PublishedDescriptor, HeldState, KeysState, KeysStatus, PublisherStatus,
+    ServiceState,
 };
-use rustbalance_onion::{ExternalInstance, Service};
-use rustbalance_proxy::status::ListenStatus;
-use rustbalance_runtime::{CoreHandle, CoreId, LookUpCounts, net};
+use rustbalance_runtime::{CoreHandle, LookUpCounts, net};
 use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::native;
 use rustbalance_tor::status::{LinkStatus, NetworkStatus};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::lost_lines;
-use rustbalance_types::role::Role;
-use rustbalance_types::stage::Stage;
 use rustbalance_vault::service::days_left;
 use rustbalance_vault::{KeysKind, ServiceKeys};
 
+use self::instance_counts::InstanceCounts;
 use crate::wiring::Components;
 
 /// Returns the status of the process and of all its services.
@@ -134,7 +129,8 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
             (no_relay.or_else(|| serving::stack_trouble(stacks)), None)
         }
     };
-    let (mut circuits_closed_total, mut begins_refused_total) = Default::default();
+    let mut circuits_closed_total = Default::default();
+    let mut begins_refused_total = Default::default();
     for stack in running_stacks.clone() {
         native::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
     }
@@ -232,10 +228,10 @@ fn service_state(
     let cause = answer.cause.clone().filter(|cause| reason.as_ref() != Some(cause));
     let reasons = [advice.or(reason), cause, missing_nodes.cloned(), mismatch];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
-    match reasons.is_empty() {
-        true => (state, None),
-        false => (ServiceState::Degraded, Some(reasons.join("; "))),
+    if reasons.is_empty() {
+        return (state, None);
     }
+    (ServiceState::Degraded, Some(reasons.join("; ")))
 }
 
 /// Returns the status of one service, with its instances, descriptors and backends.
@@ -246,12 +242,9 @@ fn service_status(
     missing_nodes: Option<&String>,
 ) -> ServiceStatus {
     let publisher = shared.publisher.borrow().clone();
-    let draining = components.command.borrow().is_draining();
     let (state, reason) = service_state(components, shared, answer, missing_nodes);
     let reasons = reason.into_iter().chain(shared.warning.map(str::to_owned));
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));
-    let locals = shared.service.local_instances();
-    let externals = shared.service.external_instances();
     // The latest check, which has asked all HSDirs which descriptor they hold.
     let check = publisher.verification.as_ref();
     let hsdirs_with = |state| check.map_or(0, |check| check.count(state));
@@ -266,27 +259,14 @@ fn service_status(
         unreachable: hsdirs_with(HeldState::Unreachable),
         foreign_total: publisher.foreign_total,
         alarm: publisher.alarm.is_some(),
-        // A "look" is like a check, but asks only some of the HSDirs.
+        // These two fields are about partial checks, which ask only some of the HSDirs.
         looks_total: publisher.looks_total,
         looked_at: publisher.looked_at.clone(),
     };
-    let (published, wanted) = instance_counts(&publisher, &shared.service);
+    let InstanceCounts { published, wanted } = InstanceCounts::of(&shared.service, &publisher);
     // Also count the instances of nodes that are selected, but do not answer.
     let wanted = wanted + components.cluster.silent_instances(shared);
     let keys = Arc::clone(&shared.keys.borrow());
-    let local_statuses = locals.iter().map(|local| InstanceStatus {
-        // The instance's usual rate of introductions, against which floods are detected.
-        baseline_per_second: components.hydra.baseline(shared, local),
-        ..local_status(&components.cores, &shared.service, local, draining)
-    });
-    // Other nodes report their own instances.
-    let external_statuses = externals
-        .iter()
-        .filter(|instance| instance.config.engine != Engine::Node)
-        .map(|other| external_status(other, draining, daemon_listener(components, shared, other)));
-    let mut instances: Vec<InstanceStatus> = local_statuses.chain(external_statuses).collect();
-    // Instances that were added at run time have higher numbers than the external ones.
-    instances.sort_by_key(|instance| instance.id);
     ServiceStatus {
         name: shared.service.settings.name.clone(),
         onion: shared.onion.clone(),
@@ -296,7 +276,7 @@ fn service_status(
             "Aggregating {published}/{wanted} Instances. Master Onion: {}",
             shared.onion
         ),
-        instances,
+        instances: instances::of_service(components, shared),
         descriptors: publisher.descriptors.iter().map(descriptor).collect(),
         backends: shared.plane.status(),
         circuits: shared.plane.circuits(),
@@ -342,226 +322,12 @@ fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String
     }
 }
 
-/// Returns two counts of instances: `(published, wanted)`. A published instance has introduction
-/// points in every published descriptor. A wanted instance is meant to have such points. A draining
-/// instance is in both counts until clients get descriptors without it. Instances that are kept in
-/// reserve (standby) or have been replaced are in neither count.
-fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, usize) {
-    let locals = service.local_instances();
-    // Whether this machine's own instances are selected for the descriptors. A node of a cluster is
-    // left out if it lacks a protection that the cluster requires.
-    let is_selected_here = service.is_selected_here() && !service.cluster_terms().is_left_out;
-    let externals = service.external_instances();
-    let is_selected = |external: &Arc<ExternalInstance>| service.is_external_selected(external);
-    let selected_externals = || externals.iter().filter(|external| is_selected(external));
-    let is_published =
-        |local: &&Arc<LocalInstance>| local.role() == Role::Named && is_selected_here;
-    let at_stage = |stage: Stage| {
-        locals.iter().filter(is_published).filter(move |local| local.entry.stage() == stage)
-    };
-    let is_leaving = |instance: usize| {
-        let leaves = |local: &Arc<LocalInstance>| {
-            local.entry.stage() != Stage::Serves || !is_published(&local)
-        };
-        locals.iter().any(|local| local.number() == instance && leaves(local))
-            || service.external_instances().iter().any(|external| {
-                external.number == instance && (external.leaves() || !is_selected(external))
-            })
-    };
-    // An external instance counts once, but another node counts as all of its instances.
-    let weight = |external: &Arc<ExternalInstance>| match external.config.engine {
-        Engine::Node => usize::from(external.config.weight),
-        _ => 1,
-    };
-    let weight_of = |instance: usize| {
-        selected_externals().find(|external| external.number == instance).map_or(1, weight)
-    };
-    let instances_in = |descriptor: &PublishedDescriptor| {
-        let instances: BTreeSet<usize> = descriptor.named().collect();
-        let staying = instances.into_iter().filter(|instance| !is_leaving(*instance));
-        staying.map(weight_of).sum::<usize>()
-    };
-    let draining = at_stage(Stage::Drains).count();
-    let published = match publisher.by_another {
-        // Another node publishes. It uses the points that this node reports, so count the instances
-        // that have points, and that the publisher does not leave out.
-        true => {
-            let local_count =
-                at_stage(Stage::Serves).filter(|local| !local.points().is_empty()).count();
-            let with_points = selected_externals().filter(|external| !external.points().is_empty());
-            let mut offers = vec![(local_count, service.local_percent())];
-            offers.extend(with_points.map(|external| match external.config.engine {
-                Engine::Ctor => (1, external.percent().min(service.local_percent())),
-                _ => (weight(external), external.percent()),
-            }));
-            Some(listed_instances(&offers))
-        }
-        false => publisher.descriptors.iter().map(instances_in).min(),
-    };
-    let published = published.map_or(0, |published| published + draining);
-    let external_count =
-        selected_externals().filter(|external| !external.leaves()).map(weight).sum::<usize>();
-    (published, at_stage(Stage::Serves).count() + draining + external_count)
-}
-
-/// Returns how many instances a publisher lists. Each offer is a number of instances with points,
-/// and their share in percent. Instances without a share are listed only if no instance has one.
-fn listed_instances(offers: &[(usize, u8)]) -> usize {
-    let with_share = offers.iter().filter(|(_, percent)| *percent > 0);
-    match with_share.map(|(instances, _)| instances).sum::<usize>() {
-        0 => offers.iter().map(|(instances, _)| instances).sum(),
-        listed => listed,
-    }
-}
-
-/// Returns the status of a local instance. `draining` says whether the whole process drains.
-fn local_status(
-    cores: &Cores,
-    service: &Service,
-    local: &LocalInstance,
-    draining: bool,
-) -> InstanceStatus {
-    let entry = &local.entry;
-    let counters = &local.counters;
-    let points = local.points().len() as u64;
-    let state = match (draining || local.is_draining(), local.is_alive(), points) {
-        (true, _, _) => InstanceState::Draining,
-        (false, true, 1..) => InstanceState::Serving,
-        // This instance is not meant to keep introduction points, so it needs none to serve.
-        (false, true, 0) if !local.is_point_holder() => InstanceState::Serving,
-        (false, false, _) if counters.introductions_total() > 0 => InstanceState::Failed,
-        (false, _, _) => InstanceState::Starting,
-    };
-    let circuits_started =
-        cores.group.spawn_counts().into_iter().find(|count| {
-            count.kind == SpawnKind::Circuit && count.core == CoreId::data(entry.core)
-        });
-    InstanceStatus {
-        id: entry.number,
-        engine: Engine::Arti,
-        core: Some(entry.core),
-        state,
-        intro_points: points,
-        role: local.is_point_holder().then(|| match local.role() {
-            // This machine is no longer selected, but its points still answer for a while.
-            Role::Named if service.is_in_grace(clock::now()) => InstanceRole::Grace,
-            Role::Named => InstanceRole::Named,
-            Role::Standby => InstanceRole::Standby,
-            Role::Replaced | Role::Closed => InstanceRole::Out,
-        }),
-        baseline_per_second: None,
-        name: None,
-        address: None,
-        // Set if the instance has left its places in the descriptors to the other instances.
-        reason: local.given_up().map(str::to_owned),
-        received_at: None,
-        changed_at: None,
-        introductions_total: Some(counters.introductions_total()),
-        unnamed_introductions_total: Some(counters.introductions_unnamed_total()),
-        rendezvous_open: Some(counters.rendezvous_open()),
-        rendezvous_total: Some(counters.rendezvous_total()),
-        streams_open: Some(counters.streams_open()),
-        streams_total: Some(counters.streams_total()),
-        bytes_in_total: Some(counters.bytes_in_total()),
-        bytes_out_total: Some(counters.bytes_out_total()),
-        handed_off_total: Some(counters.handed_off_total()),
-        handed_to_nodes_total: Some(counters.handed_to_nodes_total()),
-        introductions_invalid_total: Some(counters.introductions_invalid_total()),
-        replays_refused_total: Some(counters.replays_refused_total()),
-        queue_full_total: Some(counters.queue_full_total()),
-        rendezvous_failed_total: Some(counters.rendezvous_failed_total()),
-        // "Braked": never begun, because circuit creation was throttled.
-        rendezvous_braked_total: Some(counters.rendezvous_braked_total()),
-        rendezvous_given_up_total: Some(counters.rendezvous_given_up_total()),
-        rendezvous_building: Some(counters.rendezvous_building()),
-        introductions_no_directory_total: Some(counters.introductions_no_directory_total()),
-        introductions_panicked_total: Some(counters.introductions_panicked_total()),
-        streams_refused_total: Some(counters.streams_refused_total()),
-        circuits_started_total: Some(circuits_started.map_or(0, |count| count.total)),
-        io: cores.io_of(entry.core).map(|io| io.to_string()),
-        introductions_waiting: Some(counters.introductions_waiting()),
-        rendezvous_waiting: Some(local.rendezvous_waiting() as u64),
-        rendezvous_times: Some(counters.rendezvous_times.read()),
-    }
-}
-
 fn dns_look_up_status() -> LookUpsStatus {
     let LookUpCounts { hanging, silent_total, refused_total } = net::look_ups();
     LookUpsStatus { hanging, silent_total, refused_total }
 }
 
-/// If `external` is a managed C tor daemon, returns the status of the listener to which the daemon
-/// forwards its clients' streams.
-fn daemon_listener(
-    components: &Components,
-    service: &ServiceShared,
-    external: &ExternalInstance,
-) -> Option<ListenStatus> {
-    let address = components.daemons.listener_of(service, external)?;
-    let listeners = components.listeners.all();
-    listeners
-        .iter()
-        .find(|listener| listener.config().address == address)
-        .map(|listener| listener.status())
-}
-
-/// Returns the status of an external instance. Its counters are unknown here, except for the
-/// streams of a managed daemon, which arrive at its listener.
-fn external_status(
-    external: &ExternalInstance,
-    draining: bool,
-    listen: Option<ListenStatus>,
-) -> InstanceStatus {
-    let report = external.last_report();
-    let from_listener = |field: fn(&ListenStatus) -> u64| listen.as_ref().map(field);
-    let state = match report.state {
-        _ if draining || external.leaves() => InstanceState::Draining,
-        ExternalState::Starting => InstanceState::Starting,
-        ExternalState::Serving => InstanceState::Serving,
-        ExternalState::Draining => InstanceState::Draining,
-        ExternalState::Failed => InstanceState::Failed,
-    };
-    InstanceStatus {
-        id: u16::try_from(external.number).unwrap_or(u16::MAX),
-        engine: external.config.engine,
-        core: None,
-        state,
-        intro_points: report.points.len() as u64,
-        role: None,
-        baseline_per_second: None,
-        name: Some(external.config.label.clone()),
-        address: external.config.address.clone(),
-        reason: report.reason,
-        received_at: report.received_at.map(rfc3339),
-        changed_at: report.changed_at.map(rfc3339),
-        introductions_total: None,
-        unnamed_introductions_total: None,
-        rendezvous_open: None,
-        rendezvous_total: None,
-        streams_open: from_listener(|listen| listen.streams_open),
-        streams_total: from_listener(|listen| listen.streams_total),
-        bytes_in_total: from_listener(|listen| listen.bytes_in_total),
-        bytes_out_total: from_listener(|listen| listen.bytes_out_total),
-        handed_off_total: from_listener(|listen| listen.handed_off_total),
-        handed_to_nodes_total: None,
-        introductions_invalid_total: None,
-        replays_refused_total: None,
-        queue_full_total: None,
-        rendezvous_failed_total: None,
-        rendezvous_braked_total: None,
-        rendezvous_given_up_total: None,
-        rendezvous_building: None,
-        introductions_no_directory_total: None,
-        introductions_panicked_total: None,
-        streams_refused_total: from_listener(|listen| listen.streams_refused_total),
-        circuits_started_total: None,
-        io: None,
-        introductions_waiting: None,
-        rendezvous_waiting: None,
-        rendezvous_times: None,
-    }
-}
-
+/// Returns the status of a published descriptor.
 pub(crate) fn descriptor(published: &PublishedDescriptor) -> DescriptorStatus {
     DescriptorStatus {
         period: published.period,

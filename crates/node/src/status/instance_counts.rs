@@ -1,0 +1,102 @@
+//! Counts a service's instances for the status's summary, "Aggregating 3/4 Instances".
+//!
+//! A draining instance is in both counts until clients get descriptors without it. A standby
+//! instance or a replaced instance is in neither count.
+
+use std::collections::BTreeSet;
+
+use rustbalance_onion::status::{DescriptorStatus, Engine, PublisherStatus};
+use rustbalance_onion::{ExternalInstance, Service};
+use rustbalance_types::role::Role;
+use rustbalance_types::stage::Stage;
+
+pub(super) struct InstanceCounts {
+    /// The instances that have introduction points in every published descriptor.
+    pub(super) published: usize,
+    /// The instances that are meant to have such points.
+    pub(super) wanted: usize,
+}
+
+impl InstanceCounts {
+    pub(super) fn of(service: &Service, publisher: &PublisherStatus) -> InstanceCounts {
+        let published = if publisher.by_another {
+            Some(listed_by_other_node(service))
+        } else {
+            publisher.descriptors.iter().map(|descriptor| listed_in(service, descriptor)).min()
+        };
+        let locals = service.local_instances();
+        let selected = || locals.iter().filter(|local| is_selected(service, local.role()));
+        let serving = selected().filter(|local| local.entry.stage() == Stage::Serves).count();
+        let draining = selected().filter(|local| local.entry.stage() == Stage::Drains).count();
+        let mut wanted = serving + draining;
+        for external in service.external_instances().iter() {
+            if service.is_external_selected(external) && !external.leaves() {
+                wanted += weight(external);
+            }
+        }
+        InstanceCounts { published: published.map_or(0, |listed| listed + draining), wanted }
+    }
+}
+
+/// Whether a local instance with this role is selected for the descriptors. A node of a cluster is
+/// left out if it lacks a protection that the cluster requires.
+fn is_selected(service: &Service, role: Role) -> bool {
+    role == Role::Named && service.is_selected_here() && !service.cluster_terms().is_left_out
+}
+
+/// An external instance counts once, but another node counts as all of its instances.
+fn weight(external: &ExternalInstance) -> usize {
+    match external.config.engine {
+        Engine::Node => usize::from(external.config.weight),
+        _ => 1,
+    }
+}
+
+/// Counts the instances that one of this process's descriptors lists, without those that the next
+/// descriptor will leave out.
+fn listed_in(service: &Service, descriptor: &DescriptorStatus) -> usize {
+    let locals = service.local_instances();
+    let externals = service.external_instances();
+    let count = |number: usize| {
+        if let Some(local) = locals.iter().find(|local| local.number() == number) {
+            let stays = local.entry.stage() == Stage::Serves && is_selected(service, local.role());
+            return usize::from(stays);
+        }
+        match externals.iter().find(|external| external.number == number) {
+            Some(external) if external.leaves() || !service.is_external_selected(external) => 0,
+            Some(external) => weight(external),
+            None => 1,
+        }
+    };
+    let numbers: BTreeSet<usize> = descriptor.named().collect();
+    numbers.into_iter().map(count).sum()
+}
+
+/// Counts the instances that another node's descriptors list. That node uses the points that the
+/// nodes report, and gives each instance a share of the descriptor.
+fn listed_by_other_node(service: &Service) -> usize {
+    let mut with_points = 0;
+    let mut with_share = 0;
+    let mut add = |instances: usize, share_percent: u8| {
+        with_points += instances;
+        if share_percent > 0 {
+            with_share += instances;
+        }
+    };
+    for local in service.local_instances().iter() {
+        let serves = local.entry.stage() == Stage::Serves && !local.points().is_empty();
+        if serves && is_selected(service, local.role()) {
+            add(1, service.local_percent());
+        }
+    }
+    for external in service.external_instances().iter() {
+        if service.is_external_selected(external) && !external.points().is_empty() {
+            match external.config.engine {
+                Engine::Ctor => add(1, external.percent().min(service.local_percent())),
+                _ => add(weight(external), external.percent()),
+            }
+        }
+    }
+    // Instances without a share are listed only if no instance has one.
+    if with_share > 0 { with_share } else { with_points }
+}
