@@ -71,7 +71,8 @@ pub(crate) struct ServiceDefinition {
     base: PathBuf,
     /// Whether the service was added in single onion mode. It keeps that mode.
     is_single_onion: bool,
-    /// The mask of the service's files. A service that release ac3aea46 has added has none.
+    /// The secret that hides published values in the service's files. A service that was added
+    /// under release ac3aea46 has none.
     #[serde(default)]
     mask: FileMask,
     /// Whether the service ends with a controller's connection.
@@ -188,7 +189,9 @@ impl AddedServices {
             let onion = checked.keys.onion_address().to_string();
             let refusal =
                 single_onion::refusal(&common.state_dir, &checked.resolved.settings, &onion);
-            refusal.map_or(Ok(()), |text| Err(ServiceError::Invalid(vec![text])))?;
+            if let Some(text) = refusal {
+                return Err(ServiceError::Invalid(vec![text]));
+            }
         }
         let created = files::create(&directory, &clients);
         let created =
@@ -323,10 +326,10 @@ impl AddedServices {
         if services.iter().any(|shared| shared.onion == onion) {
             return Err(ServiceError::AddressTaken);
         }
-        match services.iter().any(|shared| shared.name() == name) {
-            true => Err(ServiceError::NameTaken(name.clone())),
-            false => Ok(()),
+        if services.iter().any(|shared| shared.name() == name) {
+            return Err(ServiceError::NameTaken(name.clone()));
         }
+        Ok(())
     }
 
     /// Check that fewer than `count_max` added services run, and that at most `count_max` removed
@@ -334,11 +337,13 @@ impl AddedServices {
     fn check_count(&self, count_max: usize) -> Result<(), ServiceError> {
         let running = self.entries.lock().len();
         let added_count = self.registry.all().iter().filter(|shared| shared.is_added).count();
-        match () {
-            () if running >= count_max => Err(ServiceError::Full(count_max)),
-            () if added_count.saturating_sub(running) > count_max => Err(ServiceError::Draining),
-            () => Ok(()),
+        if running >= count_max {
+            return Err(ServiceError::Full(count_max));
         }
+        if added_count.saturating_sub(running) > count_max {
+            return Err(ServiceError::Draining);
+        }
+        Ok(())
     }
 
     /// Start a checked service, by entering it into the registry and into `entries`.

@@ -268,12 +268,13 @@ impl StatusSource for AdminHandler {
     }
 
     fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
-        // Apply the revocations that the new process of an upgrade has sent. During a reload, the
-        // service runs in two generations, with the old and with the new settings; use the newest.
-        // Returns whether this process has the service.
         let update: ClientsUpdate = serde_json::from_value(update).ok()?;
-        let generation = self.components.registry.generations(onion).pop();
-        Some(generation.map(|generation| generation.service.follow_clients(&update)).is_some())
+        // During a reload the service runs in two generations; use the newest.
+        let Some(newest) = self.components.registry.generations(onion).pop() else {
+            return Some(false);
+        };
+        newest.service.follow_clients(&update);
+        Some(true)
     }
 
     fn events(&self, after: u64) -> Vec<EventStatus> {
@@ -389,20 +390,17 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     let checked = publisher.wait_for(|status| {
         status.verification.as_ref().is_some_and(|found| found.answers >= request_number)
     });
-    let is_done = match is_published {
-        true => tokio::time::timeout(wait_max, checked).await.is_ok_and(|done| done.is_ok()),
-        false => false,
-    };
+    let is_done = is_published
+        && tokio::time::timeout(wait_max, checked).await.is_ok_and(|done| done.is_ok());
     let status = shared.publisher.borrow().clone();
-    let reason = match (is_published, is_done) {
-        (false, _) if status.by_another => {
-            Some("another node publishes; run this command on that node".to_owned())
-        }
-        (false, _) => Some("nothing is published yet".to_owned()),
-        (true, false) => {
-            Some(status.reason.unwrap_or_else(|| "the HSDirs take too long".to_owned()))
-        }
-        (true, true) => status.alarm.clone(),
+    let reason = if is_done {
+        status.alarm.clone()
+    } else if is_published {
+        Some(status.reason.unwrap_or_else(|| "the HSDirs take too long".to_owned()))
+    } else if status.by_another {
+        Some("another node publishes; run this command on that node".to_owned())
+    } else {
+        Some("nothing is published yet".to_owned())
     };
     let externals = shared.service.external_instances();
     let nodes = externals.iter().filter(|external| external.config.engine == Engine::Node);
@@ -416,29 +414,25 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     }
 }
 
-/// Check that the admin socket's path is free.
-fn check_socket_path(config: &Config) -> Result<(), AdminError> {
-    let socket = config.admin_socket();
-    rustbalance_admin::check(&socket, socket.parent() == Some(&*config.state_dir))
+fn is_socket_in_state_dir(config: &Config) -> bool {
+    config.admin_socket().parent() == Some(&*config.state_dir)
 }
 
 /// Check that the admin socket's path is free; the error is a sentence for the operator.
 pub(crate) fn check_socket(config: &Config) -> Result<(), String> {
-    check_socket_path(config).map_err(|error| error.to_string())
+    rustbalance_admin::check(&config.admin_socket(), is_socket_in_state_dir(config))
+        .map_err(|error| error.to_string())
 }
 
-/// Returns why the admin socket cannot be bound, if there is a reason. The flag is true if the
-/// reason is that another process already runs the service.
-pub(crate) fn socket_problem(config: &Config) -> Option<(String, bool)> {
+/// Returns a sentence for the operator if another process listens at the admin socket.
+pub(crate) fn running_process_problem(config: &Config) -> Option<String> {
     let socket = config.admin_socket();
-    let in_state_dir = socket.parent() == Some(&*config.state_dir);
-    match check_socket_path(config) {
-        Err(error @ AdminError::InUse { .. }) => Some((error.to_string(), true)),
-        Err(error) => Some((error.to_string(), false)),
+    let in_state_dir = is_socket_in_state_dir(config);
+    match rustbalance_admin::check(&socket, in_state_dir) {
+        Err(error @ AdminError::InUse { .. }) => Some(error.to_string()),
         Ok(()) if in_state_dir && socket_file::is_listened_on(&socket) => {
-            let error = StateDirError::InUse { path: config.state_dir.clone() };
-            Some((error.to_string(), true))
+            Some(StateDirError::InUse { path: config.state_dir.clone() }.to_string())
         }
-        Ok(()) => None,
+        _ => None,
     }
 }

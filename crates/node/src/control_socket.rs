@@ -93,15 +93,13 @@ impl ControlListener {
         // belong to the program that listens there.
         let is_shared = keys.group.is_some()
             || matches!(address, ControlAddress::Tcp(address) if !address.ip().is_loopback());
-        let cookie = keys.cookie_file.as_deref().map(|file| {
-            let cookie = ensure_cookie(file, keys.group, is_upgrade);
-            let cookie = cookie.map_err(|error| cookie_error(file, error));
-            cookie.map(|cookie| ControlCookie { is_shared, ..cookie })
-        });
-        Ok((
-            listener,
-            ControlSecrets { cookie: cookie.transpose()?, password: keys.password.clone() },
-        ))
+        let mut secrets = ControlSecrets { cookie: None, password: keys.password.clone() };
+        if let Some(file) = &keys.cookie_file {
+            let cookie = ensure_cookie(file, keys.group, is_upgrade)
+                .map_err(|error| cookie_error(file, error))?;
+            secrets.cookie = Some(ControlCookie { is_shared, ..cookie });
+        }
+        Ok((listener, secrets))
     }
 
     pub(crate) async fn accept(&self) -> io::Result<Box<dyn ControllerStream>> {
@@ -123,7 +121,8 @@ pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), Control
     let keys = &config.extension.control;
     let Some(address) = &keys.listen else { return Ok(()) };
     if let Some(group) = keys.group.filter(|group| *group != getegid().as_raw()) {
-        // A socket without a name has a group too, which changes under the same conditions.
+        // Try `chown` on an unbound socket. That needs the same rights as on a file, and writes
+        // nothing.
         let tried = UnixDatagram::unbound().and_then(|socket| fchown(socket, None, Some(group)));
         tried.map_err(|error| ControlPortError::Group(group, error))?;
     }
@@ -222,9 +221,11 @@ fn ensure_cookie(file: &Path, group: Option<u32>, is_upgrade: bool) -> io::Resul
     Ok(cookie)
 }
 
-/// Read the cookie from a file; `None` unless this user alone can write the file, and exactly this
-/// user and `group` can read it. So a new group gets a new cookie: the old process would take a
-/// login with its own cookie for one of its own user.
+/// Read the cookie from a file. Returns `None` unless this user alone can write the file, and
+/// exactly this user and `group` can read it.
+///
+/// A change of the group therefore leads to a new cookie. With the old cookie, the old process
+/// would treat a member of the new group as its own user.
 fn read_private_cookie(path: &Path, group: Option<u32>) -> Option<SecretBytes<COOKIE_BYTES>> {
     let mut file = no_follow::options().read(true).open(path).ok()?;
     let metadata = file.metadata().ok()?;

@@ -210,14 +210,15 @@ impl DataCore {
     async fn serve(&self) -> Result<(), CoreError> {
         let mut command = self.command.clone();
         self.listeners.handoff.set_up(usize::from(self.number), true);
-        let is_unneeded = tokio::select! {
-            ended = self.run_while_needed() => ended.map(|()| true),
-            () = self.listeners.run(usize::from(self.number)) => Ok(false),
-            () = injected_fault(self.number) => Ok(false),
-            _ = command.wait_for(|command| *command == RunCommand::Stop) => Ok(false),
-        };
-        if *command.borrow() < RunCommand::Drain && is_unneeded? {
-            return Ok(());
+        tokio::select! {
+            ended = self.run_while_needed() => {
+                if *self.command.borrow() < RunCommand::Drain {
+                    return ended;
+                }
+            }
+            () = self.listeners.run(usize::from(self.number)) => {}
+            () = injected_fault(self.number) => {}
+            _ = command.wait_for(|command| *command == RunCommand::Stop) => {}
         }
         // Open circuits run in tasks of their own, which end when this function returns.
         let _ = command.wait_for(|command| *command == RunCommand::Stop).await;
@@ -344,27 +345,18 @@ impl DataCore {
             core: usize::from(self.number),
         }));
         let mut command = self.command.clone();
-        // The instance closes its introduction points when the service's command reaches
-        // `close_at_command`, normally `Drain`. But after a restart of this core, the service may
-        // be ending already. `close_at_command` is then `Serve`, the lowest command. That counts as
-        // reached at once, so no point is established.
-        let close_at_command = match service.command() {
-            RunCommand::Serve => RunCommand::Drain,
-            _ => RunCommand::Serve,
-        };
-        // The points also close when the instance's own shutdown reaches `close_at_stage`. The
-        // stages are `Serves`, `Drains`, `Leaves` and `Gone`. Normally the points close at
-        // `Leaves`, when no descriptor lists them any more. If the instance is past `Serves`
-        // already, they close at once.
-        let close_at_stage = match entry.stage() {
-            Stage::Serves => Stage::Leaves,
-            _ => Stage::Drains,
-        };
+        // After a restart of this core, the service or the instance may be ending already.
+        let is_ending = service.command() != RunCommand::Serve || entry.stage() != Stage::Serves;
+        // When this future completes, the instance closes its introduction points.
         let close_points = async {
+            if is_ending {
+                return;
+            }
             tokio::select! {
                 _ = command.wait_for(|command| *command >= RunCommand::Drain) => {}
-                () = service.wait_until(close_at_command) => {}
-                () = entry.reaches(close_at_stage) => {}
+                () = service.wait_until(RunCommand::Drain) => {}
+                // From this stage on, no descriptor lists the instance's points.
+                () = entry.reaches(Stage::Leaves) => {}
             }
         };
         let instance = Instance::new(Arc::clone(&service.service), local, pool);

@@ -223,6 +223,14 @@ impl Launch {
     }
 }
 
+/// Install `ring` as the process's default rustls provider, which TLS to relays needs.
+///
+/// Call it once, before [`Launch::spawn`], unless the program installs a provider itself.
+/// Returns `false`, and changes nothing, if a provider is already installed.
+pub fn install_crypto() -> bool {
+    rustls::crypto::ring::default_provider().install_default().is_ok()
+}
+
 /// Make the components and start the threads. In an upgrade, this process also takes over the
 /// services that were added to the old process at run time.
 fn start_threads(

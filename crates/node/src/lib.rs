@@ -6,7 +6,7 @@
 //! | `launch` | runs the checks of `preflight`, then calls `start` |
 //! | `start` | makes the components, which all threads share, and starts the threads |
 //! | `wiring` | groups the components for the other modules |
-//! | `lifecycle` | the state machine of start, changes, upgrade and drain, and performs its steps |
+//! | `lifecycle` | decides and performs the start, changes, an upgrade and the drain |
 //! | `control_core` | the thread `control`: Tor directory, descriptors, health checks |
 //! | `admin_handler` | answers requests from the admin socket, on the same thread |
 //! | `data_core` | a thread `data-N`: carries clients' circuits, and proxies their streams |
@@ -32,7 +32,6 @@ mod control_port;
 mod control_socket;
 mod data_core;
 mod data_cores;
-mod embed;
 mod error;
 mod handlers;
 pub mod launch;
@@ -58,9 +57,8 @@ pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 pub use self::added::{AddedService, NewService, ServiceError};
 pub use self::compat::LaunchError;
 pub use self::control_port::ReloadRequest;
-pub use self::embed::install_crypto;
 pub use self::error::{Error, ErrorKind};
-pub use self::launch::Launch;
+pub use self::launch::{Launch, install_crypto};
 pub use self::notice::Notice;
 pub use self::options::{Options, ServiceOptions};
 pub use self::progress::Progress;

@@ -63,7 +63,6 @@ pub(crate) fn dashboard_problem(
     config.admin.listen.map(|_| std::io::Error::other(text))
 }
 
-/// Returns `None`: there is no admin socket whose path could be unusable.
-pub(crate) fn socket_problem(_: &Config) -> Option<(String, bool)> {
+pub(crate) fn running_process_problem(_: &Config) -> Option<String> {
     None
 }

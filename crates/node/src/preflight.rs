@@ -92,7 +92,8 @@ impl StartKind {
 
 /// As [`problems`], without the problems of the control port, whose settings a `Config` lacks.
 pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
-    let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
+    let handlers = Handlers::default();
+    let sockets = PassedSockets::default();
     let full = FullConfig::from(config.clone());
     let (found, _) =
         find_problems(&full, &handlers, &sockets, StartKind::Trial, &Unlocker::closed());
@@ -230,23 +231,27 @@ fn find_problems(
         problems.add("cluster", text, Lasts::Always);
     }
     problems.add_all::<()>("daemons", Err(daemons::check(config)));
-    if start_kind != StartKind::Upgrade
-        && let Some((error, is_running)) = admin_handler::socket_problem(config)
-    {
-        let lasts = if is_running { Lasts::Running } else { Lasts::Always };
-        problems.add(SOCKET, error, lasts);
+    // In an upgrade, the old process has the admin socket and the other addresses.
+    let needs_free_addresses = start_kind != StartKind::Upgrade;
+    if needs_free_addresses {
+        if let Some(text) = admin_handler::running_process_problem(config) {
+            problems.add(SOCKET, text, Lasts::Running);
+        } else if let Err(text) = admin_handler::check_socket(config) {
+            problems.add(SOCKET, text, Lasts::Always);
+        }
     }
     if let Err(error) = check_sources(config) {
         problems.add(GUARDS, error, Lasts::ForNow);
     }
-    let listens = config.listens.iter().filter(|_| start_kind != StartKind::Upgrade);
-    for error in listens.filter_map(|listen| ClientListener::check(listen, sockets).err()) {
-        problems.add_address(LISTENER, error.into(), start_kind);
-    }
-    if start_kind != StartKind::Upgrade
-        && let Some(error) = admin_handler::dashboard_problem(config)
-    {
-        problems.add_address(DASHBOARD, error.into(), start_kind);
+    if needs_free_addresses {
+        for listen in &config.listens {
+            if let Err(error) = ClientListener::check(listen, sockets) {
+                problems.add_address(LISTENER, error.into(), start_kind);
+            }
+        }
+        if let Some(error) = admin_handler::dashboard_problem(config) {
+            problems.add_address(DASHBOARD, error.into(), start_kind);
+        }
     }
     let inputs = arti.zip(keys).map(|(arti, keys)| CheckedInputs { arti, keys });
     (problems, inputs)
@@ -496,7 +501,8 @@ fn lost_key_problem(config: &Config, service: &Service) -> Option<String> {
              another address: write credentials = {credentials_file:?}, or remove that file"
         ));
     }
-    let (state_dir, name) = (&config.state_dir, &service.settings.name);
+    let state_dir = &config.state_dir;
+    let name = &service.settings.name;
     // Either of these files shows that the service has had an address.
     let traces = [revisions_file(state_dir, name), address_file(state_dir, name)];
     let trace = traces.iter().find(|trace| trace.exists())?;

@@ -77,24 +77,7 @@ impl Running {
         config: &FullConfig,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
-        if std::path::absolute(&config.state_dir).ok() != std::path::absolute(&self.state_path).ok()
-        {
-            let error = "state_dir cannot change while the service runs: restart to change it";
-            return Err(Error::config(vec![error.to_owned()]));
-        }
-        if config.single_onion().is_some() != self.components.registry.common().is_single_onion {
-            let error = "[single_onion] cannot change while the service runs: restart to change it";
-            return Err(Error::config(vec![error.to_owned()]));
-        }
-        check_handlers(config, &self.components.registry.common().handlers)
-            .map_err(Error::config)?;
-        check_standby(config).map_err(Error::config)?;
-        let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
-        if has_pow && !self.components.registry.common().daemons.borrow().is_empty() {
-            let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
-                         solve a puzzle; restart to apply this change";
-            return Err(Error::config(vec![error.to_owned()]));
-        }
+        self.check_reloadable(config)?;
         let lock_count = *self.components.vault.lock_count();
         let unlocker = self.components.vault.unlocker();
         // Encrypted key files are opened as the new `[vault] unlock` says.
@@ -102,21 +85,8 @@ impl Running {
         let keys = existing_keys(config, unlocker).map_err(|problems| {
             Error::new(ErrorKind::Key, problems.into_iter().map(|problem| problem.text).collect())
         })?;
-        // Refuse if a running service has lost its key file: a new key would change its address.
-        let served = self.services();
-        let services_and_keys = config.services.iter().zip(&keys);
-        let lost_key_errors: Vec<String> = services_and_keys
-            .filter(|(service, key)| key.is_none() && served.contains(&service.settings.name))
-            .map(|(service, _)| {
-                let file = config.key_file(service);
-                format!(
-                    "service {:?}: its key file {} is gone; put it back, or take the service out",
-                    service.settings.name,
-                    file.display()
-                )
-            })
-            .collect();
-        let problems = [lost_key_errors, self.address_change_errors(config, &keys)].concat();
+        let mut problems = self.lost_key_errors(config, &keys);
+        problems.extend(self.address_change_errors(config, &keys));
         if !problems.is_empty() {
             return Err(Error::new(ErrorKind::Key, problems));
         }
@@ -140,6 +110,47 @@ impl Running {
             }
         }
         Ok(changes)
+    }
+
+    /// Check that this process can apply `config` without a restart.
+    fn check_reloadable(&self, config: &FullConfig) -> Result<(), Error> {
+        if std::path::absolute(&config.state_dir).ok() != std::path::absolute(&self.state_path).ok()
+        {
+            let error = "state_dir cannot change while the service runs: restart to change it";
+            return Err(Error::config(vec![error.to_owned()]));
+        }
+        if config.single_onion().is_some() != self.components.registry.common().is_single_onion {
+            let error = "[single_onion] cannot change while the service runs: restart to change it";
+            return Err(Error::config(vec![error.to_owned()]));
+        }
+        check_handlers(config, &self.components.registry.common().handlers)
+            .map_err(Error::config)?;
+        check_standby(config).map_err(Error::config)?;
+        let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
+        if has_pow && !self.components.registry.common().daemons.borrow().is_empty() {
+            let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
+                         solve a puzzle; restart to apply this change";
+            return Err(Error::config(vec![error.to_owned()]));
+        }
+        Ok(())
+    }
+
+    /// Returns an error message for each running service that has lost its key file. A new key
+    /// would change the service's address.
+    fn lost_key_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
+        let served = self.services();
+        let mut errors = Vec::new();
+        for (service, key) in config.services.iter().zip(keys) {
+            let name = &service.settings.name;
+            if key.is_none() && served.contains(name) {
+                errors.push(format!(
+                    "service {name:?}: its key file {} is gone; put it back, or take the service \
+                     out",
+                    config.key_file(service).display()
+                ));
+            }
+        }
+        errors
     }
 
     /// Returns an error message for each service whose credentials file (which allows publishing
