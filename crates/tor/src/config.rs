@@ -85,11 +85,11 @@ pub struct ArtiSettings {
     /// The configuration that arti's link, guard, circuit and directory managers read.
     config: TorClientConfig,
     /// Network parameters that override those of the consensus.
-    override_net_params: NetParams<i32>,
+    pub(crate) override_net_params: NetParams<i32>,
     /// The padding and the outbound proxy for links to relays (`channel`).
-    channel: ChannelConfig,
+    pub(crate) channel: ChannelConfig,
     /// Whether circuits may end at private addresses (`address_filter.allow_local_addrs`).
-    allows_local_addrs: bool,
+    pub(crate) allows_local_addrs: bool,
     /// Addresses that guards may have (`path_rules.reachable_addrs`).
     reachable: Vec<AddrPortPattern>,
     /// The memory quota for arti's queues of circuits and streams (`system.memory`).
@@ -98,9 +98,9 @@ pub struct ArtiSettings {
     memory_is_set: bool,
     /// The bytes of the process's memory budget that the queues may hold. `Some` only if
     /// [`ArtiSettings::bounded`] has computed `memory` from this number.
-    budget_bytes_max: Option<u64>,
+    pub(crate) budget_bytes_max: Option<u64>,
     /// Whether another process may hold the lock on arti's state.
-    shares_state: bool,
+    pub(crate) shares_state: bool,
     /// The value of `system.memory.max`, if it is a number of bytes.
     configured_bytes_max: Option<u64>,
     /// The value of `channel.padding`.
@@ -152,23 +152,11 @@ impl ArtiSettings {
         &self.reachable
     }
 
-    pub(crate) fn channel(&self) -> &ChannelConfig {
-        &self.channel
-    }
-
-    pub(crate) fn allows_local_addrs(&self) -> bool {
-        self.allows_local_addrs
-    }
-
     /// Lets another process hold the lock on arti's state. This process only reads the state until
     /// the other one has exited.
     #[must_use]
     pub fn sharing_state(self) -> ArtiSettings {
         ArtiSettings { shares_state: true, ..self }
-    }
-
-    pub(crate) fn shares_state(&self) -> bool {
-        self.shares_state
     }
 
     /// Returns the memory quota for arti's queues of circuits and streams.
@@ -187,11 +175,6 @@ impl ArtiSettings {
             self.budget_bytes_max = Some(bytes);
         }
         self
-    }
-
-    /// Returns the bytes that were passed to [`Self::bounded`], if that limit is in force.
-    pub(crate) fn budget_bytes_max(&self) -> Option<u64> {
-        self.budget_bytes_max
     }
 
     /// Returns how many bytes the queues of circuits may hold: the limit from [`Self::bounded`], or
@@ -240,10 +223,6 @@ impl ArtiSettings {
     /// The configuration in the form that arti's managers take.
     pub fn config(&self) -> &TorClientConfig {
         &self.config
-    }
-
-    pub(crate) fn override_net_params(&self) -> &NetParams<i32> {
-        &self.override_net_params
     }
 
     /// Check the directory where arti will keep its state: no other user may be able to change

@@ -34,7 +34,7 @@ impl QueueQuota {
     /// Create the quota from `settings`. Starts a task on the calling core.
     pub(crate) fn new(settings: &ArtiSettings) -> Result<QueueQuota, StartupError> {
         let tracker = MemoryQuotaTracker::new(&CoreRuntime, settings.memory().clone())?;
-        Ok(QueueQuota { tracker, data_bytes_max: settings.budget_bytes_max() })
+        Ok(QueueQuota { tracker, data_bytes_max: settings.budget_bytes_max })
     }
 
     /// Adjust the quota to the number of open circuits and streams: add room for the advance of

@@ -24,9 +24,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::StreamExt;
-use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
-use rustbalance_link::{circuits_started, connect_attempts, open_links};
+use rustbalance_link::{CoreRuntime, circuits_started, connect_attempts, open_links};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 use tor_chanmgr::ChannelUsage;
@@ -132,28 +131,15 @@ impl TorStack {
         let fetcher =
             Directory::new(directory, Arc::clone(&managers.circmgr), managers.state.clone())?;
         let locked_cache_download = settings
-            .shares_state()
+            .shares_state
             .then(|| LockedCacheDownload::new(settings, &managers.inherited.relays));
         let provider = plan.directory(Arc::clone(&fetcher) as _);
         protocols::check(provider.as_ref())?;
-        let (advance_builds, tasks) = managers.launch(&provider, share)?;
-        let load = Arc::new(Load::new(Arc::clone(&managers.guards.health), share));
-        Ok(Arc::new(TorStack {
-            paths: managers.paths(settings, 0, &load, &provider)?,
-            managers,
-            fetcher: Some(fetcher),
-            locked_cache_download,
-            directory: provider,
-            plan,
-            number: 0,
-            reachable: settings.reachable().to_vec(),
-            allows_local_addrs: settings.allows_local_addrs(),
-            skews: Skews::default(),
-            load,
-            advance_builds,
-            queue_quota,
-            tasks,
-        }))
+        let mut stack =
+            TorStack::launch(managers, settings, plan, 0, provider, queue_quota, share)?;
+        stack.fetcher = Some(fetcher);
+        stack.locked_cache_download = locked_cache_download;
+        Ok(Arc::new(stack))
     }
 
     /// Make an additional stack with the given `number`. It shares the directory and the memory
@@ -200,15 +186,30 @@ impl TorStack {
         number: u16,
         share: Option<GuardShare>,
     ) -> Result<Arc<TorStack>, StackError> {
-        let queue_quota = first.queue_quota.clone();
-        let plan = first.plan;
         let directory = first.directory();
-        let (advance_builds, tasks) = managers.launch(&directory, share)?;
+        let quota = first.queue_quota.clone();
+        let mut stack =
+            TorStack::launch(managers, settings, first.plan, number, directory, quota, share)?;
+        stack.allows_local_addrs = first.allows_local_addrs;
         // Restrict the guards before any task of the managers runs and asks for a guard.
-        let reachable = settings.reachable().to_vec();
-        plan.relay_share(number).apply(&reachable, &managers.guards.manager, &directory);
+        stack.apply_relay_share();
+        Ok(Arc::new(stack))
+    }
+
+    /// Starts the managers' tasks on the calling core, and returns a stack that fetches no
+    /// directory.
+    fn launch(
+        managers: Managers,
+        settings: &ArtiSettings,
+        plan: GuardPlan,
+        number: u16,
+        directory: Arc<dyn NetDirProvider>,
+        queue_quota: QueueQuota,
+        share: Option<GuardShare>,
+    ) -> Result<TorStack, StackError> {
+        let (advance_builds, tasks) = managers.launch(&directory, share)?;
         let load = Arc::new(Load::new(Arc::clone(&managers.guards.health), share));
-        Ok(Arc::new(TorStack {
+        Ok(TorStack {
             paths: managers.paths(settings, number, &load, &directory)?,
             managers,
             fetcher: None,
@@ -216,14 +217,14 @@ impl TorStack {
             directory,
             plan,
             number,
-            reachable,
-            allows_local_addrs: first.allows_local_addrs,
+            reachable: settings.reachable().to_vec(),
+            allows_local_addrs: settings.allows_local_addrs,
             skews: Skews::default(),
             load,
             advance_builds,
             queue_quota,
             tasks,
-        }))
+        })
     }
 
     /// Keep this stack's guards distinct from those of the other stacks: call [`Self::bind_guards`]
@@ -251,9 +252,13 @@ impl TorStack {
     /// is requested.
     pub fn bind_guards(&self) {
         if self.plan.stacks() > 1 {
-            let relay_share = self.plan.relay_share(self.number);
-            relay_share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
+            self.apply_relay_share();
         }
+    }
+
+    fn apply_relay_share(&self) {
+        let relay_share = self.plan.relay_share(self.number);
+        relay_share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
     }
 
     /// Resolves when a consensus requires a subprotocol that this program lacks; the process must

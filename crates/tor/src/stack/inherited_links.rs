@@ -22,7 +22,7 @@ use crate::config::{ArtiSettings, report};
 pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> Option<String> {
     let reachable: Vec<String> = arti.reachable().iter().map(ToString::to_string).collect();
     let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();
-    arti.channel().outbound_proxy().is_none().then(|| {
+    arti.channel.outbound_proxy().is_none().then(|| {
         format!(
             "version={} stacks={stacks} sources={} reachable={} single_onion={}",
             handover::VERSION,

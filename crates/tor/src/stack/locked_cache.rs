@@ -15,8 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use rustbalance_link::CoreRuntime;
-use rustbalance_link::{connect_attempts, open_links};
+use rustbalance_link::{CoreRuntime, connect_attempts, open_links};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 use serde::Serialize;

@@ -74,10 +74,10 @@ impl Managers {
         let runtime = CoreRuntime;
         let config = settings.config();
         restrict_links(settings);
-        let params = NetParameters::from_map(settings.override_net_params());
+        let params = NetParameters::from_map(&settings.override_net_params);
         let chanmgr = ChanMgr::new(
             runtime,
-            ChanMgrConfig::new(settings.channel().clone()),
+            ChanMgrConfig::new(settings.channel.clone()),
             Dormancy::Active,
             &params,
             Arc::clone(&queue_quota.tracker),
@@ -173,7 +173,7 @@ fn open_state(
     let state = StateFiles::open(files(number)?, leader).map_err(|error| state_error(*error))?;
     // With `shares_state` another process may hold the lock, which is no error. This process takes
     // the lock once the other one has ended.
-    if !state.holds_own_lock() && !settings.shares_state() {
+    if !state.holds_own_lock() && !settings.shares_state {
         return Err(StackError::Locked { path: state_dir(number) });
     }
     Ok(state)
@@ -181,7 +181,7 @@ fn open_state(
 
 /// Let the process open links only to the addresses of `path_rules.reachable_addrs`.
 fn restrict_links(settings: &ArtiSettings) {
-    let proxy = settings.channel().outbound_proxy().and_then(|proxy| match proxy {
+    let proxy = settings.channel.outbound_proxy().and_then(|proxy| match proxy {
         ProxyProtocol::Socks { addr, .. } | ProxyProtocol::HttpConnect { addr, .. } => Some(*addr),
         _ => None,
     });
