@@ -23,7 +23,6 @@
 //! connect then shows whether the relay is down. While no link to a primary guard is open, requests
 //! for circuits wait until a [`probe`] has found a reachable guard.
 
-mod pool_task_directory;
 mod probe;
 
 use std::future::{Future, poll_fn};
@@ -47,7 +46,6 @@ use tor_linkspec::{HasAddrs as _, OwnedChanTarget};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 
-pub(crate) use self::pool_task_directory::PoolTaskDirectory;
 use self::probe::Reachability;
 pub(crate) use self::probe::{GuardAccess, is_primary};
 use crate::health::StackHealth;

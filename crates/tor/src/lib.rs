@@ -18,6 +18,7 @@ mod direct;
 mod directory;
 pub mod engine;
 mod error;
+mod gated_directory;
 mod guards;
 mod health;
 pub mod limits;

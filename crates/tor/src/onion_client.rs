@@ -9,7 +9,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use futures::StreamExt as _;
@@ -20,19 +20,19 @@ use tor_circmgr::CircuitTiming;
 use tor_circmgr::isolation::{IsolationHelper, StreamIsolation};
 use tor_hsclient::{HsClientConnector, HsClientConnectorConfig, HsClientSecretKeys};
 use tor_hscrypto::pk::HsId;
-use tor_netdir::{DirEvent, Timeliness};
+use tor_netdir::{DirEvent, NetDirProvider, Timeliness};
 use tor_proto::client::stream::{DataWriter, StreamParameters};
 
 use crate::config::{ArtiSettings, report};
 use crate::error::StackError;
-use crate::guards::PoolTaskDirectory;
 use crate::stack::CircuitPool;
 
 /// Opens streams to other onion services. Use it only on the core that its circuit pool belongs to.
 pub struct OnionClient {
     connector: HsClientConnector<CoreRuntime>,
-    /// The Tor directory, and the flag that lets the pool build circuits in advance.
-    task_directory: Arc<PoolTaskDirectory>,
+    directory: Arc<dyn NetDirProvider>,
+    /// Lets the pool build circuits in advance. Set by the first stream.
+    is_pool_used: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for OnionClient {
@@ -89,7 +89,11 @@ impl OnionClient {
             action: "start a client of onion services",
             problem: report(&error),
         })?;
-        Ok(OnionClient { connector, task_directory: Arc::clone(&pool.task_directory) })
+        Ok(OnionClient {
+            connector,
+            directory: Arc::clone(directory),
+            is_pool_used: Arc::clone(&pool.is_used),
+        })
     }
 
     /// Open a stream to `port` of `host`, which is `<56 characters>.onion`. There is no timeout.
@@ -99,8 +103,8 @@ impl OnionClient {
     /// When the service cannot be reached, or refuses.
     pub async fn open(&self, host: &str, port: u16, isolation: Apart) -> io::Result<OnionStream> {
         let service: HsId = host.parse().map_err(io::Error::other)?;
-        self.task_directory.is_used.store(true, Ordering::Relaxed);
-        let netdir = self.task_directory.directory.netdir(Timeliness::Timely);
+        self.is_pool_used.store(true, Ordering::Relaxed);
+        let netdir = self.directory.netdir(Timeliness::Timely);
         let netdir = netdir.map_err(io::Error::other)?;
         let isolation = StreamIsolation::builder()
             .stream_isolation(Box::new(Isolation(isolation)))

@@ -23,19 +23,17 @@
 mod patterns;
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use digest::Digest as _;
-use futures::stream::BoxStream;
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::is_guard_manager_task;
 use tor_guardmgr::{GuardFilter, GuardMgr};
 use tor_linkspec::HasAddrs as _;
 use tor_llcrypto::d::Sha3_256;
-use tor_netdir::params::NetParameters;
-use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
-use tor_netdoc::doc::netstatus::ProtoStatuses;
+use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
+
+use crate::gated_directory::gated;
 
 /// How the guards are divided among the stacks of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,39 +67,14 @@ impl GuardPlan {
     }
 
     /// Returns the directory to give to the stacks' managers: with several stacks, a wrapper that
-    /// hides it from the guard managers' tasks. The managers hold only a weak reference, so the
-    /// caller must keep the result.
+    /// hides it from the guard managers' tasks. A request for a guard still sees the directory, so
+    /// arti can still add guards to its sample when none is usable. The caller must keep the
+    /// result.
     pub(crate) fn directory(self, directory: Arc<dyn NetDirProvider>) -> Arc<dyn NetDirProvider> {
         match self.stacks {
             1 => directory,
-            _ => Arc::new(HiddenFromGuardTasks(directory)),
+            _ => gated(directory, || !is_guard_manager_task()),
         }
-    }
-}
-
-/// A wrapper that hides the directory from the background tasks of guard managers. A request for a
-/// guard still sees the directory, so arti can still add guards to its sample when none is usable.
-struct HiddenFromGuardTasks(Arc<dyn NetDirProvider>);
-
-impl NetDirProvider for HiddenFromGuardTasks {
-    fn netdir(&self, timeliness: Timeliness) -> tor_netdir::Result<Arc<NetDir>> {
-        if is_guard_manager_task() {
-            Err(tor_netdir::Error::NoInfo)
-        } else {
-            self.0.netdir(timeliness)
-        }
-    }
-
-    fn events(&self) -> BoxStream<'static, DirEvent> {
-        self.0.events()
-    }
-
-    fn params(&self) -> Arc<dyn AsRef<NetParameters>> {
-        self.0.params()
-    }
-
-    fn protocol_statuses(&self) -> Option<(SystemTime, Arc<ProtoStatuses>)> {
-        self.0.protocol_statuses()
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use rustbalance_link::CoreRuntime;
@@ -14,7 +15,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::direct::DirectLinks;
 use crate::engine::{CoreEngine, PathPlanner};
-use crate::guards::{GuardSupervisor, PoolTaskDirectory};
+use crate::guards::GuardSupervisor;
 use crate::load::{CircuitLaunchError, CountedCircuit, Load};
 use crate::turns::Purpose;
 
@@ -37,7 +38,9 @@ pub struct CircuitPool {
     pub(crate) _tasks: Arc<Vec<TaskHandle>>,
     /// The wrapper around the directory that the pool's background tasks get. The tasks end when it
     /// is dropped.
-    pub(crate) task_directory: Arc<PoolTaskDirectory>,
+    pub(crate) _task_directory: Arc<dyn NetDirProvider>,
+    /// Whether arti's pool is needed. If not, it builds no circuits in advance.
+    pub(crate) is_used: Arc<AtomicBool>,
 }
 
 impl CircuitPool {

@@ -21,6 +21,7 @@ mod managers;
 pub mod native;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::StreamExt;
@@ -46,7 +47,7 @@ use crate::directory::Directory;
 use crate::engine::{CoreEngine, PathPlanner, StackPaths};
 pub use crate::error::StackError;
 use crate::error::cannot;
-use crate::guards::PoolTaskDirectory;
+use crate::gated_directory::gated;
 use crate::load::Load;
 use crate::network::{self, DirectoryReport};
 use crate::partition::GuardPlan;
@@ -428,14 +429,12 @@ impl TorStack {
         let guards = Arc::clone(&self.managers.guards);
         let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
         let planner = self.paths.clone().map(PathPlanner::new).map(Arc::new);
-        let task_directory = Arc::new(PoolTaskDirectory {
-            directory: self.directory(),
-            guards: Arc::clone(&guards),
-            // A core that chooses its paths itself does not need arti to build circuits in advance.
-            is_used: planner.is_none().into(),
-        });
+        // A core that chooses its paths itself needs circuits in advance only once it connects to
+        // another onion service.
+        let is_used = Arc::new(AtomicBool::new(planner.is_none()));
+        let task_directory = self.pool_task_directory(Arc::clone(&is_used));
         let (tasks, futures) = without_spawning(|| {
-            pool.launch_background_tasks(&CoreRuntime, &(task_directory.clone() as _))
+            pool.launch_background_tasks(&CoreRuntime, &task_directory)
                 .map_err(cannot("start a circuit pool's tasks"))
         });
         let tasks = tasks?;
@@ -457,7 +456,18 @@ impl TorStack {
             load,
             allows_local_addrs,
             _tasks: tasks,
-            task_directory,
+            _task_directory: task_directory,
+            is_used,
+        })
+    }
+
+    /// Returns the directory for a pool's background tasks, which build circuits in advance. It is
+    /// hidden while the pool is not used, and while no link to a primary guard is open: each pool
+    /// would then dial a different guard.
+    fn pool_task_directory(&self, is_used: Arc<AtomicBool>) -> Arc<dyn NetDirProvider> {
+        let guards = Arc::clone(&self.managers.guards);
+        gated(self.directory(), move || {
+            is_used.load(Ordering::Relaxed) && guards.has_primary_link()
         })
     }
 

@@ -166,7 +166,7 @@ impl GuardSupervisor {
     }
 
     /// Whether a link to a primary guard is open.
-    pub(super) fn has_primary_link(&self) -> bool {
+    pub(crate) fn has_primary_link(&self) -> bool {
         self.reachability.borrow().access() == Some(GuardAccess::Primary)
     }
 
