@@ -15,7 +15,7 @@
 //! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
 
 use std::cell::{Cell, RefCell};
-use std::future::Future;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::Location;
@@ -108,23 +108,15 @@ pub fn is_guard_manager_task() -> bool {
     IN_GUARD_TASK.get()
 }
 
-/// A background task of a guard manager, that is, a task spawned in tor-guardmgr's `lib.rs`.
-struct GuardTask(FutureObj<'static, ()>);
-
-/// Wraps `task` in a [`GuardTask`] if arti's guard manager has spawned it.
-fn mark_guard_task(task: FutureObj<'static, ()>, caller: &Location<'_>) -> FutureObj<'static, ()> {
+/// If arti's guard manager has spawned `task`, marks the task for [`is_guard_manager_task`].
+fn mark_guard_task(
+    mut task: FutureObj<'static, ()>,
+    caller: &Location<'_>,
+) -> FutureObj<'static, ()> {
     if caller.file().contains("tor-guardmgr") && caller.file().ends_with("src/lib.rs") {
-        Box::new(GuardTask(task)).into()
+        Box::new(poll_fn(move |cx| poll_flagged(&IN_GUARD_TASK, &mut task, cx))).into()
     } else {
         task
-    }
-}
-
-impl Future for GuardTask {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        poll_flagged(&IN_GUARD_TASK, &mut self.0, cx)
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! The bytes of Tor streams are in user space anyway, so they use [`crate::ring::Socket`].
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::Shutdown;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
@@ -202,15 +202,6 @@ impl AsyncWrite for KernelSocket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.poll_send(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let first = slices.iter().find(|slice| !slice.is_empty());
-        self.poll_send(cx, first.map_or(&[], |slice| slice))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

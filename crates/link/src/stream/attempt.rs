@@ -8,12 +8,16 @@ use std::sync::Arc;
 use crate::attempts::{ConnectOutcome, outcome};
 use crate::group::CoreGroup;
 
-/// A connection attempt in progress. Dropping it before [`Attempt::end`] counts as a timeout.
+/// A connection attempt in progress. Its outcome is recorded when it is dropped.
 pub(super) struct Attempt {
-    /// The cores of this process, which keep the counts. Taken when the result is recorded.
+    /// The cores of this process, which keep the counts.
     group: Option<Arc<CoreGroup>>,
     /// The relay's address, if the relay may be a guard.
     possible_guard: Option<SocketAddr>,
+    /// `TimedOut` until [`Attempt::end`]. That is not always a real timeout: an attempt is also
+    /// dropped when the relay has answered at another of its addresses. Such a wrong count does not
+    /// last, because the next established connection resets the counts of recent failures.
+    outcome: ConnectOutcome,
 }
 
 impl Attempt {
@@ -21,24 +25,18 @@ impl Attempt {
         // A direct link (single onion mode) leads to a relay that a client has chosen. If such a
         // link fails, that says nothing about our guards.
         let possible_guard = Some(peer).filter(|_| !crate::owner::opens_direct());
-        Attempt { group, possible_guard }
+        Attempt { group, possible_guard, outcome: ConnectOutcome::TimedOut }
     }
 
     pub(super) fn end<T>(mut self, result: &io::Result<T>) {
-        if let Some(group) = self.group.take() {
-            let outcome = result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected);
-            group.note_attempt(self.possible_guard, outcome);
-        }
+        self.outcome = result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected);
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        if let Some(group) = self.group.take() {
-            // This is not always a real timeout: an attempt is also dropped when the relay has
-            // answered at another of its addresses. Such a wrong count does not last, because the
-            // next established connection resets the counts of recent failures.
-            group.note_attempt(self.possible_guard, ConnectOutcome::TimedOut);
+        if let Some(group) = &self.group {
+            group.note_attempt(self.possible_guard, self.outcome);
         }
     }
 }

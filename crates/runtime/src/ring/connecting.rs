@@ -22,14 +22,6 @@ struct Connecting {
     state: Arc<Mutex<ConnectState>>,
 }
 
-/// Ask the ring that `remote_queue` leads to for an operation that connects `fd` to `peer`.
-fn begin(remote_queue: &Arc<RemoteQueue>, fd: OwnedFd, peer: SockAddr) -> Connecting {
-    let state: Arc<Mutex<ConnectState>> = Arc::default();
-    let operation = Connect { fd, peer: Box::new(peer), state: Arc::clone(&state) };
-    remote_queue.run(RemoteOperation::Connect(operation));
-    Connecting { remote_queue: Arc::clone(remote_queue), state }
-}
-
 impl Future for Connecting {
     type Output = io::Result<Socket>;
 
@@ -92,5 +84,8 @@ pub async fn connect_socket(
     socket: socket2::Socket,
     peer: SockAddr,
 ) -> io::Result<Socket> {
-    begin(&remote_queue, OwnedFd::from(socket), peer).await
+    let state: Arc<Mutex<ConnectState>> = Arc::default();
+    let operation = Connect { fd: socket.into(), peer: Box::new(peer), state: Arc::clone(&state) };
+    remote_queue.run(RemoteOperation::Connect(operation));
+    Connecting { remote_queue, state }.await
 }
