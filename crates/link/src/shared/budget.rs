@@ -122,7 +122,7 @@ impl SendBudget {
 mod tests {
     use rustbalance_types::clock;
 
-    use super::{Duration, Instant, RateSample, SendBudget, limits};
+    use super::{Duration, RateSample, SendBudget, limits};
 
     /// Returns the budget after samples: each has its time in ms, the kB so far, and whether the
     /// kernel was full.

@@ -100,7 +100,7 @@ impl PathSlot<'_> {
 mod tests {
     use rustbalance_types::clock;
 
-    use super::{Duration, Instant, PointPath, PointPaths, limits};
+    use super::{Duration, PointPath, PointPaths, limits};
 
     #[test]
     fn a_point_that_always_wants_to_move_does_so_once_in_five_minutes() {

@@ -249,7 +249,7 @@ impl StateMgr for NoStorage {
 mod tests {
     use rustbalance_types::clock;
 
-    use super::{DownloadError, DownloadProgress, Duration, Instant};
+    use super::{DownloadError, DownloadProgress, Duration};
 
     /// Returns the second in which a download is given up, and the reason. `bytes` gives the bytes
     /// that the open links have received by each second.
