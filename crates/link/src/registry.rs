@@ -26,8 +26,7 @@ pub struct LinkRecord {
     pub number: u64,
     /// The relay's address, or that of the `outbound_proxy`. Never shown to the operator.
     pub peer: SocketAddr,
-    /// Index of the core that polls the link now: 0 is the control core, and data core `n` is `n +
-    /// 1`.
+    /// The core that polls the link now: 0 for the control core, and `n + 1` for data core `n`.
     pub core: AtomicUsize,
     /// The number of the Tor stack (set of arti's managers) that opened the link.
     pub stack: u16,
