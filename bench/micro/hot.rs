@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use rustbalance_onion::publish::descriptor;
-use rustbalance_onion::publish::period::PeriodKeys;
+use rustbalance_onion::descriptor;
+use rustbalance_onion::descriptor::period::PeriodKeys;
 use rustbalance_proxy::ServiceProxy;
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 use rustbalance_runtime::{self as runtime, Driver, Mailbox};

@@ -18,11 +18,11 @@ pub mod config {
 
 pub mod descriptor {
     pub use rustbalance_onion::compat::build_descriptor as build;
-    pub use rustbalance_onion::publish::descriptor::{Descriptor, DescriptorError, Offer};
+    pub use rustbalance_onion::descriptor::{Descriptor, DescriptorError, Offer};
 }
 
 pub mod eviction {
-    pub use rustbalance_onion::rendezvous::eviction::{
+    pub use rustbalance_onion::service::eviction::{
         circuits_and_streams, close_idle, evict_holding, evict_idle, make_room,
     };
 }
@@ -36,7 +36,7 @@ pub mod foreign {
 }
 
 pub mod guest {
-    pub use rustbalance_onion::external::{
+    pub use rustbalance_onion::{
         ExternalConfig as GuestConfig, ExternalInstance as Guest, ExternalReport as GuestNow,
     };
 }
@@ -66,11 +66,11 @@ pub mod managed {
 }
 
 pub mod period {
-    pub use rustbalance_onion::publish::period::{PeriodError, PeriodKeys};
+    pub use rustbalance_onion::descriptor::period::{PeriodError, PeriodKeys};
 }
 
 pub mod point_text {
-    pub use rustbalance_onion::external::point_text::{read, write};
+    pub use rustbalance_onion::descriptor::point_text::{read, write};
 }
 
 pub mod points {}
@@ -100,7 +100,7 @@ pub mod revision {
 }
 
 pub mod right {
-    pub use rustbalance_onion::publish::permit::{PublishPermit as PublishRight, Reason};
+    pub use rustbalance_onion::service::permit::{PublishPermit as PublishRight, Reason};
 }
 
 pub mod ring {}
@@ -110,7 +110,8 @@ pub mod role {
 }
 
 pub mod service {
-    pub use rustbalance_onion::service::{LocalInstance as Seat, OwnPoints, Service};
+    pub use rustbalance_onion::instance_table::LocalInstance as Seat;
+    pub use rustbalance_onion::{OwnPoints, Service};
 }
 
 pub mod session {

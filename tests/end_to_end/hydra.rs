@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, wait_until};
-use rustbalance_onion::external::point_text;
+use rustbalance_onion::descriptor::point_text;
 use rustbalance_types::clock;
 use serde_json::Value;
 

@@ -7,19 +7,19 @@ use std::time::Instant;
 #[cfg(feature = "admin")]
 use rustbalance_admin::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};
 use rustbalance_config::{Config, Service};
-use rustbalance_onion::service::clients::ClientBook;
+use rustbalance_onion::service::clients::ClientList;
 use rustbalance_vault::client_keys::{read_directory, read_private};
 
 use crate::registry::ServiceRegistry;
 
 /// Checks the files of a service's client authorization: the directory of authorized clients, the
-/// stored list of clients (`ClientBook`), and the private keys for remote instances. Returns an
+/// stored list of clients (`ClientList`), and the private keys for remote instances. Returns an
 /// error message for each file that cannot be used.
 pub fn problems(config: &Config, service: &Service) -> Vec<String> {
     let settings = &service.settings;
     let mut problems = Vec::from_iter(directory_problem(service));
     if let Some(directory) = &settings.clients_directory {
-        let list = ClientBook::load(&ClientBook::path(&config.state_dir, &settings.name));
+        let list = ClientList::load(&ClientList::path(&config.state_dir, &settings.name));
         let stored = list.as_ref().ok().and_then(Option::as_ref);
         let mismatch = stored.and_then(|stored| stored.check_directory(directory).err());
         problems.extend(mismatch.map(|error| error.to_string()));
@@ -98,7 +98,7 @@ pub fn command(
     let mut warnings = Vec::new();
     match changed {
         // The change is in effect, but the list of clients could not be stored.
-        Err(error @ ClientsError::Book(..)) => {
+        Err(error @ ClientsError::List(..)) => {
             warnings.push(format!("{error}; a restart may undo this"))
         }
         changed => changed.map_err(|error| refused(&error))?,

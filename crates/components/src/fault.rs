@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use rustbalance_onion::Service;
-use rustbalance_onion::external::point_text;
+use rustbalance_onion::descriptor::point_text;
 use rustbalance_runtime as runtime;
 use rustbalance_types::role::Role;
 use rustbalance_types::whole_file;

@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustbalance_onion::ExternalInstance;
-use rustbalance_onion::publish::permit::Reason;
-use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::instance_table::LocalInstance;
+use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::Engine;
 use rustbalance_policy::serving::ServingState;
 use rustbalance_runtime as runtime;

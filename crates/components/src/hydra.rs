@@ -19,7 +19,7 @@ use rustbalance_admin::status::{HydraMode as Mode, HydraState, HydraStatus};
 use rustbalance_admin::{SwapAnswer, SwapRefused, SwapRequest};
 use rustbalance_config::{Hydra as Rules, HydraMode};
 use rustbalance_onion::Instances;
-use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::DescriptorStatus;
 use rustbalance_policy::hydra::detector::{Counts, Detector};
 use rustbalance_policy::hydra::peers::NodeStanding;

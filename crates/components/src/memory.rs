@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::MemoryStatus;
 use rustbalance_onion::Service;
-use rustbalance_onion::rendezvous::eviction;
+use rustbalance_onion::service::eviction;
 use rustbalance_proxy::buffers;
 use rustbalance_runtime::memory;
 use rustbalance_tor::QueueQuota;

@@ -18,9 +18,9 @@ use std::sync::atomic::AtomicBool;
 
 use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::config::RemoteConfig;
-use rustbalance_onion::publish::permit::Reason;
 pub use rustbalance_onion::publish::revision::revisions_file;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
+use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::{Engine, PublisherStatus};
 use rustbalance_onion::{
     ExternalConfig, ExternalInstance, FileMask, Instances, Service, ServiceSettings,
@@ -459,12 +459,7 @@ impl ServiceRegistry {
             self.configure_clients(shared);
             let older = self.newest_generation_of(shared).map(|older| Arc::clone(&older.service));
             let keys = Arc::clone(&shared.keys.borrow());
-            shared.service.inherit_masked_points(
-                older.as_deref(),
-                &shared.directory,
-                shared.mask,
-                &keys,
-            );
+            shared.service.inherit_points(older.as_deref(), &shared.directory, shared.mask, &keys);
         }
         if !services.is_empty() {
             self.current.send_modify(|current| current.extend(services));
@@ -516,7 +511,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering as Atomic};
 
     use futures::FutureExt as _;
-    use rustbalance_onion::publish::permit::Reason;
+    use rustbalance_onion::service::permit::Reason;
     use rustbalance_types::sync::Mutex;
 
     use super::testing::{registry, service};

@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::{Engine, PublisherStatus, ServiceState};
 use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
 use rustbalance_proxy::BackendAvailability;

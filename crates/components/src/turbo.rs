@@ -22,7 +22,7 @@ use rustbalance_admin::status::{ChosenBy, TurboStatus};
 use rustbalance_admin::{TurboCommand, TurboRefused};
 use rustbalance_host::sizing::TurboOptions;
 use rustbalance_host::sizing::choice::{self, TurboSetting};
-use rustbalance_onion::rendezvous::eviction::close_idle;
+use rustbalance_onion::service::eviction::close_idle;
 use rustbalance_onion::status::{DescriptorStatus, Engine};
 use rustbalance_onion::{ExternalInstance, InstanceEntry, Instances, InstancesError};
 use rustbalance_policy::turbo::{InstanceSnapshot, TurboStep};

@@ -40,7 +40,7 @@ use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::{circuits, clients};
 use rustbalance_config::Config;
 use rustbalance_onion::probe::ProbeReport;
-use rustbalance_onion::service::clients::ClientsUpdate;
+use rustbalance_onion::service::clients::ExportedClients;
 use rustbalance_onion::status::DescriptorStatus as Published;
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
@@ -268,12 +268,12 @@ impl StatusSource for AdminHandler {
     }
 
     fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
-        let update: ClientsUpdate = serde_json::from_value(update).ok()?;
+        let update: ExportedClients = serde_json::from_value(update).ok()?;
         // During a reload the service runs in two generations; use the newest.
         let Some(newest) = self.components.registry.generations(onion).pop() else {
             return Some(false);
         };
-        newest.service.follow_clients(&update);
+        newest.service.import_clients(&update);
         Some(true)
     }
 

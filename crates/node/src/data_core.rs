@@ -22,7 +22,7 @@ use rustbalance_components::onion_clients::OnionClients;
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::stacks::Stacks;
 use rustbalance_link::LinkRecord;
-use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, Service, SessionStream};
 use rustbalance_proxy::handoff::Handoff;
 use rustbalance_proxy::{ServiceProxy, StreamOutcome};

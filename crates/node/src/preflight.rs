@@ -25,7 +25,7 @@ use rustbalance_components::{clients, cluster, daemons};
 use rustbalance_config::{CircuitEngine, Config, FullConfig, InstanceCount, Service};
 use rustbalance_host::sizing::{configured_data_cores, turbo_options};
 use rustbalance_link::stream::check_source;
-use rustbalance_onion::service::clients::ClientBook;
+use rustbalance_onion::service::clients::ClientList;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
 use rustbalance_proxy::passed::PassedSockets;
@@ -475,7 +475,7 @@ fn privacy_problem(config: &Config, service: &Service, key: &Path) -> Option<Str
     if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
     }
-    if ClientBook::path(&config.state_dir, &service.settings.name).exists() {
+    if ClientList::path(&config.state_dir, &service.settings.name).exists() {
         let text = "it had authorized clients, and RustBalance would serve everybody who knows the \
                     address: in [service.clients], write `directory` again, or `public = true`";
         return Some(text.to_owned());

@@ -19,11 +19,13 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::{self, Descriptor, DescriptorError, Offer};
-use crate::instance_table::external_instance::ExternalReport;
 use crate::instance_table::{LocalInstance, OwnPoints};
 use crate::service::permit::Reason;
 use crate::status::ExternalState;
-use crate::{ExternalConfig, ExternalInstance, InstanceEntry, Instances, Service, ServiceSettings};
+use crate::{
+    ExternalConfig, ExternalInstance, ExternalReport, InstanceEntry, Instances, Service,
+    ServiceSettings,
+};
 
 /// Builds the descriptor of a public, anonymous service. Forwards to [`descriptor::build`].
 pub fn build_descriptor(

@@ -19,10 +19,5 @@ pub mod foreign;
 pub mod managed;
 pub mod remote;
 
-pub use crate::descriptor::point_text;
-pub use crate::instance_table::external_instance::{
-    ExternalConfig, ExternalInstance, ExternalReport,
-};
-
 #[cfg(test)]
 mod tests;

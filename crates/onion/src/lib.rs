@@ -63,7 +63,9 @@ pub use self::config::ServiceSettings;
 pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
 #[doc(hidden)]
 pub use self::file_mask::FileMask;
-pub use self::instance_table::external_instance::{ExternalConfig, ExternalInstance};
+pub use self::instance_table::external_instance::{
+    ExternalConfig, ExternalInstance, ExternalReport,
+};
 pub use self::instance_table::{InstanceEntry, OwnPoints, Stage};
 pub use self::instance_task::Instance;
 pub use self::intro_point::store::erase_unused_points;

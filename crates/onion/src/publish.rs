@@ -2,8 +2,8 @@
 //!
 //! The [`publisher`] distributes the introduction points over the descriptors of each time period,
 //! and gives the descriptors a [`revision`] counter. It uploads them ([`hsdir`]) while this process
-//! has the [`permit`] to publish. In a cluster, it first announces them to the other nodes, through
-//! the [`fence`].
+//! has the [permit](crate::service::permit) to publish. In a cluster, it first announces them to
+//! the other nodes, through the [`fence`].
 
 pub mod fence;
 mod history;
@@ -13,7 +13,3 @@ pub mod publisher;
 #[cfg(test)]
 mod released;
 pub mod revision;
-
-// Re-exports: higher crates import these modules through `publish`.
-pub use crate::descriptor::{self, period};
-pub use crate::service::permit;

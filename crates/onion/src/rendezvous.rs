@@ -8,7 +8,7 @@
 //!    abandoned for newer requests.
 //! 3. [`CircuitAttempts`] builds the circuit.
 //! 4. A [`session`] serves the streams until the circuit closes. A core keeps as many circuits open
-//!    as fit into its share of the memory; [`eviction`] closes circuits to make room.
+//!    as fit into its share of the memory; `service::eviction` closes circuits to make room.
 
 mod build_slots;
 mod core_choice;
@@ -37,8 +37,7 @@ use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::instance_table::LocalInstance;
 use crate::limits;
-pub use crate::rendezvous_request::RendezvousRequest;
-pub use crate::service::eviction;
+use crate::rendezvous_request::RendezvousRequest;
 
 /// The state that the rendezvous tasks of one instance share.
 pub(crate) struct RendezvousContext {

@@ -37,7 +37,7 @@ use rustbalance_types::overload::Overload;
 use rustbalance_vault::client_keys::{ClientEntries, ClientKey};
 
 use self::check_requests::CheckRequests;
-use self::clients::{ClientsError, ClientsUpdate, ServiceClients};
+use self::clients::{ClientsError, ExportedClients, ServiceClients};
 use self::own_descriptors::OwnDescriptors;
 use self::permit::PublishPermit;
 use crate::admission::accept::IntroAcceptor;
@@ -47,7 +47,6 @@ use crate::admission::subcredentials::Subcredentials;
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::instance_table::InstanceTable;
-pub use crate::instance_table::{LocalInstance, OwnPoints};
 use crate::point_manager::reservations::RelayReservations;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous::referral::{Referrals, Taken};
@@ -242,19 +241,19 @@ impl Service {
 
     /// Exports the client list for another process that serves the same address; `None`
     /// for a public service.
-    pub fn clients_update(&self) -> Option<ClientsUpdate> {
+    pub fn export_clients(&self) -> Option<ExportedClients> {
         self.clients.with(|address| address.export())
     }
 
     /// Imports the client list that another process has exported, and so revokes the clients that
     /// it has revoked. Writes no file.
-    pub fn follow_clients(&self, update: &ClientsUpdate) {
+    pub fn import_clients(&self, update: &ExportedClients) {
         self.clients.with(|address| address.import(update));
     }
 
-    /// As [`Self::follow_clients`], but reads the other process's client list from its file.
+    /// As [`Self::import_clients`], but reads the other process's client list from its file.
     /// Blocks.
-    pub fn follow_client_book(&self) -> Result<(), ClientsError> {
+    pub fn import_stored_clients(&self) -> Result<(), ClientsError> {
         self.clients.with(|address| address.merge_stored_list())
     }
 

@@ -13,7 +13,7 @@ use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
 use rustbalance_onion::Service;
 use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced};
-use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::service::permit::Reason;
 
 use super::local_node::LocalNode;
 use crate::registry::ServiceShared;

@@ -15,7 +15,7 @@ use rustbalance_cluster::command::MemberId;
 use rustbalance_cluster::member::Serves;
 use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::Served;
-use rustbalance_onion::external::point_text;
+use rustbalance_onion::descriptor::point_text;
 use rustbalance_onion::status::Engine;
 use rustbalance_onion::{ExternalConfig, ExternalInstance};
 use rustbalance_types::clock;

@@ -8,8 +8,8 @@ use std::time::Instant;
 use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::{Served, Unable};
 use rustbalance_onion::OwnPoints;
-use rustbalance_onion::external::point_text;
-use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::descriptor::point_text;
+use rustbalance_onion::service::permit::Reason;
 use rustbalance_types::clock;
 use rustbalance_types::serving::ServingStep;
 

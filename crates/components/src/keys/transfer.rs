@@ -371,7 +371,7 @@ impl Keys {
         let served = self.registry.served();
         let receivers = self.receiving_services.lock();
         let names = receivers.iter().map(ReceivingService::name);
-        let is_waiting = |name: &&str| served.iter().all(|form| form.name() != *name);
+        let is_waiting = |name: &&str| served.iter().all(|shared| shared.name() != *name);
         names.filter(is_waiting).map(str::to_owned).collect()
     }
 

@@ -13,7 +13,7 @@ use rustbalance_components::registry::{ControlPart, ServiceShared};
 use rustbalance_onion::Publisher;
 use rustbalance_onion::external::remote;
 use rustbalance_onion::publish::fence::Fence;
-use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::service::permit::Reason;
 use rustbalance_tor::TorStack;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::clock;

@@ -8,7 +8,7 @@ use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus};
 use rustbalance_components::cores::Cores;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_link::group::SpawnKind;
-use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::{Engine, ExternalState};
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_proxy::status::ListenStatus;

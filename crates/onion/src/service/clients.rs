@@ -5,7 +5,7 @@
 //! encrypted for these clients. When a client is removed, the service replaces its introduction
 //! points, because that client knows them.
 //!
-//! The *client list* ([`ClientBook`]) is stored in `clients-NAME.json`, and is authoritative. The
+//! The *client list* ([`ClientList`]) is stored in `clients-NAME.json`, and is authoritative. The
 //! client directory is updated to match the list, if the directory is writable. Of two entries with
 //! the same name the later one wins, so nodes that exchange their lists end with the same clients.
 //!
@@ -29,7 +29,7 @@ use crate::limits::{AUTH_LINES_MULTIPLE, CLIENT_ENTRIES_MAX, CLIENTS_MAX};
 
 /// The stored list of a service's authorized and removed clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientBook {
+pub struct ClientList {
     /// For each client's name, its latest authorization or removal.
     entries: ClientEntries,
     /// The keys in the client directory when it was last read, by client name. The next read
@@ -60,18 +60,18 @@ pub enum ClientsError {
     Missing(PathBuf),
     /// The list's file cannot be read or written.
     #[error("cannot use {path}: {source}", path = .0.display(), source = .1)]
-    Book(PathBuf, #[source] io::Error),
+    List(PathBuf, #[source] io::Error),
 }
 
 /// The client list of a private service, exported for another process that serves the same address.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClientsUpdate {
+pub struct ExportedClients {
     service_name: String,
     directory: PathBuf,
     entries: ClientEntries,
 }
 
-impl ClientBook {
+impl ClientList {
     /// Returns the path of a service's client list.
     pub fn path(state_dir: &Path, service: &str) -> PathBuf {
         state_dir.join(format!("clients-{service}.json"))
@@ -80,12 +80,12 @@ impl ClientBook {
     /// Reads a client list; `None` if there is no file.
     ///
     /// # Errors
-    /// [`ClientsError::Book`]. A list that cannot be read is an error, because without it a removed
+    /// [`ClientsError::List`]. A list that cannot be read is an error, because without it a removed
     /// client could regain access.
-    pub fn load(path: &Path) -> Result<Option<ClientBook>, ClientsError> {
+    pub fn load(path: &Path) -> Result<Option<ClientList>, ClientsError> {
         match file_version::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(|error| ClientsError::Book(path.to_owned(), error)),
+            read => read.map(Some).map_err(|error| ClientsError::List(path.to_owned(), error)),
         }
     }
 

@@ -23,13 +23,8 @@ use crate::intro_point::store::{PointFiles, PointOwner, PointWriter, points_dire
 impl Service {
     /// Takes over the points of `older`, the service before a reload. Without `older`, takes over
     /// the points stored in `state_dir`. Call it after the authorized clients were read, and before
-    /// a core runs the service. Writes nothing. Blocks.
-    pub fn inherit_points(&self, older: Option<&Service>, state_dir: &Path, keys: &ServiceKeys) {
-        self.inherit_masked_points(older, state_dir, FileMask::default(), keys);
-    }
-
-    /// As [`Self::inherit_points`], for a service whose files have this mask.
-    pub fn inherit_masked_points(
+    /// a core runs the service. `mask` is the mask of the service's files. Writes nothing. Blocks.
+    pub fn inherit_points(
         &self,
         older: Option<&Service>,
         state_dir: &Path,

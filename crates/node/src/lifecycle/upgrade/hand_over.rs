@@ -16,7 +16,7 @@ use rustbalance_components::command::RunCommand;
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_config::DASHBOARD_SERVICE;
 use rustbalance_link::handover;
-use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::service::permit::Reason;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::GuardShare;
 use rustbalance_types::state_dir::StateDir;
@@ -305,7 +305,7 @@ fn is_reloading(registry: &ServiceRegistry) -> bool {
 mod tests {
     use rustbalance_components::command::RunCommand;
     use rustbalance_components::registry::testing::{registry, service};
-    use rustbalance_onion::publish::permit::Reason;
+    use rustbalance_onion::service::permit::Reason;
 
     use super::is_reloading;
 

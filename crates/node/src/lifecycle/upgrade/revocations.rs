@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustbalance_admin::revocations::{OldProcess, Unreached};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::service::permit::Reason;
 
 use crate::limits;
 
@@ -25,7 +25,7 @@ pub(crate) async fn send_clients(
 ) -> Result<(), Unreached> {
     // During a reload, a service runs in two generations (old and new settings); use the newest.
     let update =
-        registry.generations(onion).pop().and_then(|shared| shared.service.clients_update());
+        registry.generations(onion).pop().and_then(|shared| shared.service.export_clients());
     let Some(update) = update else { return Ok(()) };
     let update = serde_json::to_value(update);
     let update = update.map_err(|error| Unreached::Connection(error.to_string()))?;
@@ -62,7 +62,7 @@ pub(super) async fn poll_client_lists(registry: Arc<ServiceRegistry>) {
         |shared: &Arc<ServiceShared>| shared.service.publish_right.is_withheld(Reason::HandedOver);
     while registry.served().iter().any(is_handed_over) {
         for shared in registry.served() {
-            if let Err(error) = shared.service.follow_client_book() {
+            if let Err(error) = shared.service.import_stored_clients() {
                 tracing::debug!(service = shared.name(), "{error}");
             }
         }

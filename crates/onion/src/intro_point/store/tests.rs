@@ -23,7 +23,7 @@ use super::{
 use crate::intro_point::PointKeys;
 use crate::limits::POINTS_LINGERING_AFTER_OUTAGE_MAX;
 use crate::service::permit::Reason;
-use crate::{Instances, Service, ServiceSettings};
+use crate::{FileMask, Instances, Service, ServiceSettings};
 
 /// The settings with which a process starts.
 #[derive(Clone)]
@@ -432,7 +432,12 @@ fn the_generations_of_a_reload_share_their_points() {
     let old = machine.start();
     let new = machine.prepare();
     let there = old.publish(0);
-    new.service.inherit_points(Some(&old.service), &machine.state_dir, &machine.keys);
+    new.service.inherit_points(
+        Some(&old.service),
+        &machine.state_dir,
+        FileMask::default(),
+        &machine.keys,
+    );
     let here = &new.claim_all()[0];
     here.end();
     assert_eq!([old.phase(), new.phase()], [GenerationPhase::Active, GenerationPhase::Preparing]);

@@ -17,7 +17,7 @@ use rustbalance_types::file_version;
 use rustbalance_vault::client_keys::{ClientEntries, ClientKey, read_directory};
 
 use super::generation::ServiceGeneration;
-use super::{ClientBook, ClientsError, ClientsUpdate};
+use super::{ClientList, ClientsError, ExportedClients};
 use crate::config::ServiceSettings;
 use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 
@@ -32,7 +32,7 @@ pub(crate) struct AddressClients {
     /// is authorized.
     state_dir: Option<PathBuf>,
     /// The client list. For a public service, it has the clients that other nodes authorize.
-    book: ClientBook,
+    list: ClientList,
     /// For a public service: when another node last sent its clients.
     peer_list_received_at: Option<Instant>,
     /// The generations that serve the address. Generations that have ended are dropped when one is
@@ -48,7 +48,7 @@ impl AddressClients {
             service_name: settings.name.clone(),
             directory: settings.clients_directory.clone(),
             state_dir: None,
-            book: ClientBook::default(),
+            list: ClientList::default(),
             peer_list_received_at: None,
             generations: Vec::new(),
             revocations: 0,
@@ -88,13 +88,13 @@ impl AddressClients {
     /// Returns the keys of all authorized clients in the list. Unlike [`Self::descriptor_readers`],
     /// it includes keys from other nodes however long ago they were received.
     pub(crate) fn keys(&self) -> Vec<ClientKey> {
-        self.book.clients().map(|(_, key)| key).collect()
+        self.list.clients().map(|(_, key)| key).collect()
     }
 
     /// Returns the name and key of each authorized client; `None` for a public service.
     pub(crate) fn list(&self) -> Option<Vec<(String, ClientKey)>> {
         self.directory.as_ref()?;
-        Some(self.book.clients().map(|(name, key)| (name.clone(), key)).collect())
+        Some(self.list.clients().map(|(name, key)| (name.clone(), key)).collect())
     }
 
     /// Returns the keys that descriptors are encrypted for; `None` for public descriptors. A node
@@ -109,35 +109,35 @@ impl AddressClients {
     }
 
     pub(crate) fn add(&mut self, name: &str, key: ClientKey) -> Result<(), ClientsError> {
-        self.edit(|book| {
-            if book.clients().any(|(other, _)| other == name) {
+        self.edit(|list| {
+            if list.clients().any(|(other, _)| other == name) {
                 return Err(ClientsError::Exists);
             }
-            if book.clients().count() >= CLIENTS_MAX {
+            if list.clients().count() >= CLIENTS_MAX {
                 return Err(ClientsError::Full);
             }
-            book.set(name, Some(key), false);
+            list.set(name, Some(key), false);
             Ok(())
         })
     }
 
     /// Revokes the client `name`. With `disconnects`, all circuits close after a grace period.
     pub(crate) fn remove(&mut self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
-        self.edit(|book| {
-            let found = book.clients().find(|(other, _)| *other == name);
+        self.edit(|list| {
+            let found = list.clients().find(|(other, _)| *other == name);
             let (_, key) = found.ok_or(ClientsError::Unknown)?;
             // Remove every name with this key, or a copy of the client's file would keep its
             // access.
-            let same_key = book.clients().filter(|(_, other)| *other == key);
+            let same_key = list.clients().filter(|(_, other)| *other == key);
             for name in same_key.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-                book.set(&name, None, disconnects);
+                list.set(&name, None, disconnects);
             }
             Ok(())
         })
     }
 
     pub(crate) fn entries(&self) -> Option<ClientEntries> {
-        self.directory.as_ref().map(|_| self.book.entries.clone())
+        self.directory.as_ref().map(|_| self.list.entries.clone())
     }
 
     /// Merges another node's entries. A public service merges them too, but only in memory. If the
@@ -145,8 +145,8 @@ impl AddressClients {
     /// The merge still applies: the error only reports that this node lacks `[service.clients]`.
     pub(crate) fn merge(&mut self, theirs: &ClientEntries) -> Result<(), ClientsError> {
         if self.directory.is_some() {
-            return self.edit(|book| {
-                book.merge(theirs);
+            return self.edit(|list| {
+                list.merge(theirs);
                 Ok(())
             });
         }
@@ -164,18 +164,18 @@ impl AddressClients {
 
     /// Returns the clients for another process that serves the address; `None` for
     /// a public service.
-    pub(crate) fn export(&self) -> Option<ClientsUpdate> {
-        Some(ClientsUpdate {
+    pub(crate) fn export(&self) -> Option<ExportedClients> {
+        Some(ExportedClients {
             service_name: self.service_name.clone(),
             directory: self.directory.clone()?,
-            entries: self.book.entries.clone(),
+            entries: self.list.entries.clone(),
         })
     }
 
     /// Merges the clients that another process has exported. That process owns the files, so none
     /// is written. A public service becomes private until the next reload, even if the other
     /// process ends.
-    pub(crate) fn import(&mut self, update: &ClientsUpdate) {
+    pub(crate) fn import(&mut self, update: &ExportedClients) {
         self.change(|address| {
             if address.directory.is_none() {
                 address.service_name.clone_from(&update.service_name);
@@ -187,7 +187,7 @@ impl AddressClients {
         // That list can lack a client that this process has authorized, without a removal entry for
         // that client. Such a client has lost access, so replace the introduction points.
         let is_in_update = |key| update.entries.values().any(|entry| entry.key == Some(key));
-        if !self.book.clients().all(|(_, key)| is_in_update(key)) {
+        if !self.list.clients().all(|(_, key)| is_in_update(key)) {
             self.generations().for_each(|generation| generation.revoke(false));
         }
     }
@@ -195,7 +195,7 @@ impl AddressClients {
     /// Merges the stored client list, which another process owns, into the list in memory.
     pub(crate) fn merge_stored_list(&mut self) -> Result<(), ClientsError> {
         let Some((_, path)) = self.paths() else { return Ok(()) };
-        if let Some(stored) = ClientBook::load(&path)? {
+        if let Some(stored) = ClientList::load(&path)? {
             self.change(|address| address.merge_in_memory(&stored.entries));
         }
         Ok(())
@@ -208,7 +208,7 @@ impl AddressClients {
     /// Returns the client directory and the list's file; `None` if the service is public or its
     /// clients were not read yet.
     fn paths(&self) -> Option<(PathBuf, PathBuf)> {
-        let path = ClientBook::path(self.state_dir.as_ref()?, &self.service_name);
+        let path = ClientList::path(self.state_dir.as_ref()?, &self.service_name);
         Some((self.directory.clone()?, path))
     }
 
@@ -218,7 +218,7 @@ impl AddressClients {
     fn change<T>(&mut self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
         let was_public = self.directory.is_none();
         let old_keys = self.descriptor_readers();
-        let before = self.book.clone();
+        let before = self.list.clone();
         let result = work(self);
         let new_keys = self.descriptor_readers();
         let has_turned_private = was_public && self.directory.is_some();
@@ -233,7 +233,7 @@ impl AddressClients {
         let revoked: Vec<_> = before.clients().filter(|(_, key)| !new_keys.contains(key)).collect();
         if has_turned_private || old_keys.is_none() || !revoked.is_empty() {
             let wants_disconnect =
-                |name: &String| self.book.entries.get(name).is_some_and(|entry| entry.disconnects);
+                |name: &String| self.list.entries.get(name).is_some_and(|entry| entry.disconnects);
             // A service that becomes private closes all circuits. Otherwise a client that connected
             // while the service was public could go on opening streams indefinitely.
             let disconnects =
@@ -254,16 +254,16 @@ impl AddressClients {
     /// Changes the client list of a private service, and stores it.
     fn edit(
         &mut self,
-        edit: impl FnOnce(&mut ClientBook) -> Result<(), ClientsError>,
+        edit: impl FnOnce(&mut ClientList) -> Result<(), ClientsError>,
     ) -> Result<(), ClientsError> {
         let (_, path) = self.paths().ok_or(ClientsError::Off)?;
-        let mut book = self.book.clone();
-        edit(&mut book)?;
-        book.trim();
-        if book == self.book && path.exists() {
+        let mut list = self.list.clone();
+        edit(&mut list)?;
+        list.trim();
+        if list == self.list && path.exists() {
             return Ok(());
         }
-        self.change(|address| address.store(book))
+        self.change(|address| address.store(list))
     }
 
     /// Sets the client directory. If it differs from the current one, the clients in memory are
@@ -271,14 +271,14 @@ impl AddressClients {
     fn set_directory(&mut self, directory: Option<PathBuf>) {
         if self.directory != directory {
             self.directory = directory;
-            self.book = ClientBook::default();
+            self.list = ClientList::default();
             self.peer_list_received_at = None;
         }
     }
 
     fn merge_in_memory(&mut self, theirs: &ClientEntries) {
-        self.book.merge(theirs);
-        self.book.trim();
+        self.list.merge(theirs);
+        self.list.trim();
     }
 
     /// Reads the stored client list, which another process may have written, and the client
@@ -286,27 +286,27 @@ impl AddressClients {
     fn load(&mut self, state_dir: &Path) -> Result<(), ClientsError> {
         self.state_dir = Some(state_dir.to_owned());
         let Some((directory, path)) = self.paths() else { return Ok(()) };
-        let stored = ClientBook::load(&path)?;
-        let mut book = stored.clone().unwrap_or_default();
-        book.check_directory(&directory)?;
-        book.apply_directory(read_directory(&directory)?, stored.is_none());
+        let stored = ClientList::load(&path)?;
+        let mut list = stored.clone().unwrap_or_default();
+        list.check_directory(&directory)?;
+        list.apply_directory(read_directory(&directory)?, stored.is_none());
         // Keep changes that are only in memory because they could not be written.
-        book.merge(&self.book.entries);
-        book.trim();
-        if stored.as_ref() == Some(&book) && book == self.book {
+        list.merge(&self.list.entries);
+        list.trim();
+        if stored.as_ref() == Some(&list) && list == self.list {
             return Ok(());
         }
-        self.store(book)
+        self.store(list)
     }
 
-    /// Makes `book` the current client list, and writes it to disk. If the write fails, the change
+    /// Makes `list` the current client list, and writes it to disk. If the write fails, the change
     /// stays in effect until the process ends: a full disk must not prevent a revocation.
-    fn store(&mut self, book: ClientBook) -> Result<(), ClientsError> {
+    fn store(&mut self, list: ClientList) -> Result<(), ClientsError> {
         let (directory, path) = self.paths().ok_or(ClientsError::Off)?;
-        let before = std::mem::replace(&mut self.book, book);
-        self.book.write_files(&directory, &before.entries);
-        let text = serde_json::to_vec_pretty(&self.book).map_err(io::Error::from);
+        let before = std::mem::replace(&mut self.list, list);
+        self.list.write_files(&directory, &before.entries);
+        let text = serde_json::to_vec_pretty(&self.list).map_err(io::Error::from);
         let written = text.and_then(|text| file_version::replace(&path, &text));
-        written.map_err(|error| ClientsError::Book(path, error))
+        written.map_err(|error| ClientsError::List(path, error))
     }
 }

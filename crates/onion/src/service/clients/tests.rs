@@ -142,7 +142,7 @@ fn a_public_generation_turns_private_with_its_successor_even_if_no_file_can_be_r
     let public = generation("main", None);
     let private = generation("main", Some(place.path().join("clients")));
     let retirements = public.retirements();
-    private.configure_clients(&public, place.path()).expect_err("the book is damaged");
+    private.configure_clients(&public, place.path()).expect_err("the list is damaged");
     assert_eq!(public.clients.descriptor_readers(), Some(Vec::new()));
     assert!(
         public.clients.take_change() && retirements.has_changed().expect("the generation lives")
@@ -157,7 +157,7 @@ fn an_old_process_stays_private_after_a_failed_upgrade_until_its_next_reload() {
     old.configure_clients(&old, place.path()).expect("a public service has no files");
     let new = service(place.path());
     new.add_client("alice", generate().0).expect("the name is free");
-    old.follow_clients(&new.clients_update().expect("the service is private"));
+    old.import_clients(&new.export_clients().expect("the service is private"));
     assert!(names(&old) == ["alice"] && disconnects(&old));
     new.add_client("carol", generate().0).expect("the name is free");
     old.read_clients(place.path()).expect("all files are right");
