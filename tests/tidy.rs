@@ -39,8 +39,6 @@ mod scripts;
 mod shape;
 #[path = "tidy/tree.rs"]
 mod tree;
-#[path = "tidy/without_arti.rs"]
-mod without_arti;
 #[path = "tidy/words.rs"]
 mod words;
 
@@ -57,11 +55,6 @@ fn expect_none(rule: &str, findings: Findings) {
 #[test]
 fn no_circle_of_imports_joins_folders_or_more_than_three_files() {
     expect_none("circles", circles::check(&Tree::of_this_repository()));
-}
-
-#[test]
-fn admin_and_host_build_without_arti() {
-    expect_none("without arti", without_arti::check(&Tree::of_this_repository()));
 }
 
 #[test]

@@ -1,8 +1,9 @@
-//! The kinds and sources of the library's errors, and the text of its notices.
+//! The kinds and sources of the library's errors, the text of its notices, and its dependencies.
 
 use std::error::Error as _;
 use std::io;
 use std::net::TcpListener;
+use std::process::Command;
 
 use rustbalance::{Error, ErrorKind, FullConfig, Launch, LaunchError, Notice, Running};
 use support::program::{NO_NETWORK, Place};
@@ -108,4 +109,24 @@ fn a_notice_prints_as_a_sentence_for_the_operator() {
     let expected = format!("made a new key: {}", place.path("state/main.key").display());
     assert!(lines.contains(&expected), "{lines:?}");
     assert_eq!(Notice::Warning("the disk is full".to_owned()).to_string(), "the disk is full");
+}
+
+/// Asks cargo which of arti's crates a build of our crate `name` needs, with all its features.
+fn arti_crates_below(name: &str) -> Vec<String> {
+    let tree = Command::new(env!("CARGO"))
+        .args(["tree", "--frozen", "--all-features", "--edges=no-dev", "--prefix=none"])
+        .arg(format!("--package=rustbalance-{name}"))
+        .output()
+        .expect("cargo runs");
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let prefixes = ["arti", "tor-", "fs-mistrust", "safelog"];
+    let is_of_arti = |line: &&str| prefixes.iter().any(|prefix| line.starts_with(prefix));
+    String::from_utf8_lossy(&tree.stdout).lines().filter(is_of_arti).map(str::to_owned).collect()
+}
+
+#[test]
+fn admin_and_host_build_without_arti() {
+    assert_eq!(arti_crates_below("admin"), [""; 0]);
+    assert_eq!(arti_crates_below("host"), [""; 0]);
+    assert_ne!(arti_crates_below("tor"), [""; 0]);
 }

@@ -12,7 +12,7 @@
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
-//! | permissions | [`permissions`], [`trusted_group`], [`mounts`] |
+//! | permissions | `permissions` (a feature), [`trusted_group`], [`mounts`] |
 //! | time, locks | [`clock`], [`timers`], [`sync`] |
 //! | large slices | [`copy`] |
 
@@ -34,6 +34,7 @@ pub mod mounts;
 pub mod name32;
 pub mod no_follow;
 pub mod overload;
+#[cfg(feature = "permissions")]
 pub mod permissions;
 pub mod probe_report;
 pub mod redact;
