@@ -15,7 +15,7 @@ use rustbalance_lab::{
     Client, Far, Lab, LabOptions, Latency, NetworkPath, Relay, backend, skipped, wait_until,
 };
 use rustbalance_types::clock;
-use support::recovery::{TORS_PATIENCE, outage, whole_again};
+use support::recovery::outage;
 use support::service::{Service, Spec, state_dir, sum_of_instances};
 
 /// A service's usual way to its guards.
@@ -130,7 +130,7 @@ fn guards_that_are_gone_are_replaced_and_counted() {
     assert_eq!(fetch(&client, &service, 12, 12), [""; 0], "{}", service.log());
     let before = guards(&service);
     // The first client has asked all points while they were down, and avoids them for two minutes.
-    let mut client = crate::lab().0.client("guards-gone").expect("a client starts");
+    let client = crate::lab().0.client("guards-gone").expect("a client starts");
     let logged = service.log().len();
     far.dialled().iter().for_each(|relay| far.block(relay));
     let is_back = || {
@@ -140,12 +140,6 @@ fn guards_that_are_gone_are_replaced_and_counted() {
     };
     wait_until("another guard serves", 60, is_back)
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    if service.status()["circuits"] == "arti" {
-        // arti's circuits are built one at a time now. So the points return slowly, and the last
-        // client of a burst may have to introduce itself again.
-        whole_again(&service);
-        client = client.with_timeout(TORS_PATIENCE);
-    }
     let failed = fetch(&client, &service, 12, 12);
     println!(
         "without primary guards: {} more, {} clients lost",

@@ -3,7 +3,7 @@
 
 use rustbalance_lab::Lab;
 
-use crate::recovery::{Fetched, TORS_PATIENCE};
+use crate::recovery::Fetched;
 use crate::service::Service;
 use crate::upgrading::GIVEN_UP;
 
@@ -17,13 +17,13 @@ fn said(lab: &Lab) -> String {
 
 /// Proves that no request to a service fails while `change` has it change its points. One whose
 /// introduction is lost, since its point closes just then, takes half a minute: the client makes
-/// another one after three times its circuit build time-out. That may happen to one request twice.
+/// another one after three times its circuit build time-out.
 pub fn loses_no_request(service: &Service, change: impl FnOnce()) {
     let (lab, client) = crate::lab();
     // A point that goes on to acknowledge introductions could take the next one as well.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
     let before = said(lab).len();
-    let ((), fetched) = Fetched::during_with(client, &service.onion, TORS_PATIENCE, change);
+    let ((), fetched) = Fetched::during(client, &service.onion, change);
     let said = said(lab).split_off(before);
     let given_up = said.matches(GIVEN_UP).count();
     assert_eq!(

@@ -9,11 +9,6 @@ use rustbalance_types::clock;
 use crate::over::OverAtLast;
 use crate::service::Service;
 
-/// Longer than C tor's `SocksTimeout` of two minutes, so that a request fails only if tor fails it.
-/// An introduction that is lost costs a client of the lab 31 s: three times its circuit build
-/// time-out, and a second.
-pub const TORS_PATIENCE: Duration = Duration::from_secs(130);
-
 /// Requests on fresh circuits, one after another, and those that failed.
 #[derive(Debug, Default)]
 pub struct Fetched {
