@@ -72,9 +72,9 @@ pub enum BackendAvailability {
 /// A backend's state, shared by all cores: streams, health checks and the admin handler write it.
 #[derive(Debug)]
 pub(crate) struct Backend {
-    address: BackendAddress,
+    pub(crate) address: BackendAddress,
     /// How to connect to the address.
-    path: Path,
+    pub(crate) path: Path,
     /// Connections that are open or being made.
     open: AtomicU64,
     failed_total: AtomicU64,
@@ -199,14 +199,6 @@ impl Backend {
             activity: Arc::new(BackendActivity::new(answers)),
             warnings: Repeats::new(),
         }
-    }
-
-    pub(crate) fn address(&self) -> &BackendAddress {
-        &self.address
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// Connections that are open or being made.

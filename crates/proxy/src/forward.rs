@@ -46,17 +46,11 @@ enum Side {
     Sink,
 }
 
-/// The state of one direction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ForwardPhase {
-    Open,
-    /// The source has sent its last byte, or the sink (the backend) accepts no more bytes.
-    Closed,
-}
-
 /// One direction of a stream.
+#[derive(Default)]
 struct ForwardDirection {
-    phase: ForwardPhase,
+    /// Whether the source has sent its last byte, or the sink (the backend) accepts no more bytes.
+    is_closed: bool,
     /// Bytes that were received and not sent yet; never empty.
     held: Option<Buffer>,
     /// A pipe with bytes in it, or about to be filled.
@@ -70,18 +64,6 @@ struct ForwardDirection {
 }
 
 impl ForwardDirection {
-    /// Creates a direction that sends the bytes in `held` first.
-    fn new(held: Option<Buffer>) -> ForwardDirection {
-        ForwardDirection {
-            phase: ForwardPhase::Open,
-            held,
-            pipe: None,
-            full_in_a_row: 0,
-            never_splice: false,
-            has_sent: false,
-        }
-    }
-
     /// Forward bytes, and add the number read from `source` to `received_bytes`. Ready when the
     /// source has ended and the sink was shut down. If the other direction has ended already, the
     /// shutdown is skipped, because the connection closes right after.
@@ -94,15 +76,14 @@ impl ForwardDirection {
         has_other_ended: bool,
     ) -> Poll<Result<(), Side>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
-            if self.phase == ForwardPhase::Closed {
+            if self.is_closed {
                 return Poll::Ready(Ok(()));
             }
             if let Some(held) = &mut self.held {
-                match ready!(sink.poll_send(cx, held.unwritten())) {
-                    // `advance` returns whether bytes remain.
-                    Ok(sent) if held.advance(sent) => {}
-                    Ok(_) => self.held = None,
-                    Err(_) => return Poll::Ready(Err(Side::Sink)),
+                let sent = ready!(sink.poll_send(cx, held.unwritten())).map_err(|_| Side::Sink)?;
+                let has_more = held.advance(sent);
+                if !has_more {
+                    self.held = None;
                 }
                 self.has_sent = true;
                 continue;
@@ -111,16 +92,13 @@ impl ForwardDirection {
                 && let Some(pipe) = lent.pipe()
                 && lent.filled_bytes > 0
             {
-                match ready!(sink.poll_splice_out(cx, pipe, lent.filled_bytes)) {
-                    Ok(sent) => {
-                        lent.filled_bytes = lent.filled_bytes.saturating_sub(sent);
-                        let is_low_volume = self.full_in_a_row < limits::SPLICE_AFTER_FULL_BUFFERS;
-                        if lent.filled_bytes == 0 && is_low_volume {
-                            // The volume has dropped: release the pipe for other streams.
-                            self.pipe = None;
-                        }
-                    }
-                    Err(_) => return Poll::Ready(Err(Side::Sink)),
+                let spliced = ready!(sink.poll_splice_out(cx, pipe, lent.filled_bytes));
+                let sent = spliced.map_err(|_| Side::Sink)?;
+                lent.filled_bytes = lent.filled_bytes.saturating_sub(sent);
+                let is_low_volume = self.full_in_a_row < limits::SPLICE_AFTER_FULL_BUFFERS;
+                if lent.filled_bytes == 0 && is_low_volume {
+                    // The volume has dropped: release the pipe for other streams.
+                    self.pipe = None;
                 }
                 self.has_sent = true;
                 continue;
@@ -137,7 +115,7 @@ impl ForwardDirection {
                         // An error is ignored here, and noticed when the sink is read.
                         let _ = sink.shutdown_write();
                     }
-                    self.phase = ForwardPhase::Closed;
+                    self.is_closed = true;
                 }
                 Some(length) => *received_bytes += length,
                 None => {}
@@ -176,32 +154,30 @@ impl ForwardDirection {
         if self.pipe.is_none() {
             self.pipe = LentPipe::take();
         }
-        let Some(spliced) =
-            self.pipe.as_ref().and_then(LentPipe::pipe).map(|pipe| source.poll_splice_in(cx, pipe))
-        else {
+        let Some(pipe) = self.pipe.as_ref().and_then(LentPipe::pipe) else {
             // No pipe is free: try again after the next run of full buffers.
             self.full_in_a_row = 0;
             return Poll::Ready(Ok(None));
         };
-        match &spliced {
-            Poll::Ready(Ok(length)) => {
-                self.pipe.iter_mut().for_each(|lent| lent.filled_bytes = *length);
-                if *length < limits::RELAY_BUFFER_BYTES {
+        let spliced = source.poll_splice_in(cx, pipe);
+        match (&spliced, &mut self.pipe) {
+            (Poll::Ready(Ok(length)), Some(lent)) if *length > 0 => lent.filled_bytes = *length,
+            // Release the pipe if it has received no bytes.
+            _ => self.pipe = None,
+        }
+        match ready!(spliced) {
+            Ok(length) => {
+                if length < limits::RELAY_BUFFER_BYTES {
                     self.full_in_a_row = 0;
                 }
+                Poll::Ready(Ok(Some(length)))
             }
-            Poll::Ready(Err(error)) if error.raw_os_error() == Some(libc::EINVAL) => {
-                self.pipe = None;
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
                 self.never_splice = true;
-                return Poll::Ready(Ok(None));
+                Poll::Ready(Ok(None))
             }
-            _ => {}
+            Err(_) => Poll::Ready(Err(Side::Source)),
         }
-        // Release the pipe if it has received no bytes.
-        if !matches!(&spliced, Poll::Ready(Ok(1..))) {
-            self.pipe = None;
-        }
-        spliced.map(|result| result.map(Some).map_err(|_| Side::Source))
     }
 }
 
@@ -240,8 +216,8 @@ pub(crate) async fn forward(
     let mut forward = Forward {
         client,
         backend,
-        inward: ForwardDirection::new(preface),
-        outward: ForwardDirection::new(None),
+        inward: ForwardDirection { held: preface, ..ForwardDirection::default() },
+        outward: ForwardDirection::default(),
         meter,
         timeouts,
         is_half_closed: false,
@@ -252,13 +228,11 @@ pub(crate) async fn forward(
     let outcome = std::future::poll_fn(|cx| forward.poll(cx)).await;
     // Reset the sockets, so that a truncated answer or upload does not look complete.
     if outcome != StreamOutcome::Done {
-        for (direction, sink) in
-            [(&forward.outward, &forward.client), (&forward.inward, &forward.backend)]
-        {
-            if direction.phase == ForwardPhase::Open {
-                // A unix socket has no reset.
-                let _ = SockRef::from(sink).set_linger(Some(Duration::ZERO));
-            }
+        if !forward.outward.is_closed {
+            reset(&forward.client);
+        }
+        if !forward.inward.is_closed {
+            reset(&forward.backend);
         }
     }
     if forward.closes_circuit {
@@ -272,20 +246,14 @@ impl Forward {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StreamOutcome> {
         let mut from_client = 0;
         let mut to_client = 0;
-        let has_ended = self.outward.phase == ForwardPhase::Closed;
+        let has_ended = self.outward.is_closed;
         let inward = self.inward.poll(cx, &self.client, &self.backend, &mut from_client, has_ended);
         // Even if the backend has closed its socket, its answer is read to the end.
-        let has_ended = self.inward.phase == ForwardPhase::Closed;
+        let has_ended = self.inward.is_closed;
         let outward = self.outward.poll(cx, &self.backend, &self.client, &mut to_client, has_ended);
-        let metered = match (from_client, to_client) {
-            (0, 0) => Ok(()),
-            (from_client, 0) => self.meter.add_in(from_client),
-            (0, to_client) => self.meter.add_out(to_client),
-            (from_client, to_client) => {
-                self.meter.add_in(from_client).and(self.meter.add_out(to_client))
-            }
-        };
-        if let Err(GateRefusal { closes_circuit }) = metered {
+        let metered_in = if from_client > 0 { self.meter.add_in(from_client) } else { Ok(()) };
+        let metered_out = if to_client > 0 { self.meter.add_out(to_client) } else { Ok(()) };
+        if let Err(GateRefusal { closes_circuit }) = metered_in.and(metered_out) {
             self.closes_circuit = closes_circuit;
             return Poll::Ready(StreamOutcome::OverLimit);
         }
@@ -299,21 +267,18 @@ impl Forward {
             (Poll::Ready(_), Poll::Ready(Ok(()))) => return Poll::Ready(StreamOutcome::Done),
             // The backend accepts no more bytes, but may still answer.
             (Poll::Ready(Err(Side::Sink)), Poll::Pending) => {
-                self.inward =
-                    ForwardDirection { phase: ForwardPhase::Closed, ..ForwardDirection::new(None) };
+                self.inward = ForwardDirection { is_closed: true, ..ForwardDirection::default() };
             }
             _ => {}
         }
-        // Clear both flags; a short-circuiting `||` would leave one set.
-        let has_sent = [&mut self.inward, &mut self.outward]
-            .map(|direction| std::mem::take(&mut direction.has_sent));
-        self.poll_timer(cx, from_client + to_client > 0 || has_sent.contains(&true))
+        let has_sent_in = std::mem::take(&mut self.inward.has_sent);
+        let has_sent_out = std::mem::take(&mut self.outward.has_sent);
+        self.poll_timer(cx, from_client + to_client > 0 || has_sent_in || has_sent_out)
     }
 
     /// Ready when the stream has been idle for too long.
     fn poll_timer(&mut self, cx: &mut Context<'_>, has_transferred: bool) -> Poll<StreamOutcome> {
-        let is_half_closed =
-            (self.inward.phase, self.outward.phase) != (ForwardPhase::Open, ForwardPhase::Open);
+        let is_half_closed = self.inward.is_closed || self.outward.is_closed;
         if is_half_closed && !self.is_half_closed {
             // The half-close timeout starts here.
             self.is_half_closed = true;
@@ -335,6 +300,12 @@ impl Forward {
             idle.restart();
         }
     }
+}
+
+/// Makes the connection end with a reset when it is dropped.
+pub(crate) fn reset(socket: &KernelSocket) {
+    // A unix socket has no reset: its peer sees end of file.
+    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
 }
 
 /// Whether either socket has fewer unsent bytes than at the last check. At the first check

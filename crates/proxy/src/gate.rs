@@ -218,7 +218,7 @@ pub(crate) struct GateRefusal {
 }
 
 /// The gates of all circuits of one service, and the limits that apply to them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Gates {
     limits: RwLock<Arc<CircuitLimits>>,
     /// The number of verdicts that were ever set. While it is 0 and there are no limits, the table
@@ -241,19 +241,7 @@ pub(crate) struct Gates {
 impl Gates {
     /// Creates an empty table with these limits.
     pub(crate) fn new(limits: CircuitLimits) -> Arc<Gates> {
-        Arc::new(Gates {
-            limits: RwLock::new(Arc::new(limits)),
-            verdicts_total: AtomicU64::new(0),
-            shards: std::array::from_fn(|_| Mutex::default()),
-            hasher: RandomState::new(),
-            refused_streams_total: AtomicU64::new(0),
-            refused_rate_total: AtomicU64::new(0),
-            refused_banned_total: AtomicU64::new(0),
-            ended_bytes_total: AtomicU64::new(0),
-            unknown_ports_total: AtomicU64::new(0),
-            forgotten_total: AtomicU64::new(0),
-            not_remembered_total: AtomicU64::new(0),
-        })
+        Arc::new(Gates { limits: RwLock::new(Arc::new(limits)), ..Gates::default() })
     }
 
     pub(crate) fn set_limits(&self, limits: CircuitLimits) {
@@ -262,11 +250,6 @@ impl Gates {
 
     pub(crate) fn limits(&self) -> Arc<CircuitLimits> {
         Arc::clone(&self.limits.read())
-    }
-
-    /// Whether circuits that go over a limit, or are banned, are closed.
-    pub(crate) fn closes_circuits(&self) -> bool {
-        self.limits().over == OverLimit::Close
     }
 
     /// Counts a request for a port that is not served, and returns how to refuse it.

@@ -19,8 +19,9 @@ use rustbalance_runtime::{self as runtime, net};
 use self::answer::{AnswerError, ResponseReader};
 use self::connection::CheckConnection;
 use crate::backend::{Backend, is_exhaustion};
-use crate::config::{BackendAddress, CheckConfig, CheckRequest, ProxyProtocol};
+use crate::config::{BackendAddress, CheckConfig, CheckRequest};
 use crate::limits::{BACKEND_RETRY_MS, ONION_CHECK_SECONDS_DEFAULT};
+use crate::port::Port;
 use crate::status::BackendCommand;
 use crate::{ServiceProxy, proxy_protocol};
 
@@ -73,16 +74,10 @@ pub async fn watch(proxy: Weak<ServiceProxy>) {
     loop {
         let Some(current) = proxy.upgrade() else { return };
         let mut changed = current.backends_changed.subscribe();
-        let watched = watched_backends(&current);
-        let named = named_backends(&current);
+        let ports = current.ports();
         // The checks must not keep the proxy alive.
         drop(current);
-        let tasks = std::pin::pin!(async {
-            let checks = join_all(watched.into_iter().map(WatchedBackend::watch));
-            let look_ups = named.into_iter().map(|(backend, interval)| look_up(backend, interval));
-            futures::future::join(checks, join_all(look_ups)).await;
-            std::future::pending::<()>().await;
-        });
+        let tasks = std::pin::pin!(watch_ports(ports));
         let changed = std::pin::pin!(changed.changed());
         if let Either::Right((Err(_), _)) = select(tasks, changed).await {
             return;
@@ -90,42 +85,36 @@ pub async fn watch(proxy: Weak<ServiceProxy>) {
     }
 }
 
-/// A backend, and how to check it.
-struct WatchedBackend {
-    backend: Arc<Backend>,
-    check: CheckConfig,
-    /// Whether the check speaks TLS.
-    tls: bool,
-    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
-    status: Option<u16>,
-    /// Whether checks are configured. If not, the backend is probed only after it refuses a stream.
-    has_configured_check: bool,
-    proxy_protocol: Option<ProxyProtocol>,
+/// Checks every backend of `ports`, and resolves their host names. Never returns.
+async fn watch_ports(ports: Arc<[Port]>) {
+    let mut checks = Vec::new();
+    let mut look_ups = Vec::new();
+    for port in ports.iter() {
+        let timeout = port.config.connect_timeout;
+        for entry in &port.backends {
+            let backend: &Backend = &entry.backend;
+            let check =
+                port.config.check.clone().unwrap_or_else(|| recovery_check(backend, timeout));
+            checks.push(WatchedBackend { backend, port, check }.watch());
+            look_ups.push(look_up(Arc::clone(&entry.backend), port.config.resolve_interval));
+        }
+    }
+    futures::future::join(join_all(checks), join_all(look_ups)).await;
+    std::future::pending::<()>().await;
 }
 
-/// Returns every backend of the proxy, with its check.
-fn watched_backends(proxy: &ServiceProxy) -> Vec<WatchedBackend> {
-    let mut all = Vec::new();
-    for port in proxy.ports().iter() {
-        let timeout = port.config.connect_timeout;
-        let has_configured_check = port.config.check.is_some();
-        let backends = port.backends.iter().map(|entry| &entry.backend);
-        all.extend(backends.map(|backend| WatchedBackend {
-            backend: Arc::clone(backend),
-            check: port.config.check.clone().unwrap_or_else(|| recovery_check(backend, timeout)),
-            tls: has_configured_check && port.check_tls,
-            status: port.check_status.filter(|_| has_configured_check),
-            has_configured_check,
-            proxy_protocol: port.config.proxy_protocol,
-        }));
-    }
-    all
+/// A backend, and how to check it.
+struct WatchedBackend<'a> {
+    backend: &'a Backend,
+    port: &'a Port,
+    /// The port's configured check, or else the [`recovery_check`].
+    check: CheckConfig,
 }
 
 /// Returns the check for a port without configured checks. It runs only after the backend has
 /// refused a stream.
 fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
-    let interval = match backend.address() {
+    let interval = match backend.address {
         // Each probe is a stream through Tor, so probe less often.
         BackendAddress::Onion { .. } => Duration::from_secs(ONION_CHECK_SECONDS_DEFAULT),
         _ => PROBE_INTERVAL,
@@ -133,25 +122,15 @@ fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
     CheckConfig { request: CheckRequest::Tcp, interval, timeout, rise: 1, fall: 1 }
 }
 
-/// Returns every backend whose address is a host name, with the interval between its look-ups.
-fn named_backends(proxy: &ServiceProxy) -> Vec<(Arc<Backend>, Duration)> {
-    let mut all = Vec::new();
-    for port in proxy.ports().iter() {
-        let backends = port.backends.iter().map(|entry| &entry.backend);
-        let named = backends.filter(|backend| backend.path().host_name().is_some());
-        all.extend(named.map(|backend| (Arc::clone(backend), port.config.resolve_interval)));
-    }
-    all
-}
-
-/// Resolve the backend's host name repeatedly, for as long as the future is polled.
+/// Resolve the backend's host name, if it has one, repeatedly and for as long as the future is
+/// polled.
 async fn look_up(backend: Arc<Backend>, interval: Duration) {
-    if let Some(name) = backend.path().host_name() {
+    if let Some(name) = backend.path.host_name() {
         name.look_up(interval, || backend.has_refused() || backend.is_checked_down()).await;
     }
 }
 
-impl WatchedBackend {
+impl WatchedBackend<'_> {
     /// Check the backend repeatedly, for as long as the future is polled.
     async fn watch(self) {
         // The numbers of consecutive checks that have passed, and that have failed.
@@ -159,10 +138,10 @@ impl WatchedBackend {
         let mut failed = 0_u32;
         loop {
             // For a backend that is an onion service, wait until Tor is ready.
-            self.backend.path().ready().await;
+            self.backend.path.ready().await;
             if self.backend.command() == BackendCommand::Maintenance {
                 (passed, failed) = (0, 0);
-            } else if !self.has_configured_check {
+            } else if self.port.config.check.is_none() {
                 if self.backend.has_refused() && self.run_check().await.is_ok() {
                     self.backend.note_healthy();
                 }
@@ -188,11 +167,11 @@ impl WatchedBackend {
         let down = self.backend.is_checked_down();
         if down && passed >= self.check.rise {
             self.backend.set_checked_up(true);
-            tracing::info!(backend = self.backend.address().in_log(), "the backend is up");
+            tracing::info!(backend = self.backend.address.in_log(), "the backend is up");
         } else if !down && failed >= self.check.fall {
             self.backend.set_checked_up(false);
             let error = error.map(ToString::to_string).unwrap_or_default();
-            let backend = self.backend.address().in_log();
+            let backend = self.backend.address.in_log();
             tracing::warn!(backend, "the backend is down: {error}");
         }
     }
@@ -200,7 +179,7 @@ impl WatchedBackend {
     /// Run one check, within its timeout.
     async fn run_check(&self) -> Result<(), CheckError> {
         let check = runtime::timeout(self.check.timeout, async {
-            match self.backend.path().connect_to_check().await {
+            match self.backend.path.connect_to_check().await {
                 Ok(Some(connection)) => self.exchange(connection).await,
                 Ok(None) => Ok(()),
                 Err(error) => Err(CheckError::Refused(error)),
@@ -212,9 +191,9 @@ impl WatchedBackend {
     /// Send the request over a new connection, and read the answer.
     async fn exchange(&self, connection: net::Stream) -> Result<(), CheckError> {
         let mut connection = CheckConnection::new(connection);
-        let header = self.proxy_protocol.map(proxy_protocol::health_check_header);
+        let header = self.port.config.proxy_protocol.map(proxy_protocol::health_check_header);
         let mut request = header.unwrap_or_default();
-        if self.tls {
+        if self.port.check_tls && self.port.config.check.is_some() {
             // The PROXY header precedes the handshake.
             connection.send(&request).await.map_err(CheckError::BrokeOff)?;
             request.clear();
@@ -235,7 +214,7 @@ impl WatchedBackend {
         );
         request.extend_from_slice(text.as_bytes());
         connection.send(&request).await.map_err(CheckError::BrokeOff)?;
-        let expected = self.status.map_or(200..=399, |status| status..=status);
+        let expected = self.port.check_status.map_or(200..=399, |status| status..=status);
         let mut response = ResponseReader::default();
         loop {
             let piece = connection.receive().await.map_err(CheckError::BrokeOff)?;

@@ -73,14 +73,16 @@ use std::time::Duration;
 
 use rustbalance_runtime::{net, time};
 use rustbalance_types::counters::{InstanceCounters, OpenGuard};
-use rustbalance_types::stream::{Apart, CircuitId, ClientStream, EndReason, IncomingStream};
+use rustbalance_types::stream::{Apart, CircuitId, EndReason, IncomingStream};
 use rustbalance_types::sync::RwLock;
 use tokio::sync::watch;
 
 use self::activity::{ServiceAnswers, StreamWatch};
 pub use self::backend::BackendAvailability;
 use self::backend::{Backend, BackendSlot, ConnectError};
-use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, ResolvedPort, Verdict};
+use self::config::{
+    BackendAddress, CircuitLimits, OverLimit, PortConfig, PortTarget, ResolvedPort, Verdict,
+};
 use self::gate::{GateRefusal, Gates, StreamPermit};
 use self::idle::IdleTimeouts;
 pub use self::listener::handoff;
@@ -152,7 +154,7 @@ impl ServiceProxy {
             let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
             let backend = |address: &BackendAddress| {
                 let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
-                match old_backends.find(|old| old.backend.address() == address) {
+                match old_backends.find(|old| old.backend.address == *address) {
                     Some(old) => Arc::clone(&old.backend),
                     None => Arc::new(Backend::new(
                         address.clone(),
@@ -181,7 +183,7 @@ impl ServiceProxy {
         let ports = self.ports();
         let matching = ports.iter().filter(|range| port.is_none_or(|port| range.serves(port)));
         let backends = matching.flat_map(|port| &port.backends).map(|entry| &entry.backend);
-        let of_address = |backend: &&Arc<Backend>| backend.address().to_string() == address;
+        let of_address = |backend: &&Arc<Backend>| backend.address.to_string() == address;
         let found: Vec<&Arc<Backend>> = backends.filter(of_address).collect();
         found.iter().for_each(|backend| backend.set_command(command));
         found.len()
@@ -216,7 +218,7 @@ impl ServiceProxy {
 
     /// Whether a banned circuit is closed, rather than only its next streams refused.
     pub fn closes_circuits(&self) -> bool {
-        self.gates.closes_circuits()
+        self.gates.limits().over == OverLimit::Close
     }
 
     /// Returns the counters of circuit limits and verdicts.
@@ -239,55 +241,62 @@ impl ServiceProxy {
         counters: &Arc<InstanceCounters>,
         instance: u16,
     ) -> StreamOutcome {
-        self.serve_with::<Relayed, _>(incoming, counters, instance).await
+        let opened = self.open(incoming, SocketKind::Ring, counters, instance).await;
+        let ConnectedStream { client, backend, preface, meter, timeouts, guards: _guards } =
+            match opened {
+                Ok(connected) => connected,
+                Err(outcome) => return outcome,
+            };
+        stream::relay(client, backend, preface, meter, timeouts).await
     }
 
-    /// Find the stream's port, apply its circuit's limits, and join it with a backend. `J` carries
-    /// the bytes.
-    async fn serve_with<J: Join<I::Stream>, I: IncomingStream>(
+    /// Find the stream's port, apply its circuit's limits, and connect to a backend with a socket
+    /// of this `kind`.
+    ///
+    /// # Errors
+    /// The outcome of a stream that has ended without a backend: it was refused, its client has
+    /// left, or it got the built-in page.
+    async fn open<I: IncomingStream>(
         &self,
         incoming: I,
+        kind: SocketKind,
         counters: &Arc<InstanceCounters>,
         instance: u16,
-    ) -> StreamOutcome {
+    ) -> Result<ConnectedStream<I::Stream>, StreamOutcome> {
         let ports = self.ports();
         let virtual_port = incoming.virtual_port();
-        match ports.iter().find(|port| port.serves(virtual_port)) {
-            None => {
-                let refusal = self.gates.refuse_unknown_port();
-                refuse_or_close(incoming, refusal, EndReason::Done, counters).await
+        let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
+            let refusal = self.gates.refuse_unknown_port();
+            return Err(refuse_or_close(incoming, refusal, EndReason::Done, counters).await);
+        };
+        if port.config.target == PortTarget::Hello {
+            let Ok(client) = incoming.accept().await else { return Err(StreamOutcome::ClientGone) };
+            let _open = counters.open_stream();
+            let outcome = hello::serve(client, counters, instance).await;
+            if outcome == StreamOutcome::Done {
+                self.answers.note_answered();
             }
-            Some(Port { config: PortConfig { target: PortTarget::Hello, .. }, .. }) => {
-                let Ok(client) = incoming.accept().await else { return StreamOutcome::ClientGone };
-                let _open = counters.open_stream();
-                let outcome = hello::serve(client, counters, instance).await;
-                if outcome == StreamOutcome::Done {
-                    self.answers.note_answered();
-                }
-                outcome
-            }
-            Some(port) => {
-                let circuit = incoming.circuit_id();
-                match self.gates.enter(circuit, port.has_lane(Verdict::Banned)) {
-                    Ok(permit) => {
-                        self.connect_and_join::<J, _>(ports, incoming, counters, permit).await
-                    }
-                    Err(refusal) => {
-                        refuse_or_close(incoming, refusal, EndReason::ResourceLimit, counters).await
-                    }
-                }
+            return Err(outcome);
+        }
+        let circuit = incoming.circuit_id();
+        match self.gates.enter(circuit, port.has_lane(Verdict::Banned)) {
+            Ok(permit) => self.connect(ports, incoming, kind, counters, permit).await,
+            Err(refusal) => {
+                Err(refuse_or_close(incoming, refusal, EndReason::ResourceLimit, counters).await)
             }
         }
     }
 
-    /// Try backends until one accepts, waiting in the queue while all are full.
-    async fn connect_and_join<J: Join<I::Stream>, I: IncomingStream>(
+    /// Try backends until one accepts, waiting in the queue while all are full. Then accept the
+    /// client's stream. The errors are those of [`ServiceProxy::open`].
+    async fn connect<I: IncomingStream>(
         &self,
         mut ports: Arc<[Port]>,
         incoming: I,
+        kind: SocketKind,
         counters: &Arc<InstanceCounters>,
         permit: StreamPermit,
-    ) -> StreamOutcome {
+    ) -> Result<ConnectedStream<I::Stream>, StreamOutcome> {
         let circuit = incoming.circuit_id();
         let virtual_port = incoming.virtual_port();
         let deadline =
@@ -297,7 +306,7 @@ impl ServiceProxy {
         let mut waiting = None::<QueueEntry>;
         loop {
             let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
-                return refuse(incoming, EndReason::ConnectRefused, counters).await;
+                return Err(refuse(incoming, EndReason::ConnectRefused, counters).await);
             };
             let time_left = deadline.saturating_duration_since(time::cached_now());
             let lane = port.lane(self.gates.verdict(circuit));
@@ -307,31 +316,10 @@ impl ServiceProxy {
             let is_new = waiting.is_none() && tried.is_empty();
             let must_queue = is_new && port.queue.has_waiting_streams(lane);
             let chosen = if must_queue { Choice::Full } else { port.choose(circuit, lane, &tried) };
-            match chosen {
-                Choice::Slot(index, mut slot) if !time_left.is_zero() => {
-                    waiting = None;
-                    let timeout = port.config.connect_timeout.min(time_left);
-                    match slot.connect(J::SOCKET_KIND, timeout, circuit, virtual_port).await {
-                        Ok(connection) => {
-                            let preface = port.preface(index, circuit, virtual_port);
-                            let timeouts = port.timeouts();
-                            drop(ports);
-                            let Ok(client) = incoming.accept().await else {
-                                return StreamOutcome::ClientGone;
-                            };
-                            let watch = StreamWatch::new(&slot.backend.activity);
-                            let guards = StreamHold { _slot: slot, _open: counters.open_stream() };
-                            let meter = Meter { counters: Arc::clone(counters), permit, watch };
-                            let setup = (preface, meter, timeouts);
-                            return J::join(client, connection, setup, guards).await;
-                        }
-                        Err(error) => {
-                            let backend = slot.backend.address();
-                            tracing::debug!(%backend, "backend: {error}");
-                            reason = end_reason_for(&error);
-                            tried.insert(index);
-                        }
-                    }
+            let (index, mut slot) = match chosen {
+                Choice::Slot(index, slot) if !time_left.is_zero() => (index, slot),
+                Choice::Slot(..) | Choice::None => {
+                    return Err(refuse(incoming, reason, counters).await);
                 }
                 Choice::Full => {
                     let PortConfig { queue_max, queue_timeout, .. } = port.config;
@@ -345,15 +333,34 @@ impl ServiceProxy {
                         None => false,
                     };
                     if !may_retry {
-                        return refuse(incoming, EndReason::ResourceLimit, counters).await;
+                        return Err(refuse(incoming, EndReason::ResourceLimit, counters).await);
                     }
                     // Forget which backends refused this stream: by now they are in back-off or
                     // have recovered. A stream that kept skipping them would block the queue.
                     tried = BackendSet::default();
                     ports = self.ports();
+                    continue;
                 }
-                Choice::Slot(..) | Choice::None => return refuse(incoming, reason, counters).await,
-            }
+            };
+            waiting = None;
+            let timeout = port.config.connect_timeout.min(time_left);
+            let backend = match slot.connect(kind, timeout, circuit, virtual_port).await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    tracing::debug!(backend = %slot.backend.address, "backend: {error}");
+                    reason = end_reason_for(&error);
+                    tried.insert(index);
+                    continue;
+                }
+            };
+            let preface = port.preface(index, circuit, virtual_port);
+            let timeouts = port.timeouts();
+            drop(ports);
+            let Ok(client) = incoming.accept().await else { return Err(StreamOutcome::ClientGone) };
+            let watch = StreamWatch::new(&slot.backend.activity);
+            let guards = (slot, counters.open_stream());
+            let meter = Meter { counters: Arc::clone(counters), permit, watch };
+            return Ok(ConnectedStream { client, backend, preface, meter, timeouts, guards });
         }
     }
 
@@ -384,47 +391,16 @@ impl ServiceProxy {
     }
 }
 
-/// The guards that a stream holds while it is open.
-struct StreamHold {
-    /// The connection slot at the backend.
-    _slot: BackendSlot,
-    /// Counts the stream as open.
-    _open: OpenGuard,
-}
-
-/// The arguments for carrying a stream's bytes: the PROXY header that the backend gets first, the
-/// byte counter, and the idle timeouts.
-type StreamSetup = (Option<Buffer>, Meter, IdleTimeouts);
-
-/// A method of joining an accepted client with its backend.
-trait Join<C: ClientStream>: Send + 'static {
-    /// The kind of backend connection that this method needs.
-    const SOCKET_KIND: SocketKind;
-
-    /// Carry bytes both ways until both sides are done.
-    fn join(
-        client: C,
-        connection: net::Stream,
-        setup: StreamSetup,
-        guards: StreamHold,
-    ) -> impl Future<Output = StreamOutcome> + Send;
-}
-
-/// Joins a client whose bytes are in user space: a stream of a Tor circuit.
-struct Relayed;
-
-impl<C: ClientStream> Join<C> for Relayed {
-    const SOCKET_KIND: SocketKind = SocketKind::Ring;
-
-    async fn join(
-        client: C,
-        connection: net::Stream,
-        (preface, meter, timeouts): StreamSetup,
-        guards: StreamHold,
-    ) -> StreamOutcome {
-        let _guards = guards;
-        stream::relay(client, connection, preface, meter, timeouts).await
-    }
+/// An accepted stream with its connection to a backend, before any bytes are carried.
+struct ConnectedStream<C> {
+    client: C,
+    backend: net::Stream,
+    /// The PROXY header that the backend gets first.
+    preface: Option<Buffer>,
+    meter: Meter,
+    timeouts: IdleTimeouts,
+    /// Until they are dropped, these hold the backend's slot and count the stream as open.
+    guards: (BackendSlot, OpenGuard),
 }
 
 /// Returns the END reason for a client whose last connection attempt failed with `error`.

@@ -40,15 +40,17 @@ use rustbalance_types::sync::Mutex;
 use socket2::Socket;
 use tokio::sync::{oneshot, watch};
 
-use self::client::{Forwarded, ListenerClient, ListenerStream, reset};
+use self::client::{ListenerClient, ListenerStream, join};
 use self::handoff::{AcceptedConnection, Handoff, StreamGuard};
 pub use self::place::Occupied;
 use self::place::{bind_tcp, check_creatable, check_tcp_free, check_unix_path, listen_unix};
 use crate::circuit::Circuit;
 pub use crate::circuit::CloseCircuit;
 use crate::config::{BackendAddress, ListenConfig};
+use crate::forward::reset;
 use crate::passed::PassedSockets;
 use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFields};
+use crate::reach::SocketKind;
 use crate::status::ListenStatus;
 use crate::{ServiceProxy, limits};
 
@@ -370,8 +372,10 @@ impl ClientListener {
         let party =
             header.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
         let incoming = ListenerStream { client, circuit, party, virtual_port };
-        // The counters record the outcome.
-        let _ = proxy.serve_with::<Forwarded, _>(incoming, &self.counters, self.instance).await;
+        let opened = proxy.open(incoming, SocketKind::Kernel, &self.counters, self.instance).await;
+        // The counters record a refusal.
+        let Ok(connected) = opened else { return };
+        join(connected).await;
     }
 
     /// Reads the connection's PROXY header, if the listener is configured to expect one.

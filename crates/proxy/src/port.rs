@@ -38,12 +38,7 @@ use crate::status::{BackendCommand, BackendStatus};
 #[derive(Debug)]
 pub(crate) struct PortBackend {
     pub(crate) backend: Arc<Backend>,
-    /// See [`BackendConfig::backup`].
-    backup: bool,
-    /// See [`BackendConfig::connections_max`].
-    connections_max: Option<u32>,
-    /// See [`BackendConfig::lane`].
-    lane: Verdict,
+    config: BackendConfig,
 }
 
 /// One virtual port, or a range of them with the same backends.
@@ -88,9 +83,7 @@ impl Port {
         };
         let port_backend = |entry: &BackendConfig| PortBackend {
             backend: backend(&entry.address),
-            backup: entry.backup,
-            connections_max: entry.connections_max,
-            lane: entry.lane,
+            config: entry.clone(),
         };
         let backends: Vec<PortBackend> = configs.iter().map(port_backend).collect();
         if config.check.is_none() {
@@ -106,7 +99,7 @@ impl Port {
 
     /// Whether there is a backend for circuits with this verdict.
     pub(crate) fn has_lane(&self, lane: Verdict) -> bool {
-        self.backends.iter().any(|entry| entry.lane == lane)
+        self.backends.iter().any(|entry| entry.config.lane == lane)
     }
 
     /// Returns the lane for a circuit with this verdict. Preferred circuits use the normal lane if
@@ -122,11 +115,10 @@ impl Port {
     pub(crate) fn choose(&self, circuit: CircuitId, lane: Verdict, tried: &BackendSet) -> Choice {
         let usable = BackendSet::matching(self.backends.len(), |index| {
             let backend = &self.backends[index].backend;
-            self.backends[index].lane == lane
+            self.backends[index].config.lane == lane
                 && backend.command() == BackendCommand::Ready
                 && !backend.is_checked_down()
         });
-        let untried = usable.without(tried);
         // The four groups, in the order of the list at the top of this file.
         for (backup, last_resort) in [(false, false), (true, false), (false, true), (true, true)] {
             if last_resort && !backup {
@@ -134,8 +126,9 @@ impl Port {
             }
             let group = BackendSet::matching(self.backends.len(), |index| {
                 let entry = &self.backends[index];
-                untried.contains(index)
-                    && entry.backup == backup
+                usable.contains(index)
+                    && !tried.contains(index)
+                    && entry.config.backup == backup
                     && (last_resort || entry.backend.is_up())
             });
             if group.is_empty() {
@@ -175,13 +168,12 @@ impl Port {
             let Some(index) = first.or_else(|| self.selector.pick(&group, circuit, open)) else {
                 return if is_any_full { Choice::Full } else { Choice::None };
             };
-            let PortBackend { backend, connections_max, .. } = &self.backends[index];
-            match backend.take_slot(*connections_max, &self.queue, last_resort) {
-                Some(slot) => return Choice::Slot(index, slot),
-                None => {
-                    is_any_full |= connections_max.is_some_and(|max| open(index) >= u64::from(max));
-                }
+            let PortBackend { backend, config } = &self.backends[index];
+            if let Some(slot) = backend.take_slot(config.connections_max, &self.queue, last_resort)
+            {
+                return Choice::Slot(index, slot);
             }
+            is_any_full |= config.connections_max.is_some_and(|max| open(index) >= u64::from(max));
             group.remove(index);
             warmed_up.remove(index);
         }
@@ -195,7 +187,7 @@ impl Port {
     /// Returns the PROXY header, if any, that backend `index` gets before a client's first byte.
     pub(crate) fn preface(&self, index: usize, circuit: CircuitId, port: u16) -> Option<Buffer> {
         let version = self.config.proxy_protocol?;
-        match self.backends[index].backend.address() {
+        match self.backends[index].config.address {
             BackendAddress::Handler(_) => None,
             _ if version == ProxyProtocol::V1 && self.has_tor_line => {
                 let line = proxy_protocol::tor_line(circuit_number::of(circuit), port);
@@ -207,7 +199,7 @@ impl Port {
 
     /// Returns the state of the best backend for circuits without a verdict.
     pub(crate) fn state(&self) -> BackendAvailability {
-        let normal = self.backends.iter().filter(|entry| entry.lane == Verdict::Normal);
+        let normal = self.backends.iter().filter(|entry| entry.config.lane == Verdict::Normal);
         normal.map(|entry| entry.backend.port_state()).min().unwrap_or(BackendAvailability::Open)
     }
 

@@ -37,10 +37,6 @@ impl BackendSet {
         self.0[index / 64] & (1 << (index % 64)) != 0
     }
 
-    pub(crate) fn without(&self, others: &BackendSet) -> BackendSet {
-        BackendSet(std::array::from_fn(|word| self.0[word] & !others.0[word]))
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         *self == BackendSet::default()
     }

@@ -73,7 +73,8 @@ pub enum StreamOutcome {
     Left,
     /// The stream's circuit exceeded its limit of bytes per second.
     OverLimit,
-    /// The stream is open, and continues in a task of its own.
+    /// The stream is open, and continues in a task of its own. No function returns this variant; it
+    /// remains because it was released.
     Forwarded,
 }
 
@@ -98,12 +99,6 @@ enum FailedSide {
     Backend,
     /// Neither side: the circuit has exceeded a limit.
     Limit(GateRefusal),
-}
-
-impl From<GateRefusal> for FailedSide {
-    fn from(refusal: GateRefusal) -> FailedSide {
-        FailedSide::Limit(refusal)
-    }
 }
 
 /// The state of one direction.
@@ -243,19 +238,13 @@ where
 {
     /// Relay bytes in both directions; ready when the stream has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, FailedSide>> {
-        let is_inward_done = match self.poll_inward(cx) {
-            Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
-            inward => inward.is_ready(),
-        };
-        match self.poll_outward(cx) {
-            Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
-            // The backend has ended, so we have sent END and the stream is done. The exception is a
-            // client whose own END came first (`discards`): the backend must still get the bytes
-            // that preceded that END.
-            Poll::Ready(Ok(())) if is_inward_done || !self.outward.discards => {
-                return Poll::Ready(Ok(StreamOutcome::Done));
-            }
-            _ => {}
+        let is_inward_done = self.poll_inward(cx)?.is_ready();
+        let is_outward_done = self.poll_outward(cx)?.is_ready();
+        // When the backend has ended, we have sent END and the stream is done. The exception is a
+        // client whose own END came first (`discards`): the backend must still get the bytes that
+        // preceded that END.
+        if is_outward_done && (is_inward_done || !self.outward.discards) {
+            return Poll::Ready(Ok(StreamOutcome::Done));
         }
         if let Some(timer) = &mut self.half_close_timer {
             ready!(Pin::new(timer).poll(cx));
@@ -329,7 +318,7 @@ where
         let Some(socket) = socket.filter(|_| !self.inward.discards) else { return Ok(false) };
         let Some(unread) = self.client.take_unread() else { return Ok(false) };
         let whole = 0..unread.len();
-        self.meter.add_in(whole.len())?;
+        self.meter.add_in(whole.len()).map_err(FailedSide::Limit)?;
         socket.send_parts(unread, &[whole]);
         self.reset_idle_timer();
         self.restart_half_close_timer();
@@ -344,7 +333,7 @@ where
         match ready!(Pin::new(&mut self.client).poll_read(cx, buffer.room())) {
             Ok(0) => self.inward.phase = Phase::Closing,
             Ok(length) => {
-                self.meter.add_in(length)?;
+                self.meter.add_in(length).map_err(FailedSide::Limit)?;
                 self.reset_idle_timer();
                 if !self.inward.discards {
                     self.inward.held = Some(buffer.filled(length));
@@ -423,7 +412,7 @@ where
         match written {
             Ok(0) | Err(_) => self.note_client_write_failed(),
             Ok(written) => {
-                self.meter.add_out(written)?;
+                self.meter.add_out(written).map_err(FailedSide::Limit)?;
                 self.reset_idle_timer();
                 self.outward.advance(written);
                 self.unflushed = true;

@@ -4,7 +4,6 @@
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::io::{AsyncRead, AsyncWrite};
@@ -12,19 +11,11 @@ use rustbalance_runtime as runtime;
 use rustbalance_runtime::kernel_socket::KernelSocket;
 use rustbalance_runtime::net;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream, Party};
-use socket2::SockRef;
 
 use super::handoff::StreamGuard;
 use crate::circuit::Circuit;
-use crate::reach::SocketKind;
-use crate::stream::StreamOutcome;
-use crate::{Join, StreamHold, StreamSetup, forward, stream};
-
-/// Make the connection end with a reset when it is dropped.
-pub(super) fn reset(socket: &KernelSocket) {
-    // A unix socket has no reset: its peer sees end of file.
-    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
-}
+use crate::forward::{forward, reset};
+use crate::{ConnectedStream, stream};
 
 /// A connection that the proxy has not accepted or rejected yet.
 pub(super) struct ListenerStream {
@@ -116,30 +107,16 @@ impl AsyncWrite for ListenerClient {
 /// Joins a client's kernel socket with its backend. If the backend is a kernel socket too, the
 /// stream continues in a new task. The calling task then ends, which frees the memory that was only
 /// needed to choose the backend.
-pub(super) struct Forwarded;
-
-impl Join<ListenerClient> for Forwarded {
-    const SOCKET_KIND: SocketKind = SocketKind::Kernel;
-
-    async fn join(
-        client: ListenerClient,
-        connection: net::Stream,
-        (preface, meter, timeouts): StreamSetup,
-        guards: StreamHold,
-    ) -> StreamOutcome {
-        let backend = match connection {
-            net::Stream::Kernel(backend) => backend,
-            other => {
-                let _guards = guards;
-                return stream::relay(client, other, preface, meter, timeouts).await;
-            }
-        };
-        let ListenerClient { socket, guard, circuit } = client;
-        runtime::spawn(async move {
-            let _guards = (guards, guard);
-            // The counters record the outcome.
-            let _ = forward::forward(socket, &circuit, backend, preface, meter, timeouts).await;
-        });
-        StreamOutcome::Forwarded
-    }
+pub(super) async fn join(connected: ConnectedStream<ListenerClient>) {
+    let ConnectedStream { client, backend, preface, meter, timeouts, guards } = connected;
+    // The counters record the outcome, so it is ignored here.
+    let net::Stream::Kernel(backend) = backend else {
+        stream::relay(client, backend, preface, meter, timeouts).await;
+        return;
+    };
+    let ListenerClient { socket, guard, circuit } = client;
+    runtime::spawn(async move {
+        let _guards = (guards, guard);
+        forward(socket, &circuit, backend, preface, meter, timeouts).await;
+    });
 }
