@@ -53,11 +53,13 @@ pub fn parse_backend(
     }
     match text.parse::<SocketAddr>() {
         Ok(address) if address.port() == 0 => {
-            let right = format!("{}:{EXAMPLE_PORT}", host_of(text));
+            let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
+            let right = format!("{host}:{EXAMPLE_PORT}");
             Err(AddressError::Port { port: "0".to_owned(), right })
         }
-        Ok(SocketAddr::V6(address)) if needs_zone(*address.ip()) && address.scope_id() == 0 => {
-            Err(AddressError::Zone { right: format!("[{}%2]:{}", address.ip(), address.port()) })
+        // A link-local address needs a zone: the index of an interface (RFC 4291, section 2.5.6).
+        Ok(SocketAddr::V6(v6)) if v6.ip().is_unicast_link_local() && v6.scope_id() == 0 => {
+            Err(AddressError::Zone { right: format!("[{}%2]:{}", v6.ip(), v6.port()) })
         }
         Ok(address) => Ok(BackendAddress::Tcp(address)),
         Err(_) => parse_host_and_port(text, allowed).unwrap_or_else(|| Err(explain(text))),
@@ -121,12 +123,6 @@ pub(crate) fn is_onion(host: &str) -> bool {
     host.to_ascii_lowercase().ends_with(".onion")
 }
 
-/// Whether an address is link-local, and so needs a zone, which is the index of an interface (RFC
-/// 4291, section 2.5.6).
-fn needs_zone(address: Ipv6Addr) -> bool {
-    address.segments()[0] & 0xffc0 == 0xfe80
-}
-
 /// Parse the text after `unix:`. It is a socket's path, or an `@` and an abstract name (unix(7)). A
 /// quoted text is always a path.
 fn parse_unix(text: &str, base: &Path) -> Result<BackendAddress, AddressError> {
@@ -178,11 +174,6 @@ fn url_error(scheme: &str, rest: &str) -> AddressError {
     AddressError::Url { address: address.map_or_else(example, |address| address.to_string()), tls }
 }
 
-/// The text before the last colon.
-fn host_of(text: &str) -> &str {
-    text.rsplit_once(':').map_or(text, |(host, _)| host)
-}
-
 /// Returns the error that best explains why `text` does not parse as a socket address.
 fn explain(text: &str) -> AddressError {
     if text.starts_with(['/', '.']) {
@@ -214,10 +205,7 @@ fn explain(text: &str) -> AddressError {
         };
     }
     match host.parse::<IpAddr>() {
-        Ok(IpAddr::V6(host)) if port_number(port).is_some() => {
-            AddressError::Brackets { right: format!("[{host}]:{port}") }
-        }
-        Ok(IpAddr::V6(host)) => port_problem(&format!("[{host}]"), port),
+        Ok(IpAddr::V6(_)) => explain_brackets(host, port),
         Ok(IpAddr::V4(host)) => port_problem(&host.to_string(), port),
         Err(_) if host.is_empty() && is_number(port) => {
             AddressError::PortAlone { port: port.to_owned() }

@@ -7,19 +7,19 @@
 /// ```text
 /// table! {
 ///     /// The table's purpose, for the example file.
-///     RawPort [place] "[[service.port]]", Uncommented, of FullPort {
+///     RawPort [place] "[[service.port]]", Uncommented, of ResolvedPort {
 ///         /// The key's purpose, for the example file and the reference.
 ///         ///
 ///         /// Details, for the reference only.
-///         queue_max: Number = number(1024), "streams", Reload, |port| port.queue_max;
+///         queue_max: Number = number(1024), "streams", Reload, |port| port.config.queue_max;
 ///     }
 /// }
 /// ```
 ///
 /// This generates the struct `RawPort` with a field for each key, and implements `RawTable`, which
 /// reads the struct from TOML. `Uncommented` is a `schema::Form`: it says how the generated example
-/// configuration file shows the table. `FullPort` is the type that holds the table's values after
-/// they have been checked.
+/// configuration file shows the table. `ResolvedPort` is the type that holds the table's values
+/// after they have been checked.
 ///
 /// * A key has the name of its field, unless `as "key"` follows the field.
 /// * Four parts follow `=`: the default; the unit (optional); when a change takes effect (a

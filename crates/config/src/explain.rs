@@ -7,10 +7,9 @@
 
 use std::fmt::Write;
 
-use rustbalance_proxy::config::ProxyProtocol;
 use rustbalance_types::redact::REDACTED;
 
-use crate::full::{FullCheck, FullConfig, FullPort, FullService};
+use crate::full::{FullCheck, FullConfig, FullService};
 use crate::keys::{
     RawAdmin, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawControl, RawCtor,
     RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
@@ -75,14 +74,11 @@ fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> st
     write_table::<RawClients>(service, out)?;
     write_table::<RawPow>(service, out)?;
     for port in &service.ports {
-        // `proxy_protocol = "tor"` is stored as `V1`, with the port listed in `tor_line_ports`.
-        let has_tor_header = port.proxy_protocol == Some(ProxyProtocol::V1)
-            && service.extension.tor_line_ports.contains(&port.virtual_first);
-        write_table::<RawPort>(&FullPort { port: port.clone(), has_tor_header }, out)?;
+        write_table::<RawPort>(&service.extension.resolve_port(port.clone()), out)?;
         let extension = service.extension.checks.get(&port.virtual_first).copied();
         match port.check.clone() {
             Some(check) => {
-                let check = FullCheck { check, extension: extension.unwrap_or_default() };
+                let check = FullCheck { config: check, extension: extension.unwrap_or_default() };
                 write_table::<RawCheck>(&check, out)?;
             }
             None => writeln!(out, "# no [service.port.check]: streams alone tell who is down")?,

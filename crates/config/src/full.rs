@@ -19,7 +19,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
-use rustbalance_proxy::config::{BackendAddress, CheckConfig, OverLimit, PortConfig};
+use rustbalance_proxy::config::{BackendAddress, CheckConfig, OverLimit};
 use rustbalance_torcontrol::HashedPassword;
 
 use crate::limits::ADDED_SERVICES_DEFAULT;
@@ -152,16 +152,9 @@ pub(crate) struct FullService {
     pub extension: ServiceExtension,
 }
 
-/// A port together with its extension key, for `check --explain`.
-pub(crate) struct FullPort {
-    pub port: PortConfig,
-    /// Whether `proxy_protocol` is `"tor"`.
-    pub has_tor_header: bool,
-}
-
 /// A health check together with its extension keys, for `check --explain`.
 pub(crate) struct FullCheck {
-    pub check: CheckConfig,
+    pub config: CheckConfig,
     pub extension: CheckExtension,
 }
 
@@ -250,22 +243,6 @@ impl Deref for FullService {
 
     fn deref(&self) -> &Service {
         &self.service
-    }
-}
-
-impl Deref for FullCheck {
-    type Target = CheckConfig;
-
-    fn deref(&self) -> &CheckConfig {
-        &self.check
-    }
-}
-
-impl Deref for FullPort {
-    type Target = PortConfig;
-
-    fn deref(&self) -> &PortConfig {
-        &self.port
     }
 }
 

@@ -70,10 +70,7 @@ pub enum GenerateError {
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Config(Vec<HaproxyError>),
     /// The output directory is not empty.
-    #[error(
-        "{path} is not empty, and existing files are never overwritten; name a new directory",
-        path = .path.display()
-    )]
+    #[error("{path} is not empty, and existing files are never overwritten; name a new directory")]
     NotEmpty {
         /// The directory.
         path: PathBuf,
@@ -81,8 +78,7 @@ pub enum GenerateError {
     /// The output directory belongs to another user, or other users have access to it.
     #[error(
         "{path} is open to others or belongs to another user, and would hold keys; name a \
-         new directory",
-        path = .path.display()
+         new directory"
     )]
     Open {
         /// The directory.
@@ -95,7 +91,7 @@ pub enum GenerateError {
     #[error(transparent)]
     Key(#[from] KeyError),
     /// A file system operation failed.
-    #[error("cannot {action} {path}: {source}", path = .path.display())]
+    #[error("cannot {action} {path}: {source}")]
     Io {
         /// The operation, as a verb for the message.
         action: &'static str,
@@ -171,7 +167,7 @@ pub fn generate(
         .collect();
     let yaml = setup.layout.onionbalance();
     let readme = setup.layout.readme();
-    pending.push(PendingFile { path: yaml, text: setup.onionbalance_config(&instance_keys)? });
+    pending.push(PendingFile { path: yaml, text: text::onionbalance(&setup, &instance_keys)? });
     pending.push(PendingFile { path: readme.clone(), text: text::readme(&setup, &masters) });
 
     make_directory(&setup.layout.root)?;
@@ -262,21 +258,6 @@ impl ClassicSetup<'_> {
             log_file: Some(log),
             ..Torrc::default()
         }
-    }
-
-    /// Returns the text of OnionBalance's `config.yaml`.
-    fn onionbalance_config(&self, instance_keys: &[Vec<MasterKey>]) -> Result<String, TorrcError> {
-        let addresses = |keys: &Vec<MasterKey>| {
-            keys.iter().map(|key| key.onion_address().to_string()).collect::<Vec<_>>()
-        };
-        let services: Vec<(String, Vec<String>)> = self
-            .services
-            .iter()
-            .zip(instance_keys)
-            .map(|(service, keys)| (Layout::key_name(&service.settings.name), addresses(keys)))
-            .collect();
-        let status = (!self.layout.debian).then(|| self.layout.onionbalance_status());
-        text::onionbalance(&services, status.as_deref())
     }
 
     /// Writes the master keys, and each daemon's `HiddenServiceDir`s with the instances' keys.

@@ -19,6 +19,18 @@ pub(crate) enum Scalar {
     Text(String),
 }
 
+impl From<i64> for Scalar {
+    fn from(number: i64) -> Scalar {
+        Scalar::Integer(number)
+    }
+}
+
+impl From<&str> for Scalar {
+    fn from(text: &str) -> Scalar {
+        Scalar::Text(text.to_owned())
+    }
+}
+
 /// A string.
 pub(crate) struct Text;
 
@@ -72,11 +84,7 @@ impl KeyType for Switch {
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
         let value = table.value(name, doc)?;
-        let switch = value.value.as_bool();
-        if switch.is_none() {
-            doc.wrong_type(&value, "true or false");
-        }
-        switch.map(|switch| value.with(switch))
+        doc.check_type(&value, value.value.as_bool(), "true or false")
     }
 }
 
@@ -172,20 +180,12 @@ impl<T: RawTable + std::fmt::Debug> KeyType for Option<T> {
 
 /// Returns `value` as a string, or reports a wrong type.
 fn text<'i>(value: &At<&DeValue<'i>>, doc: &mut Document<'i>) -> Option<At<String>> {
-    let text = value.value.as_str();
-    if text.is_none() {
-        doc.wrong_type(value, "a text in quotes");
-    }
-    text.map(|text| value.with(text.to_owned()))
+    doc.check_type(value, value.value.as_str().map(str::to_owned), "a text in quotes")
 }
 
 /// Returns `value` as an integer, or reports a wrong type.
 fn number<'i>(value: &At<&DeValue<'i>>, doc: &mut Document<'i>) -> Option<At<i64>> {
-    let number = integer(value);
-    if number.is_none() {
-        doc.wrong_type(value, "a whole number");
-    }
-    number
+    doc.check_type(value, integer(value.value), "a whole number")
 }
 
 /// Reads the key `name` as an integer or a string, or reports a wrong type. `expected` describes
@@ -197,23 +197,17 @@ fn scalar<'i>(
     doc: &mut Document<'i>,
 ) -> Option<At<Scalar>> {
     let value = table.value(name, doc)?;
-    if let Some(text) = value.value.as_str() {
-        return Some(value.with(Scalar::Text(text.to_owned())));
-    }
-    let number = integer(&value);
-    if number.is_none() {
-        doc.wrong_type(&value, expected);
-    }
-    number.map(|number| number.with(Scalar::Integer(number.value)))
+    let number = integer(value.value).map(Scalar::Integer);
+    let text = value.value.as_str().map(Scalar::from);
+    doc.check_type(&value, number.or(text), expected)
 }
 
 /// Returns `value` if it is an integer. A number that does not fit becomes `i64::MIN` or
 /// `i64::MAX`, so that the key's range check refuses it later.
-fn integer(value: &At<&DeValue<'_>>) -> Option<At<i64>> {
-    let number = value.value.as_integer()?;
+fn integer(value: &DeValue<'_>) -> Option<i64> {
+    let number = value.as_integer()?;
     let saturated = if number.as_str().starts_with('-') { i64::MIN } else { i64::MAX };
-    let parsed = i64::from_str_radix(number.as_str(), number.radix()).unwrap_or(saturated);
-    Some(value.with(parsed))
+    Some(i64::from_str_radix(number.as_str(), number.radix()).unwrap_or(saturated))
 }
 
 /// An unchecked table, as read from the file. [`crate::declaration::table`] implements this trait

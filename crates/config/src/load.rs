@@ -67,13 +67,11 @@ impl TryFrom<FullConfig> for Config {
     /// Fails if the configuration has no service, or if it sets keys for which `Config` has no
     /// field. The error lists each such key.
     fn try_from(full: FullConfig) -> Result<Config, ConfigError> {
+        let file = full.file.clone().unwrap_or_default();
         if full.services.is_empty() {
             let fix = "add a [[service]], or change the program to `FullConfig`";
             let problems = vec![Problem::nowhere("service", "there is no service", fix)];
-            return Err(ConfigError::wrong(
-                full.file.as_deref().unwrap_or(Path::new("")),
-                problems,
-            ));
+            return Err(ConfigError::wrong(&file, problems));
         }
         if full.extension == ConfigExtension::default() {
             return Ok(full.config);
@@ -92,7 +90,7 @@ impl TryFrom<FullConfig> for Config {
         let reason = "the program reads its configuration as `Config`, which cannot carry this";
         let fix = "remove the setting, or change the program to `FullConfig`";
         let problems = keys.iter().map(|key| Problem::nowhere(key, reason, fix)).collect();
-        Err(ConfigError::wrong(full.file.as_deref().unwrap_or(Path::new("")), problems))
+        Err(ConfigError::wrong(&file, problems))
     }
 }
 

@@ -65,6 +65,20 @@ impl<'i> Document<'i> {
         start.and_then(|start| self.text[*start..].lines().next()).unwrap_or_default()
     }
 
+    /// Returns `converted` with the position of `value`. `converted` is `value` as the type that
+    /// the caller needs. If it is `None`, records a [wrong type](Document::wrong_type).
+    pub(crate) fn check_type<T>(
+        &mut self,
+        value: &At<&DeValue<'i>>,
+        converted: Option<T>,
+        expected: &str,
+    ) -> Option<At<T>> {
+        if converted.is_none() {
+            self.wrong_type(value, expected);
+        }
+        converted.map(|converted| value.with(converted))
+    }
+
     /// Records the problem that `value` has the wrong type. `expected` describes a valid value, as
     /// in "a whole number".
     pub(crate) fn wrong_type(&mut self, value: &At<&DeValue<'i>>, expected: &str) {
@@ -78,30 +92,25 @@ impl<'i> Document<'i> {
 /// Reads the values of one parsed TOML table.
 #[derive(Debug)]
 pub(crate) struct TableReader<'t, 'i> {
-    /// The parsed table.
-    table: &'t DeTable<'i>,
-    /// The table's dotted path, as in `service[0].pow`; empty for the top-level table.
-    key: String,
-    /// The line of the table's heading.
-    line: usize,
+    /// The parsed table, with the line of its heading. The top-level table has an empty path.
+    table: At<&'t DeTable<'i>>,
 }
 
 impl<'t, 'i> TableReader<'t, 'i> {
     /// Creates the reader for the document's top-level table.
     pub(crate) fn top(table: &'t DeTable<'i>, document: &mut Document<'i>) -> TableReader<'t, 'i> {
-        TableReader::new(table, document.top_schema, String::new(), 1, document)
+        let table = At { value: table, line: 1, key: String::new() };
+        TableReader::new(table, document.top_schema, document)
     }
 
     /// Creates a reader, and records a problem for each key that `schema` does not have.
     fn new(
-        table: &'t DeTable<'i>,
+        table: At<&'t DeTable<'i>>,
         schema: &'static Table,
-        key: String,
-        line: usize,
         document: &mut Document<'i>,
     ) -> TableReader<'t, 'i> {
-        let reader = TableReader { table, key, line };
-        for name in table.keys() {
+        let reader = TableReader { table };
+        for name in reader.table.value.keys() {
             let text: &str = name.get_ref();
             if !schema.has(text) {
                 let line = document.line(name.span().start);
@@ -115,17 +124,18 @@ impl<'t, 'i> TableReader<'t, 'i> {
 
     /// Returns the table's position in the file.
     pub(crate) fn place(&self) -> At<()> {
-        At { value: (), line: self.line, key: self.key.clone() }
+        self.table.with(())
     }
 
     /// Returns the dotted path of this table's key `name`.
     pub(crate) fn path(&self, name: &str) -> String {
-        if self.key.is_empty() { name.to_owned() } else { format!("{}.{name}", self.key) }
+        let parent = &self.table.key;
+        if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") }
     }
 
     /// Returns the value of the key `name`, if the table has it.
     pub(crate) fn value(&self, name: &str, document: &Document<'i>) -> Option<At<&'t DeValue<'i>>> {
-        let (key, value) = self.table.get_key_value(name)?;
+        let (key, value) = self.table.value.get_key_value(name)?;
         let line = document.line(key.span().start);
         Some(At { value: value.get_ref(), line, key: self.path(name) })
     }
@@ -144,7 +154,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
             if let Some(text) = element.value.as_str() {
                 items.push(TextOrTable::Text(element.with(text.to_owned())));
             } else if let Some(table) = element.value.as_table() {
-                let table = TableReader::new(table, schema, element.key, element.line, document);
+                let table = TableReader::new(element.with(table), schema, document);
                 items.push(TextOrTable::Table(table));
             } else {
                 document.wrong_type(&element, "an address in quotes");
@@ -161,14 +171,9 @@ impl<'t, 'i> TableReader<'t, 'i> {
         document: &mut Document<'i>,
     ) -> Option<TableReader<'t, 'i>> {
         let value = self.value(name, document)?;
-        match value.value.as_table() {
-            Some(table) => Some(TableReader::new(table, schema, value.key, value.line, document)),
-            None => {
-                let expected = format!("a table with the heading [{}]", self.path(name));
-                document.wrong_type(&value, &expected);
-                None
-            }
-        }
+        let expected = format!("a table with the heading [{}]", value.key);
+        let table = document.check_type(&value, value.value.as_table(), &expected)?;
+        Some(TableReader::new(table, schema, document))
     }
 
     /// Returns a reader for each table `[[name]]`. The path of each table includes its index, as in
@@ -184,14 +189,8 @@ impl<'t, 'i> TableReader<'t, 'i> {
         let Some(elements) = self.elements(&value, &expected, document) else { return Vec::new() };
         let mut tables = Vec::new();
         for element in elements {
-            match element.value.as_table() {
-                Some(table) => {
-                    let key = element.key;
-                    let line = element.line;
-                    tables.push(TableReader::new(table, schema, key, line, document));
-                }
-                None => document.wrong_type(&element, &expected),
-            }
+            let table = document.check_type(&element, element.value.as_table(), &expected);
+            tables.extend(table.map(|table| TableReader::new(table, schema, document)));
         }
         tables
     }
@@ -204,10 +203,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
         expected: &str,
         document: &mut Document<'i>,
     ) -> Option<Vec<At<&'t DeValue<'i>>>> {
-        let Some(array) = value.value.as_array() else {
-            document.wrong_type(value, expected);
-            return None;
-        };
+        let array = document.check_type(value, value.value.as_array(), expected)?.value;
         let with_position = |(index, element): (usize, &'t Spanned<DeValue<'i>>)| At {
             value: element.get_ref(),
             line: document.line(element.span().start),

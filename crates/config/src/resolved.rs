@@ -37,27 +37,30 @@ impl ServiceExtension {
         ports: Vec<PortConfig>,
         circuit_limits: CircuitLimits,
     ) -> ResolvedService {
+        let ports = ports.into_iter().map(|port| self.resolve_port(port)).collect();
         // Every field is named, so a new key does not compile until it is passed on.
-        let ServiceExtension {
+        let Self {
             hostname_file,
             is_queue_rate_auto,
             intro_instances,
-            tor_line_ports,
-            checks,
+            tor_line_ports: _,
+            checks: _,
         } = self;
-        let resolve_port = |config: PortConfig| {
-            let check = checks.get(&config.virtual_first).copied().unwrap_or_default();
-            let has_tor_line = tor_line_ports.contains(&config.virtual_first);
-            ResolvedPort { config, has_tor_line, check_tls: check.tls, check_status: check.status }
-        };
         ResolvedService {
             settings,
-            ports: ports.into_iter().map(resolve_port).collect(),
+            ports,
             circuit_limits,
             hostname_file,
             is_queue_rate_auto,
             intro_instances,
         }
+    }
+
+    /// Joins the keys of one port range with the other keys of the same range.
+    pub(crate) fn resolve_port(&self, config: PortConfig) -> ResolvedPort {
+        let check = self.checks.get(&config.virtual_first).copied().unwrap_or_default();
+        let has_tor_line = self.tor_line_ports.contains(&config.virtual_first);
+        ResolvedPort { config, has_tor_line, check_tls: check.tls, check_status: check.status }
     }
 }
 

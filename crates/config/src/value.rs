@@ -6,7 +6,7 @@
 //! in effect is the declared one. The compiler enforces this: it reports a method that `checked`
 //! does not call as dead code.
 
-use crate::kinds::{KeyType, Scalar};
+use crate::kinds::KeyType;
 use crate::reader::At;
 
 /// A key's value, together with its default.
@@ -20,12 +20,8 @@ pub(crate) struct KeyValue<T> {
 
 impl<T: Clone> KeyValue<T> {
     /// Creates the value of the key named `key`. `in_file` is `None` if the file does not set it.
-    pub(crate) fn new(
-        key: &str,
-        in_file: Option<&At<T>>,
-        default: impl DeclaredDefault<T>,
-    ) -> KeyValue<T> {
-        let default = default.to_raw();
+    pub(crate) fn new(key: &str, in_file: Option<&At<T>>, default: impl Into<T>) -> KeyValue<T> {
+        let default: T = default.into();
         let default_at_line_0 = || At { value: default.clone(), line: 0, key: key.to_owned() };
         KeyValue { at: in_file.map_or_else(default_at_line_0, At::clone), default }
     }
@@ -47,48 +43,12 @@ impl<T> InnerValueType for Option<At<T>> {
     type Value = T;
 }
 
-/// Converts a declared default to `T`, the type in which the key's values are read.
-pub(crate) trait DeclaredDefault<T> {
-    /// Returns the default as if it had been read from the file.
-    fn to_raw(&self) -> T;
-}
-
-impl DeclaredDefault<i64> for u64 {
-    fn to_raw(&self) -> i64 {
-        self.cast_signed()
-    }
-}
-
-impl DeclaredDefault<bool> for bool {
-    fn to_raw(&self) -> bool {
-        *self
-    }
-}
-
-impl DeclaredDefault<String> for &str {
-    fn to_raw(&self) -> String {
-        (*self).to_owned()
-    }
-}
-
-impl DeclaredDefault<Scalar> for u64 {
-    fn to_raw(&self) -> Scalar {
-        Scalar::Integer(self.to_raw())
-    }
-}
-
-impl DeclaredDefault<Scalar> for &str {
-    fn to_raw(&self) -> Scalar {
-        Scalar::Text(self.to_raw())
-    }
-}
-
 /// Generates the method that returns a key's [`KeyValue`], if the key's default is declared as just
 /// `number(..)`, `text(..)` or `switch(..)`. Other keys get no method, for example a key whose
 /// default depends on other keys.
 macro_rules! method {
     ($field:ident: $kind:ty = number($default:expr)) => {
-        $crate::value::method!($field: $kind, $default);
+        $crate::value::method!($field: $kind, u64::cast_signed($default));
     };
     ($field:ident: $kind:ty = text($default:expr)) => {
         $crate::value::method!($field: $kind, $default);

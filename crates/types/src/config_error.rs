@@ -52,10 +52,7 @@ impl Problem {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
-    #[error(
-        "{path}: cannot read the configuration: {source}; give the path of a readable file",
-        path = .path.display()
-    )]
+    #[error("{path}: cannot read the configuration: {source}; give the path of a readable file")]
     Read {
         /// The file.
         path: PathBuf,
@@ -64,10 +61,7 @@ pub enum ConfigError {
         source: std::io::Error,
     },
     /// The file is too large to be a configuration.
-    #[error(
-        "{path}: it has more than {bytes_max} bytes; give a configuration file",
-        path = .path.display()
-    )]
+    #[error("{path}: it has more than {bytes_max} bytes; give a configuration file")]
     TooLarge {
         /// The file.
         path: PathBuf,

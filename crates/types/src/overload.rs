@@ -65,12 +65,8 @@ pub struct Overload {
     /// Whether new clients are being refused.
     is_refusing: AtomicBool,
     refused_total: AtomicU64,
-    /// Circuits that were closed because they never had a stream.
-    closed_unused_total: AtomicU64,
-    /// Circuits that were closed because all their streams had ended.
-    closed_idle_total: AtomicU64,
-    /// Circuits that were closed because they held the most bytes.
-    closed_bytes_total: AtomicU64,
+    /// The number of closed circuits for each [`ClosedFor`].
+    closed_totals: [AtomicU64; 3],
 }
 
 impl Overload {
@@ -94,18 +90,9 @@ impl Overload {
         self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 
-    /// The counter of circuits that were closed for this reason.
-    fn counter(&self, reason: ClosedFor) -> &AtomicU64 {
-        match reason {
-            ClosedFor::Unused => &self.closed_unused_total,
-            ClosedFor::Idle => &self.closed_idle_total,
-            ClosedFor::Bytes => &self.closed_bytes_total,
-        }
-    }
-
     /// Count a circuit that was closed for this reason.
     pub fn note_closed(&self, reason: ClosedFor) {
-        self.counter(reason).fetch_add(1, Ordering::Relaxed);
+        self.closed_totals[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Clients refused so far.
@@ -115,6 +102,6 @@ impl Overload {
 
     /// Circuits closed so far for this reason.
     pub fn closed_total(&self, reason: ClosedFor) -> u64 {
-        self.counter(reason).load(Ordering::Relaxed)
+        self.closed_totals[reason as usize].load(Ordering::Relaxed)
     }
 }

@@ -60,8 +60,7 @@ pub enum StateDirError {
     },
     /// Other users can read or write the directory.
     #[error(
-        "state_dir {path} is open to other users (mode {mode:03o}); {fix}",
-        path = .path.display(), fix = mode_fix(.path, *.mode)
+        "state_dir {path} is open to other users (mode {mode:03o}); {fix}", fix = mode_fix(.path, *.mode)
     )]
     Open {
         /// The path.
@@ -71,8 +70,7 @@ pub enum StateDirError {
     },
     /// The directory belongs to another user.
     #[error(
-        "state_dir {path} belongs to another user (uid {owner}); {fix}",
-        path = .path.display(), fix = owner_fix(.path, *.owner, *.us)
+        "state_dir {path} belongs to another user (uid {owner}); {fix}", fix = owner_fix(.path, *.owner, *.us)
     )]
     Owner {
         /// The path.

@@ -1,12 +1,11 @@
 //! The error for an invalid backend or listener address. It says what is wrong, and what to write
 //! instead.
 
-use std::fmt;
-
 /// Why a text is not a valid address. The message has two parts, [`reason`](Self::reason) and
 /// [`fix`](Self::fix), like that of a [`Problem`](crate::Problem). A field named `right` holds the
 /// corrected address that the fix suggests.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}; {}", self.reason(), self.fix())]
 pub enum AddressError {
     /// The address is empty.
     Empty,
@@ -169,11 +168,3 @@ impl AddressError {
         }
     }
 }
-
-impl fmt::Display for AddressError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}; {}", self.reason(), self.fix())
-    }
-}
-
-impl std::error::Error for AddressError {}

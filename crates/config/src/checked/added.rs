@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 use super::checker::Checker;
 use super::{admin, arti};
-use crate::full::{ConfigExtension, FullConfig, ServiceExtension};
+use crate::full::{FullConfig, ServiceExtension};
 use crate::problem::{ConfigError, Problem};
 use crate::settings::{DASHBOARD_SERVICE, Service};
 
@@ -61,13 +61,7 @@ impl FullConfig {
         }
         problems.extend(admin::socket_problem(&self.admin, &self.state_dir, services));
         problems.extend(arti::onion_backend_problem(&self.arti, services));
-        let mut checker = Checker {
-            base: self.state_dir.clone(),
-            problems: &mut problems,
-            warnings: Vec::new(),
-            serves_clients: true,
-            extension: ConfigExtension::default(),
-        };
+        let mut checker = Checker::new(self.state_dir.clone(), &mut problems);
         admin::check_backends(&self.admin, services, &mut checker);
         problems
     }

@@ -73,7 +73,7 @@ fn check_listen(entry: &At<String>, checker: &mut Checker<'_>) -> Option<SocketA
     if entry.value.is_empty() {
         return None;
     }
-    let address = checker.socket_address(entry, "127.0.0.1:9180")?;
+    let address = checker.socket_address(Some(entry), "127.0.0.1:9180")?;
     if !address.ip().is_loopback() {
         checker.warnings.push(format!(
             "admin.listen: {address} is not a loopback address: plain HTTP exposes the token, and \

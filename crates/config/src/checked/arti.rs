@@ -27,12 +27,12 @@ pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) ->
     let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
     let mut ports = services.iter().flat_map(|service| &service.ports);
     // `is_far` is true of a port that has an onion service among its backends.
-    (!is_allowed && ports.any(|port| port.target.is_far())).then(|| Problem {
-        line: None,
-        key: "arti.address_filter.allow_onion_addrs".to_owned(),
-        reason: "the key is false, but a backend is an onion service".to_owned(),
-        fix: "remove the key, or that backend".to_owned(),
-    })
+    if is_allowed || !ports.any(|port| port.target.is_far()) {
+        return None;
+    }
+    let key = "arti.address_filter.allow_onion_addrs";
+    let reason = "the key is false, but a backend is an onion service";
+    Some(Problem::nowhere(key, reason, "remove the key, or that backend"))
 }
 
 impl Config {

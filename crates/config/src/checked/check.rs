@@ -49,15 +49,14 @@ pub(super) fn check(
     // depend on the working directory.
     let base = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let base = base.parent().map(Path::to_owned).unwrap_or_default();
-    let serves_clients = serves_clients(&raw);
-    let extension = ConfigExtension::default();
-    let mut checker = Checker { base, problems, warnings: Vec::new(), serves_clients, extension };
+    let mut checker = Checker::new(base, problems);
+    checker.serves_clients = has_instances(&raw) || !raw.listens.is_empty();
     let state_dir = match &raw.state_dir {
         Some(entry) => checker.path(entry),
         None => place::default_state_dir(),
     };
     checker.extension.trusted_group = check_trusted_group(&raw, &mut checker);
-    let drain = checker.within(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
+    let drain = checker.seconds(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
     checker.extension.drain_serves_new =
         raw.drain_serves_new.as_ref().is_some_and(|entry| entry.value);
     let added_services_max = checker.within(raw.added_services_max(), 0..=ADDED_SERVICES_MAX);
@@ -102,7 +101,7 @@ pub(super) fn check(
     let config = Config {
         file: Some(file.to_owned()),
         state_dir,
-        drain: Duration::from_secs(drain),
+        drain,
         memory_max,
         services: services?,
         listens,
@@ -170,11 +169,6 @@ fn refuse_cluster_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
                    name its file in state_dir as `key` (NAME.key) or `credentials` (NAME.periods)";
         checker.problems.push(entry.problem(reason, fix));
     }
-}
-
-/// Whether this machine serves clients: it has an instance or a listener.
-fn serves_clients(raw: &RawConfig) -> bool {
-    has_instances(raw) || !raw.listens.is_empty()
 }
 
 /// Check `memory_max`.

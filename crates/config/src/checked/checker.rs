@@ -6,6 +6,7 @@
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use rustbalance_proxy::config::BackendAddress;
 
@@ -31,7 +32,13 @@ pub(super) struct Checker<'a> {
     pub extension: ConfigExtension,
 }
 
-impl Checker<'_> {
+impl<'a> Checker<'a> {
+    /// Creates a checker that appends to `problems`, for a machine that serves clients.
+    pub(super) fn new(base: PathBuf, problems: &'a mut Vec<Problem>) -> Checker<'a> {
+        let extension = ConfigExtension::default();
+        Checker { base, problems, warnings: Vec::new(), serves_clients: true, extension }
+    }
+
     /// Returns a key's number. If the number is outside `range`, records a problem and returns the
     /// key's default.
     pub(super) fn within<T>(&mut self, key: KeyValue<i64>, range: RangeInclusive<T>) -> T
@@ -41,6 +48,11 @@ impl Checker<'_> {
         // Checking continues with the default, so that one bad value causes only one problem.
         let default = T::try_from(key.default).unwrap_or(*range.start());
         self.number(Some(&key.at), range, default)
+    }
+
+    /// Like [`Checker::within`], for a key whose unit is seconds.
+    pub(super) fn seconds(&mut self, key: KeyValue<i64>, range: RangeInclusive<u64>) -> Duration {
+        Duration::from_secs(self.within(key, range))
     }
 
     /// Returns the number in `entry`, or `default` if the file has none. If the number is outside
@@ -76,6 +88,15 @@ impl Checker<'_> {
             || self.problems.iter().any(|problem| problem.key.starts_with(key))
     }
 
+    /// Records that a key is missing in the table at `place`, unless the key is there but invalid.
+    /// `suffix` is the key's path below the table, as in `.virtual`. With an empty `suffix`, any
+    /// problem in the table suppresses the report.
+    pub(super) fn report_missing(&mut self, place: &At<()>, suffix: &str, reason: &str, fix: &str) {
+        if !self.has_problem_at(&format!("{}{suffix}", place.key)) {
+            self.problems.push(place.problem(reason, fix));
+        }
+    }
+
     /// Parses a backend or listener address, or records a problem. A relative path starts at the
     /// configuration file's directory. A host name must be in `allowed_hosts`.
     pub(super) fn address(
@@ -95,12 +116,13 @@ impl Checker<'_> {
     }
 
     /// Parses `IP:PORT` with a port other than 0, or records a problem whose advice shows
-    /// `example`.
+    /// `example`. Returns `None` without a problem if the file has no such entry.
     pub(super) fn socket_address(
         &mut self,
-        entry: &At<String>,
+        entry: Option<&At<String>>,
         example: &str,
     ) -> Option<SocketAddr> {
+        let entry = entry?;
         let address = entry.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
         if address.is_none() {
             let text = entry.value.escape_debug();

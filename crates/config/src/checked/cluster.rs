@@ -29,28 +29,18 @@ const EXAMPLE_ADDRESS: &str = "192.0.2.1:7400";
 
 pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Cluster {
     let rotation_range = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
-    // A node that has had no majority for `island_after` starts to rediscover the other nodes.
-    // After `refound_after` of rediscovery, it continues with the nodes that it has found.
-    // A node that is silent for `evict_after` is no longer a member, but may rejoin by itself.
-    let duration_keys = [
-        (raw.rotation_s(), rotation_range),
-        (raw.island_after_s(), 5..=CLUSTER_WAIT_SECONDS_MAX),
-        (raw.refound_after_s(), 60..=CLUSTER_WAIT_SECONDS_MAX),
-        (raw.evict_s(), 10..=CLUSTER_WAIT_SECONDS_MAX),
-    ];
-    let [rotation, island_after, refound_after, evict_after] =
-        duration_keys.map(|(key, range)| Duration::from_secs(checker.within(key, range)));
+    let rotation = checker.seconds(raw.rotation_s(), rotation_range);
+    // A node that has had no majority for this long starts to rediscover the other nodes.
+    let island_after = checker.seconds(raw.island_after_s(), 5..=CLUSTER_WAIT_SECONDS_MAX);
+    // After rediscovering for this long, the node continues with the nodes that it has found.
+    let refound_after = checker.seconds(raw.refound_after_s(), 60..=CLUSTER_WAIT_SECONDS_MAX);
+    // A node that is silent for this long is no longer a member, but may rejoin by itself.
+    let evict_after = checker.seconds(raw.evict_s(), 10..=CLUSTER_WAIT_SECONDS_MAX);
     Cluster {
         enabled: raw.enabled().value(),
         name: raw.name.as_ref().map(|entry| check_name(entry, checker)),
-        listen: raw
-            .listen
-            .as_ref()
-            .and_then(|entry| checker.socket_address(entry, EXAMPLE_ADDRESS)),
-        advertise: raw
-            .advertise
-            .as_ref()
-            .and_then(|entry| checker.socket_address(entry, EXAMPLE_ADDRESS)),
+        listen: checker.socket_address(raw.listen.as_ref(), EXAMPLE_ADDRESS),
+        advertise: checker.socket_address(raw.advertise.as_ref(), EXAMPLE_ADDRESS),
         pace: checker.word(&raw.profile().at, "profile", &PROFILES).unwrap_or_default(),
         weight: checker.within(raw.weight(), 0..=CLUSTER_WEIGHT_MAX),
         rotation,

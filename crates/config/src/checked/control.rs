@@ -10,10 +10,11 @@ use rustbalance_proxy::config::BackendAddress;
 
 use super::checker::Checker;
 use super::port::{check_allowed_hosts, check_choice};
+use super::pow::check_queue_rate;
 use crate::full::{AddOnionDefaults, ControlAddress, ControlKeys};
 use crate::keys::{OVER_LIMIT, RawControl};
 use crate::kinds::Scalar;
-use crate::limits::{CIRCUIT_RATE_MAX, POW_QUEUE_RATE_MAX, STREAMS_PER_CIRCUIT_MAX};
+use crate::limits::{CIRCUIT_RATE_MAX, STREAMS_PER_CIRCUIT_MAX};
 use crate::reader::At;
 use crate::settings::{Admin, DASHBOARD_SOCKET};
 
@@ -135,17 +136,8 @@ fn check_defaults(raw: &RawControl, checker: &mut Checker<'_>) -> AddOnionDefaul
     }
     let mut defaults = AddOnionDefaults { has_pow: pow.value, ..AddOnionDefaults::default() };
     if let Some(entry) = &raw.default_pow_queue_rate {
-        match &entry.value {
-            Scalar::Integer(rate) => {
-                let rate = checker.number(Some(&entry.with(*rate)), 1..=POW_QUEUE_RATE_MAX, 1);
-                defaults.pow_queue_rate = Some(rate);
-            }
-            Scalar::Text(text) if text == "auto" => defaults.is_queue_rate_auto = true,
-            Scalar::Text(text) => {
-                let fix = format!("write \"auto\" or a number from 1 to {POW_QUEUE_RATE_MAX}");
-                checker.problems.push(entry.problem(format!("{text:?} is not a number"), fix));
-            }
-        }
+        defaults.pow_queue_rate = check_queue_rate(entry, checker);
+        defaults.is_queue_rate_auto = defaults.pow_queue_rate.is_none();
     }
     let streams_max = raw.default_streams_per_circuit_max.as_ref();
     defaults.streams_max =

@@ -9,17 +9,12 @@ use super::check::{check_log, check_turbo, check_vault};
 use super::checker::Checker;
 use super::cluster::check_cluster;
 use super::ctor::check_ctor;
-use crate::full::ConfigExtension;
 use crate::settings::{Admin, Cluster, ClusterHydra, Ctor, Log, Roulette, Turbo, Vault};
 
 /// Runs `check` on an empty table and returns the result.
 fn check_empty<R: Default, T>(check: impl FnOnce(&R, &mut Checker<'_>) -> T) -> T {
-    let problems = &mut Vec::new();
-    let warnings = Vec::new();
-    let extension = ConfigExtension::default();
-    let mut checker =
-        Checker { base: PathBuf::new(), problems, warnings, serves_clients: true, extension };
-    let checked = check(&R::default(), &mut checker);
+    let mut problems = Vec::new();
+    let checked = check(&R::default(), &mut Checker::new(PathBuf::new(), &mut problems));
     debug_assert!(problems.is_empty(), "a default fails its own check: {problems:?}");
     checked
 }

@@ -2,8 +2,6 @@
 //! guard discovery, as in the vanguards add-on. The caller, `check`, copies the result into the
 //! settings of each service.
 
-use std::time::Duration;
-
 use rustbalance_onion::config::DefenceSettings;
 
 use super::checker::Checker;
@@ -12,7 +10,7 @@ use crate::limits::DEFENCE_SECONDS_MAX;
 
 pub(super) fn check_defence(raw: &RawDefence, checker: &mut Checker<'_>) -> DefenceSettings {
     let bytes_range = 0..=i64::MAX.unsigned_abs();
-    let mut duration = |key| Duration::from_secs(checker.within(key, 0..=DEFENCE_SECONDS_MAX));
+    let mut duration = |key| checker.seconds(key, 0..=DEFENCE_SECONDS_MAX);
     DefenceSettings {
         circuit_age_max: duration(raw.circuit_age_max_s()),
         // An outage is reported after `no_link` without a connection to any relay, or after

@@ -76,47 +76,44 @@ fn check_listen(
 /// Checks the listener's `address`, which must be an IP address with a port, or a socket file.
 fn check_address(raw: &RawListen, checker: &mut Checker<'_>) -> Option<BackendAddress> {
     let Some(entry) = &raw.address else {
-        if !checker.has_problem_at(&raw.place.key) {
-            let fix = "write address = \"127.0.0.1:8090\" or \"unix:/run/rustbalance/front.sock\"";
-            checker.problems.push(raw.place.problem("the listener has no address", fix));
-        }
+        let fix = "write address = \"127.0.0.1:8090\" or \"unix:/run/rustbalance/front.sock\"";
+        checker.report_missing(&raw.place, "", "the listener has no address", fix);
         return None;
     };
     let address = checker.address(entry, &[])?;
-    match &address {
+    let text = &entry.value;
+    let problem = match &address {
         BackendAddress::Handler(_) => {
-            let reason = format!("\"{}\": no client connects to a handler", entry.value);
-            checker.problems.push(entry.problem(reason, "write an IP address and port"));
-            return None;
+            let reason = format!("\"{text}\": no client connects to a handler");
+            entry.problem(reason, "write an IP address and port")
         }
         BackendAddress::UnixAbstract(_) => {
             let reason = format!(
-                "\"{}\": an abstract socket has no owner and no mode, and an upgrade could not \
-                 take it over",
-                entry.value
+                "\"{text}\": an abstract socket has no owner and no mode, and an upgrade could not \
+                 take it over"
             );
-            checker.problems.push(entry.problem(reason, "write unix: with the path of a file"));
-            return None;
+            entry.problem(reason, "write unix: with the path of a file")
         }
         BackendAddress::Localhost { port } => {
-            let reason = format!("\"{}\" is two addresses, and a listener has one", entry.value);
             let fix = format!("write 127.0.0.1:{port} or [::1]:{port}, or a [[listen]] for each");
-            checker.problems.push(entry.problem(reason, fix));
-            return None;
+            entry.problem(format!("\"{text}\" is two addresses, and a listener has one"), fix)
         }
         BackendAddress::Onion { .. } | BackendAddress::Name { .. } => {
-            let reason = format!("\"{}\" is not an address of this machine", entry.value);
-            checker.problems.push(entry.problem(reason, "write an IP address and port"));
-            return None;
+            let reason = format!("\"{text}\" is not an address of this machine");
+            entry.problem(reason, "write an IP address and port")
         }
-        BackendAddress::Tcp(ip) if !ip.ip().is_loopback() => checker.warnings.push(format!(
-            "{}: {ip} may be reached from other machines, past Tor and without its protection; \
-             write a loopback address or unix:PATH",
-            entry.key
-        )),
-        _ => {}
-    }
-    Some(address)
+        BackendAddress::Tcp(ip) if !ip.ip().is_loopback() => {
+            checker.warnings.push(format!(
+                "{}: {ip} may be reached from other machines, past Tor and without its \
+                 protection; write a loopback address or unix:PATH",
+                entry.key
+            ));
+            return Some(address);
+        }
+        BackendAddress::Tcp(_) | BackendAddress::Unix(_) => return Some(address),
+    };
+    checker.problems.push(problem);
+    None
 }
 
 /// Finds the service that the listener's key `service` names. The key may be left out if only one

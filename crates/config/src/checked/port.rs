@@ -29,10 +29,8 @@ use crate::value::KeyValue;
 /// Checks the key `virtual`, a port or a range of ports. Returns the first and the last port.
 pub(super) fn check_virtual(raw: &RawPort, checker: &mut Checker<'_>) -> Option<(u16, u16)> {
     let Some(entry) = &raw.virtual_ports else {
-        if !checker.has_problem_at(&format!("{}.virtual", raw.place.key)) {
-            let fix = "write virtual = 80, the port that clients ask for";
-            checker.problems.push(raw.place.problem("the port has no number", fix));
-        }
+        let fix = "write virtual = 80, the port that clients ask for";
+        checker.report_missing(&raw.place, ".virtual", "the port has no number", fix);
         return None;
     };
     let range = match &entry.value {
@@ -72,10 +70,8 @@ pub(super) fn check_target(raw: &RawPort, checker: &mut Checker<'_>) -> Option<P
             None
         }
         (None, false) => {
-            if !checker.has_problem_at(&format!("{}.backends", raw.place.key)) {
-                let fix = "write backends = [\"127.0.0.1:8080\"], with your server's address";
-                checker.problems.push(raw.place.problem("the port has no backends", fix));
-            }
+            let fix = "write backends = [\"127.0.0.1:8080\"], with your server's address";
+            checker.report_missing(&raw.place, ".backends", "the port has no backends", fix);
             None
         }
         (Some(entry), false) => {
@@ -192,10 +188,8 @@ fn check_backend(
     checker: &mut Checker<'_>,
 ) -> Option<BackendConfig> {
     let Some(entry) = &raw.address else {
-        if !checker.has_problem_at(&raw.place.key) {
-            let fix = "write address = \"127.0.0.1:8080\" in it";
-            checker.problems.push(raw.place.problem("the backend has no address", fix));
-        }
+        let fix = "write address = \"127.0.0.1:8080\" in it";
+        checker.report_missing(&raw.place, "", "the backend has no address", fix);
         return None;
     };
     let address = checker.address(entry, allowed_hosts)?;
@@ -217,8 +211,6 @@ pub(super) fn check_port(
     target: PortTarget,
     checker: &mut Checker<'_>,
 ) -> PortConfig {
-    let seconds =
-        |key, range, checker: &mut Checker<'_>| Duration::from_secs(checker.within(key, range));
     let timeout_range = 1..=BACKEND_CONNECT_SECONDS_MAX;
     let has_onion_backend = target.is_far();
     PortConfig {
@@ -232,18 +224,15 @@ pub(super) fn check_port(
         balance: check_choice(&raw.balance().at, &Balance::NAMES, checker).unwrap_or_default(),
         check: raw.check.as_ref().map(|raw| check_health(raw, has_onion_backend, checker)),
         queue_max: checker.within(raw.queue_max(), 0..=BACKEND_QUEUE_MAX),
-        queue_timeout: seconds(raw.queue_timeout_s(), timeout_range, checker),
-        idle_timeout: match seconds(raw.idle_timeout_s(), 0..=STREAM_IDLE_SECONDS_MAX, checker) {
+        queue_timeout: checker.seconds(raw.queue_timeout_s(), timeout_range),
+        idle_timeout: match checker.seconds(raw.idle_timeout_s(), 0..=STREAM_IDLE_SECONDS_MAX) {
             Duration::ZERO => None,
             timeout => Some(timeout),
         },
-        half_close_timeout: seconds(
-            raw.half_close_timeout_s(),
-            1..=STREAM_IDLE_SECONDS_MAX,
-            checker,
-        ),
-        slow_start: seconds(raw.slow_start_s(), 0..=BACKEND_SLOW_START_SECONDS_MAX, checker),
-        resolve_interval: seconds(raw.resolve_interval_s(), 1..=RESOLVE_SECONDS_MAX, checker),
+        half_close_timeout: checker
+            .seconds(raw.half_close_timeout_s(), 1..=STREAM_IDLE_SECONDS_MAX),
+        slow_start: checker.seconds(raw.slow_start_s(), 0..=BACKEND_SLOW_START_SECONDS_MAX),
+        resolve_interval: checker.seconds(raw.resolve_interval_s(), 1..=RESOLVE_SECONDS_MAX),
         proxy_protocol: check_choice(&raw.proxy_protocol().at, &PROXY_PROTOCOLS, checker).flatten(),
         target,
     }

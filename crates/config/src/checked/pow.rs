@@ -7,27 +7,33 @@ use super::checker::Checker;
 use crate::keys::{RawConfig, RawService};
 use crate::kinds::Scalar;
 use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_DEFAULT, POW_QUEUE_RATE_MAX};
+use crate::reader::At;
 
 /// Checks `[service.pow]`. For `queue_rate = "auto"` the result has the default rate; the caller
 /// detects that case with [`is_rate_auto`].
 pub(super) fn check_pow(raw: &RawService, checker: &mut Checker<'_>) -> PowSettings {
-    let entry = raw.pow.queue_rate().at;
-    let queue_rate = match &entry.value {
-        Scalar::Integer(rate) => {
-            checker.number(Some(&entry.with(*rate)), 1..=POW_QUEUE_RATE_MAX, POW_QUEUE_RATE_DEFAULT)
-        }
-        Scalar::Text(text) => {
-            if !is_rate_auto(raw) {
-                let fix = format!("write \"auto\" or a number from 1 to {POW_QUEUE_RATE_MAX}");
-                checker.problems.push(entry.problem(format!("{text:?} is not a number"), fix));
-            }
-            POW_QUEUE_RATE_DEFAULT
-        }
-    };
+    let queue_rate =
+        check_queue_rate(&raw.pow.queue_rate().at, checker).unwrap_or(POW_QUEUE_RATE_DEFAULT);
     let burst_range = queue_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
     let burst_default = queue_rate * POW_QUEUE_BURST_SECONDS;
     let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), burst_range, burst_default);
     PowSettings { enabled: raw.pow.enabled().value(), queue_rate, queue_burst }
+}
+
+/// Checks the rate of a proof-of-work queue. Returns `None` for `"auto"`.
+pub(super) fn check_queue_rate(entry: &At<Scalar>, checker: &mut Checker<'_>) -> Option<u32> {
+    match &entry.value {
+        Scalar::Integer(rate) => {
+            let range = 1..=POW_QUEUE_RATE_MAX;
+            Some(checker.number(Some(&entry.with(*rate)), range, POW_QUEUE_RATE_DEFAULT))
+        }
+        Scalar::Text(text) if text == "auto" => None,
+        Scalar::Text(text) => {
+            let fix = format!("write \"auto\" or a number from 1 to {POW_QUEUE_RATE_MAX}");
+            checker.problems.push(entry.problem(format!("{text:?} is not a number"), fix));
+            Some(POW_QUEUE_RATE_DEFAULT)
+        }
+    }
 }
 
 pub(super) fn is_rate_auto(raw: &RawService) -> bool {

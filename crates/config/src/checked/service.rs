@@ -190,7 +190,7 @@ fn check_optional_interval(
     range: RangeInclusive<u64>,
     checker: &mut Checker<'_>,
 ) -> Option<Duration> {
-    (key.at.value != 0).then(|| Duration::from_secs(checker.within(key, range)))
+    (key.at.value != 0).then(|| checker.seconds(key, range))
 }
 
 /// Checks a rate and its burst. The default burst is ten times the rate.
@@ -265,9 +265,7 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
             return Some(Vec::new());
         }
         let fix = "add a [[service.port]] with virtual and backends";
-        if !checker.has_problem_at(&format!("{}.port", raw.place.key)) {
-            checker.problems.push(raw.place.problem("the service has no port", fix));
-        }
+        checker.report_missing(&raw.place, ".port", "the service has no port", fix);
         return None;
     }
     if let Some(excess) = raw.ports.get(PORTS_PER_SERVICE_MAX) {

@@ -87,15 +87,10 @@ fn global_section(setup: &ClassicSetup<'_>) -> String {
         "global\n  log /dev/log local0\n  user haproxy\n  group haproxy\n  daemon\n  \
          stats socket /run/haproxy/admin.sock mode 660 level admin\n",
     );
-    let ports = || setup.services.iter().flat_map(|service| &service.ports);
-    let has_unix_backend = ports().any(|port| match &port.target {
-        PortTarget::Backends(backends) => {
-            backends.iter().any(|backend| matches!(backend.address, BackendAddress::Unix(_)))
-        }
-        PortTarget::Hello => false,
-    });
+    let mut ports = setup.services.iter().flat_map(|service| &service.ports);
+    let is_socket_file = |address: &BackendAddress| matches!(address, BackendAddress::Unix(_));
     // Inside a chroot, HAProxy could not reach a backend's socket file.
-    if !has_unix_backend {
+    if !ports.any(|port| port.target.any(is_socket_file)) {
         text.push_str("  chroot /var/lib/haproxy\n");
     }
     text.push('\n');
@@ -117,25 +112,23 @@ fn usable_backends(
     if !reserved.is_empty() {
         warnings.push(format!("{name}: backends with a lane are left out: HAProxy has none"));
     }
-    let out_of_reach = normal.iter().find_map(|backend| match &backend.address {
-        BackendAddress::Handler(_) => {
-            Some((backend, "inside of the program that embeds RustBalance"))
-        }
-        // HAProxy would look the onion address up in the DNS.
-        BackendAddress::Onion { .. } => Some((backend, "an onion service")),
-        // HAProxy's `abns@` pads the name with zeros, and so names a different socket. The unpadded
-        // `abnsz@` needs HAProxy 3.1.
-        BackendAddress::UnixAbstract(_) => Some((backend, "an abstract socket")),
-        _ => None,
-    });
-    match out_of_reach {
-        Some((backend, place)) => {
-            let backend = backend.address.clone();
-            Err(HaproxyError::OutOfReach { port: name.to_owned(), backend, place })
-        }
-        None if normal.is_empty() => Err(HaproxyError::NoBackend { port: name.to_owned() }),
-        None => Ok(normal),
+    for backend in &normal {
+        let place = match &backend.address {
+            BackendAddress::Handler(_) => "inside of the program that embeds RustBalance",
+            // HAProxy would look the onion address up in the DNS.
+            BackendAddress::Onion { .. } => "an onion service",
+            // HAProxy's `abns@` pads the name with zeros, and so names a different socket. The
+            // unpadded `abnsz@` needs HAProxy 3.1.
+            BackendAddress::UnixAbstract(_) => "an abstract socket",
+            _ => continue,
+        };
+        let backend = backend.address.clone();
+        return Err(HaproxyError::OutOfReach { port: name.to_owned(), backend, place });
     }
+    if normal.is_empty() {
+        return Err(HaproxyError::NoBackend { port: name.to_owned() });
+    }
+    Ok(normal)
 }
 
 /// Appends the `listen` section of one port to `text`.

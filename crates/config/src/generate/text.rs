@@ -4,7 +4,6 @@
 //! `tests/end_to_end/classic.rs` runs the README's shell commands exactly as they are printed.
 
 use std::fmt::Write as _;
-use std::path::Path;
 
 use rustbalance_ctor::TorrcError;
 use rustbalance_vault::MasterKey;
@@ -16,22 +15,24 @@ use crate::limits;
 /// The first line of a generated configuration file.
 pub(super) const MADE_BY: &str = "# Made by `rustbalance ctor generate`.\n";
 
-/// Returns OnionBalance's `config.yaml`. `services` has, for each service, the name of its key file
-/// and the onion addresses of its instances.
-pub fn onionbalance(
-    services: &[(String, Vec<String>)],
-    status_socket: Option<&Path>,
+/// Returns OnionBalance's `config.yaml`. `instance_keys` has, for each service, the keys of its
+/// instances.
+pub(super) fn onionbalance(
+    setup: &ClassicSetup<'_>,
+    instance_keys: &[Vec<MasterKey>],
 ) -> Result<String, TorrcError> {
     let mut text = String::from(MADE_BY);
-    if let Some(path) = status_socket {
-        let path = path.to_str().ok_or_else(|| TorrcError::NotText { path: path.to_owned() })?;
+    if !setup.layout.debian {
+        let path = setup.layout.onionbalance_status();
+        let path = path.to_str().ok_or_else(|| TorrcError::NotText { path: path.clone() })?;
         let _ = writeln!(text, "status-socket-location: {}", yaml_string(path));
     }
     text.push_str("services:\n");
-    for (key, addresses) in services {
-        let _ = writeln!(text, "- key: {}\n  instances:", yaml_string(key));
-        for address in addresses {
-            let _ = writeln!(text, "  - address: {address}");
+    for (service, keys) in setup.services.iter().zip(instance_keys) {
+        let key_file = Layout::key_name(&service.settings.name);
+        let _ = writeln!(text, "- key: {}\n  instances:", yaml_string(&key_file));
+        for key in keys {
+            let _ = writeln!(text, "  - address: {}", key.onion_address());
         }
     }
     Ok(text)

@@ -77,8 +77,15 @@ pub struct InProcess {
     pub target: LocalPorts,
 }
 
-/// Reads the YAML document, and collects all problems. The parameter `parent` of its methods is the
-/// dotted path of the enclosing map, as in `services[0]`. Messages use it to name an entry.
+/// A map of the YAML document, with the position by which messages name it.
+struct YamlMap<'n> {
+    entries: &'n [MapEntry],
+    line: usize,
+    /// The map's dotted path, as in `services[0]`; empty for the top-level map.
+    path: String,
+}
+
+/// Reads the YAML document, and collects all problems.
 struct Reader<'a> {
     file: &'a Path,
     problems: Vec<Problem>,
@@ -107,8 +114,8 @@ impl OnionBalance {
         let mut status_socket = None;
         let keys = ["services", "status-socket-location"];
         if let Some(top) = reader.map(&document, "", &keys) {
-            services = reader.services(&document, top);
-            let location = reader.text(top, "", "status-socket-location", false);
+            services = reader.services(&top);
+            let location = reader.text(&top, "status-socket-location", None);
             status_socket = location.map(|(_, path)| resolve_path(Path::new(""), path));
         }
         let Reader { problems, warnings, .. } = reader;
@@ -196,102 +203,81 @@ impl Reader<'_> {
         self.warnings.push(format!("{line}: {key}: {text}"));
     }
 
-    /// Returns the entries of the map `node`, and warns of each key that is not in `known`.
-    fn map<'n>(
-        &mut self,
-        node: &'n YamlNode,
-        parent: &str,
-        known: &[&str],
-    ) -> Option<&'n [MapEntry]> {
+    /// Returns `node` as the map at `path`, and warns of each key that is not in `known`.
+    fn map<'n>(&mut self, node: &'n YamlNode, path: &str, known: &[&str]) -> Option<YamlMap<'n>> {
         let YamlValue::Map(entries) = &node.value else {
             let reason = format!("expected a map, found {}", node.value.kind());
             let fix = format!("write the keys {}", known.join(", "));
-            self.problems.push(Problem::at(node.line, parent, reason, fix));
+            self.problems.push(Problem::at(node.line, path, reason, fix));
             return None;
         };
         for entry in entries.iter().filter(|entry| !known.contains(&entry.key.as_str())) {
             let text = "OnionBalance does not read this key, and neither do we";
-            self.warn(entry.line, &dotted_path(parent, &entry.key), text);
+            self.warn(entry.line, &dotted_path(path, &entry.key), text);
         }
-        Some(entries)
+        Some(YamlMap { entries, line: node.line, path: path.to_owned() })
     }
 
-    /// Returns the line and the text of the entry `name`. An empty value is a problem only if
-    /// `is_required`. The caller has to report a missing entry.
+    /// Returns the line and the text of the entry `name`. With `fix_if_missing`, the entry is
+    /// required and must not be empty.
     fn text<'n>(
         &mut self,
-        entries: &'n [MapEntry],
-        parent: &str,
+        map: &YamlMap<'n>,
         name: &str,
-        is_required: bool,
+        fix_if_missing: Option<&str>,
     ) -> Option<(usize, &'n str)> {
-        let entry = entries.iter().find(|entry| entry.key == name)?;
-        match &entry.value.value {
-            YamlValue::Text(text) if !text.is_empty() => return Some((entry.line, text)),
-            YamlValue::Null | YamlValue::Text(_) if !is_required => return None,
-            other => {
-                let kind = match other {
-                    YamlValue::Text(_) => "an empty text",
-                    other => other.kind(),
-                };
-                let reason = format!("there is {kind} where a text should be");
-                let key = dotted_path(parent, name);
-                self.problems.push(Problem::at(entry.line, &key, reason, "write it in one line"));
-            }
-        }
+        let key = dotted_path(&map.path, name);
+        let Some(entry) = map.entries.iter().find(|entry| entry.key == name) else {
+            let missing = |fix: &str| Problem::at(map.line, &key, "it is missing", fix);
+            self.problems.extend(fix_if_missing.map(missing));
+            return None;
+        };
+        let kind = match &entry.value.value {
+            YamlValue::Text(text) if !text.is_empty() => return Some((entry.line, text.as_str())),
+            YamlValue::Null | YamlValue::Text(_) if fix_if_missing.is_none() => return None,
+            YamlValue::Text(_) => "an empty text",
+            other => other.kind(),
+        };
+        let reason = format!("there is {kind} where a text should be");
+        self.problems.push(Problem::at(entry.line, &key, reason, "write it in one line"));
         None
     }
 
-    /// Returns the elements of the list `name` in `entries`, and reports a missing or empty list.
-    /// `map_node` is the map that has these entries; a missing list is reported at its line.
-    fn list<'n>(
-        &mut self,
-        map_node: &YamlNode,
-        entries: &'n [MapEntry],
-        parent: &str,
-        name: &str,
-    ) -> &'n [YamlNode] {
-        let key = dotted_path(parent, name);
-        let Some(entry) = entries.iter().find(|entry| entry.key == name) else {
+    /// Returns the elements of the list `name`. If the list is missing, empty, or longer than
+    /// `length_max`, reports that and returns no elements.
+    fn list<'n>(&mut self, map: &YamlMap<'n>, name: &str, length_max: usize) -> &'n [YamlNode] {
+        let key = dotted_path(&map.path, name);
+        let Some(entry) = map.entries.iter().find(|entry| entry.key == name) else {
             let fix = "was this file made for OnionBalance or GoBalance?";
-            self.problems.push(Problem::at(map_node.line, &key, "it is missing", fix));
+            self.problems.push(Problem::at(map.line, &key, "it is missing", fix));
             return &[];
         };
-        match &entry.value.value {
-            YamlValue::List(list) if !list.is_empty() => list,
-            other => {
-                let reason = match other {
-                    YamlValue::List(_) | YamlValue::Null => format!("`{name}` is empty"),
-                    other => format!("expected a list, found {}", other.kind()),
-                };
-                let fix = "write a line for each, with a dash in front";
-                self.problems.push(Problem::at(entry.line, &key, reason, fix));
-                &[]
+        let reason = match &entry.value.value {
+            YamlValue::List(list) if list.len() > length_max => {
+                let reason = format!("there are too many {name}");
+                let fix = format!("keep {length_max} of them");
+                self.problems.push(Problem::at(list[length_max].line, &key, reason, fix));
+                return &[];
             }
-        }
+            YamlValue::List(list) if !list.is_empty() => return list,
+            YamlValue::List(_) | YamlValue::Null => format!("`{name}` is empty"),
+            other => format!("expected a list, found {}", other.kind()),
+        };
+        let fix = "write a line for each, with a dash in front";
+        self.problems.push(Problem::at(entry.line, &key, reason, fix));
+        &[]
     }
 
-    /// Reads the list `services`. `top` has the entries of the document's top-level map.
-    fn services(&mut self, document: &YamlNode, top: &[MapEntry]) -> Vec<Frontend> {
-        let list = self.list(document, top, "", "services");
-        if let Some(excess) = list.get(SERVICES_MAX) {
-            let fix = format!("keep {SERVICES_MAX} of them");
-            let reason = "there are too many services";
-            self.problems.push(Problem::at(excess.line, "services", reason, fix));
-            return Vec::new();
-        }
+    /// Reads the list `services` of the document's top-level map.
+    fn services(&mut self, top: &YamlMap<'_>) -> Vec<Frontend> {
+        let list = self.list(top, "services", SERVICES_MAX);
         let mut services: Vec<Frontend> = Vec::new();
         for (number, node) in list.iter().enumerate() {
             let place = format!("services[{number}]");
-            let Some(entries) = self.map(node, &place, &["key", "instances"]) else { continue };
-            let instances = self.instances(node, entries, &place);
-            let key_file = self.text(entries, &place, "key", true);
-            if key_file.is_none() && !entries.iter().any(|entry| entry.key == "key") {
-                let fix = "name the file of the frontend's key";
-                let key = dotted_path(&place, "key");
-                self.problems.push(Problem::at(node.line, &key, "it is missing", fix));
-            }
-            let Some((line, key_file)) = key_file else { continue };
+            let Some(map) = self.map(node, &place, &["key", "instances"]) else { continue };
+            let instances = self.instances(&map);
+            let fix = "name the file of the frontend's key";
+            let Some((line, key_file)) = self.text(&map, "key", Some(fix)) else { continue };
             let file = resolve_path(self.file, key_file);
             if services.iter().any(|service| service.key == file) {
                 let reason = "another service has this key as well";
@@ -305,33 +291,15 @@ impl Reader<'_> {
         services
     }
 
-    /// Reads the list `instances` of one service. `entries` are the entries of `service_node`.
-    fn instances(
-        &mut self,
-        service_node: &YamlNode,
-        entries: &[MapEntry],
-        parent: &str,
-    ) -> Vec<RemoteConfig> {
-        let list = self.list(service_node, entries, parent, "instances");
-        let key = dotted_path(parent, "instances");
-        if let Some(excess) = list.get(REMOTES_MAX) {
-            let fix = format!("keep {REMOTES_MAX} of them");
-            let reason = "there are too many instances";
-            self.problems.push(Problem::at(excess.line, &key, reason, fix));
-            return Vec::new();
-        }
+    /// Reads the list `instances` of one service.
+    fn instances(&mut self, service: &YamlMap<'_>) -> Vec<RemoteConfig> {
+        let list = self.list(service, "instances", REMOTES_MAX);
         let mut instances: Vec<RemoteConfig> = Vec::new();
         for (number, node) in list.iter().enumerate() {
-            let key = format!("{key}[{number}]");
-            let Some(entries) = self.map(node, &key, &["address", "name"]) else { continue };
-            let Some((line, text)) = self.text(entries, &key, "address", true) else {
-                if !entries.iter().any(|entry| entry.key == "address") {
-                    let key = dotted_path(&key, "address");
-                    let fix = "write the instance's onion address";
-                    self.problems.push(Problem::at(node.line, &key, "it is missing", fix));
-                }
-                continue;
-            };
+            let key = format!("{}.instances[{number}]", service.path);
+            let Some(map) = self.map(node, &key, &["address", "name"]) else { continue };
+            let fix = "write the instance's onion address";
+            let Some((line, text)) = self.text(&map, "address", Some(fix)) else { continue };
             let address_key = dotted_path(&key, "address");
             let address = match onion_alone(text) {
                 Ok(address) if address.ends_with(".onion") => address,
@@ -356,7 +324,7 @@ impl Reader<'_> {
                 self.warn(line, &address_key, text);
                 continue;
             }
-            if let Some((_, name)) = self.text(entries, &key, "name", false)
+            if let Some((_, name)) = self.text(&map, "name", None)
                 && is_instance_name(name)
                 && instances.iter().all(|instance| instance.name != name)
             {

@@ -13,11 +13,12 @@
 //! comment of the preceding key.
 
 use rustbalance_proxy::config::{
-    BackendAddress, BackendConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol, Verdict,
+    BackendAddress, BackendConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol,
+    ResolvedPort, Verdict,
 };
 
 use crate::declaration::table;
-use crate::full::{FullCheck, FullPort};
+use crate::full::FullCheck;
 use crate::kinds::{KeyType, Number, PortOrRange, RawTable, Switch, Text, Texts};
 use crate::limits::{
     BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
@@ -30,13 +31,13 @@ use crate::shown::{Shown, quoted, word};
 
 table! {
     /// A virtual port is one that clients ask for: `http://<address>.onion:80`.
-    RawPort [place] "[[service.port]]", Uncommented, of FullPort {
+    RawPort [place] "[[service.port]]", Uncommented, of ResolvedPort {
         /// A port, `80`, or a range, `"8000-8010"`, which all goes to the same backends.
         virtual_ports as "virtual": PortOrRange = needed("needed", "80"), Reload,
-            |port| if port.virtual_first == port.virtual_last {
-                Shown::from(port.virtual_first)
+            |port| if port.config.virtual_first == port.config.virtual_last {
+                Shown::from(port.config.virtual_first)
             } else {
-                Shown::from(format!("{}-{}", port.virtual_first, port.virtual_last))
+                Shown::from(format!("{}-{}", port.config.virtual_first, port.config.virtual_last))
             };
 
         /// Which backend a new stream goes to, of those that are up: `"round_robin"` (each in turn,
@@ -44,15 +45,15 @@ table! {
         /// `"random_two"` (the better of two that are drawn; cheaper with many), `"circuit"` (the
         /// same one for all streams of a client's circuit, for servers that keep sessions in
         /// memory).
-        balance: Text = text("round_robin"), Reload, |port| match &port.target {
+        balance: Text = text("round_robin"), Reload, |port| match &port.config.target {
             PortTarget::Hello => Shown::Nothing,
-            PortTarget::Backends(_) => Shown::from(port.balance.name()),
+            PortTarget::Backends(_) => Shown::from(port.config.balance.name()),
         };
 
         /// List of servers, 1 to 256: addresses, or tables. Host names are refused unless they are
         /// allowed below: the DNS query would show others what this service talks to.
         backends: Backends = needed("needed, unless `hello`", "[\"127.0.0.1:8080\"]"), Reload,
-            |port| show_backends(port);
+            |port| show_backends(&port.config);
 
         /// Host names that backends may have, at most 256. Use them only with your own resolver:
         /// they are looked up outside Tor, when the configuration is read, at each interval, and
@@ -60,25 +61,25 @@ table! {
         ///
         /// See [Host names](docs/backends.md#host-names).
         allow_hostnames: Texts = unset("none", "[\"app.internal\"]"), "looked up past Tor", Reload,
-            |port| show_host_names(port);
+            |port| show_host_names(&port.config);
 
         ///
         /// Seconds from one look-up of such a name to the next, 1 to 86400.
         resolve_interval_s: Number = number(RESOLVE_SECONDS_DEFAULT), Reload,
-            |port| match show_host_names(port) {
-                Shown::Value(_) => Shown::from(port.resolve_interval),
+            |port| match show_host_names(&port.config) {
+                Shown::Value(_) => Shown::from(port.config.resolve_interval),
                 _ => Shown::Nothing,
             };
 
         /// `true`: instead of `backends`, serve a built-in test page that names the instance.
         hello: Switch = switch(false), "the built-in page", Reload,
-            |port| Shown::if_some((port.target == PortTarget::Hello).then_some(true));
+            |port| Shown::if_some((port.config.target == PortTarget::Hello).then_some(true));
 
         /// Seconds that a backend has to accept a connection, 1 to 120. 5 is ample for a local
         /// backend; a client whose stream is refused can try again.
         connect_timeout_s: Number = number(BACKEND_CONNECT_SECONDS_DEFAULT)
             .in_words("5; 60 where a backend is an onion service"), Reload,
-            |port| port.connect_timeout;
+            |port| port.config.connect_timeout;
 
         /// Streams that may wait while every backend is at its `connections_max`, 0 to 65536, and
         /// for how many seconds each. A waiting client holds one stream of its circuit and little
@@ -90,40 +91,40 @@ table! {
         /// the most is refused in favour of a circuit with at least two fewer. Clients of a
         /// `[[listen]]` without a PROXY header count as one circuit.
         queue_max: Number = number(BACKEND_QUEUE_DEFAULT as u64), "streams", Reload,
-            |port| port.queue_max;
+            |port| port.config.queue_max;
 
         ///
         /// Seconds that a stream may wait in the queue, 1 to 120; then the client is refused.
         queue_timeout_s: Number = number(BACKEND_QUEUE_SECONDS_DEFAULT), Reload,
-            |port| port.queue_timeout;
+            |port| port.config.queue_timeout;
 
         /// Seconds that a stream may be idle in both directions, 0 to 86400; 0: no limit, as with C
         /// tor. Onion clients keep connections open for long, so think of hours. The stream ends
         /// with a reset, since an answer may be incomplete. A listener's client that is still
         /// draining the kernel's send buffer is not idle.
         idle_timeout_s: Number = number(0), "0: never", Reload,
-            |port| port.idle_timeout.unwrap_or_default();
+            |port| port.config.idle_timeout.unwrap_or_default();
 
         /// Seconds, 1 to 86400, that a stream may be idle once one side has ended it, for example
         /// while a backend finishes its answer to a complete request.
         ///
         /// A side that has not been told the other's end by then is reset.
         half_close_timeout_s: Number = number(HALF_CLOSE_SECONDS_DEFAULT), Reload,
-            |port| port.half_close_timeout;
+            |port| port.config.half_close_timeout;
 
         /// Seconds, 0 to 3600, in which the share of a recovered backend grows from a tenth to its
         /// full weight: for servers with caches to fill.
-        slow_start_s: Number = number(0), Reload, |port| port.slow_start;
+        slow_start_s: Number = number(0), Reload, |port| port.config.slow_start;
 
         /// `"v1"`, `"v2"` or `"tor"`: send a PROXY protocol header whose source address stands for
         /// the client's circuit. The backends must expect it. Empty: no header.
         ///
         /// A backend gets it before the client's first byte, see below.
         proxy_protocol: Text = text(""), Reload,
-            |port| if port.has_tor_header {
+            |port| if port.has_tor_line && port.config.proxy_protocol == Some(ProxyProtocol::V1) {
                 PROXY_PROTOCOL_TOR
             } else {
-                word(&PROXY_PROTOCOLS, &port.proxy_protocol)
+                word(&PROXY_PROTOCOLS, &port.config.proxy_protocol)
             };
 
         ///
@@ -175,28 +176,29 @@ table! {
         /// are ignored.
         kind: Text = text("http")
             .in_words("`\"http\"` with `path`, `host` or `status`, else `\"tcp\"`"),
-            Reload, |check| match check.request {
+            Reload, |check| match check.config.request {
                 CheckRequest::Tcp => "tcp",
                 CheckRequest::Http { .. } => "http",
             };
 
         /// The path in the `GET` request.
-        path: Text = text("/"), Reload, |check| match &check.request {
+        path: Text = text("/"), Reload, |check| match &check.config.request {
             CheckRequest::Tcp => Shown::Nothing,
             CheckRequest::Http { path, .. } => Shown::from(path.as_str()),
         };
 
         /// The `Host` header.
-        host: Text = text("localhost"), Reload, |check| match &check.request {
+        host: Text = text("localhost"), Reload, |check| match &check.config.request {
             CheckRequest::Tcp => Shown::Nothing,
             CheckRequest::Http { host, .. } => Shown::from(host.as_str()),
         };
 
         /// The only good status, 200 to 599.
-        status: Number = unset("any from 200 to 399", "401"), Reload, |check| match check.request {
-            CheckRequest::Tcp => Shown::Nothing,
-            CheckRequest::Http { .. } => Shown::from(check.extension.status),
-        };
+        status: Number = unset("any from 200 to 399", "401"), Reload,
+            |check| match check.config.request {
+                CheckRequest::Tcp => Shown::Nothing,
+                CheckRequest::Http { .. } => Shown::from(check.extension.status),
+            };
 
         /// `true`: the check speaks TLS, and accepts any certificate.
         ///
@@ -206,20 +208,20 @@ table! {
         /// Seconds from one check to the next, give or take a tenth, 1 to 3600.
         interval_s: Number = number(CHECK_INTERVAL_SECONDS_DEFAULT)
             .in_words("2; 60 where a backend is an onion service"), Reload,
-            |check| check.interval;
+            |check| check.config.interval;
 
         /// Seconds that a backend has to answer, 1 to 120.
         timeout_s: Number = number(CHECK_TIMEOUT_SECONDS_DEFAULT)
             .in_words("2; 60 where a backend is an onion service"), Reload,
-            |check| check.timeout;
+            |check| check.config.timeout;
 
         /// Good checks in a row until a backend is up, 1 to 100.
         rise: Number = number(CHECK_RISE_DEFAULT as u64), "good checks in a row", Reload,
-            |check| check.rise;
+            |check| check.config.rise;
 
         /// Bad checks in a row until a backend is down, 1 to 100.
         fall: Number = number(CHECK_FALL_DEFAULT as u64), "bad checks in a row", Reload,
-            |check| check.fall;
+            |check| check.config.fall;
     }
 }
 
@@ -277,7 +279,7 @@ pub(crate) const LANES: [(&str, Verdict); 3] =
     [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
 
 /// The value of `proxy_protocol` for C tor's variant of the PROXY v1 header. `PortConfig` stores
-/// both this value and `"v1"` as `V1`; `FullPort::has_tor_header` distinguishes them.
+/// both this value and `"v1"` as `V1`; `ResolvedPort::has_tor_line` distinguishes them.
 pub(crate) const PROXY_PROTOCOL_TOR: &str = "tor";
 
 /// The values of `proxy_protocol`, each with the version of the PROXY header.

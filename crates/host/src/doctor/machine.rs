@@ -158,12 +158,9 @@ fn cores(cpus: usize) -> Finding {
             "cores",
             "1 CPU: one instance, which shares it with the control core -> use two or more",
         ),
-        2 | 3 => {
-            let text = format!("{cpus} CPUs may be used; the control core shares the first");
-            finding(Grade::Ok, "cores", text)
-        }
         _ => {
-            let text = format!("{cpus} CPUs may be used; the control core gets one for itself");
+            let control_cpu = if cpus < 4 { "shares the first" } else { "gets one for itself" };
+            let text = format!("{cpus} CPUs may be used; the control core {control_cpu}");
             finding(Grade::Ok, "cores", text)
         }
     }
@@ -257,21 +254,12 @@ fn memory(available: Option<u64>, cpus: usize) -> Finding {
     let megabytes = available / 1_000_000;
     let percent = limits::MEMORY_PERCENT_DEFAULT;
     let usable_mb = megabytes / 100 * u64::from(percent);
-    match megabytes / cpus.max(1) as u64 {
-        0..MEGABYTES_PER_CORE_WANTED => finding(
-            Grade::Warn,
-            "memory",
-            format!(
-                "{megabytes} MB, of which a service may hold {usable_mb} ({percent} %): little for \
-                 {cpus} cores -> give it more, or lower turbo.instances"
-            ),
-        ),
-        _ => finding(
-            Grade::Ok,
-            "memory",
-            format!("{megabytes} MB, of which a service may hold {usable_mb} ({percent} %)"),
-        ),
+    let text = format!("{megabytes} MB, of which a service may hold {usable_mb} ({percent} %)");
+    if megabytes / cpus.max(1) as u64 >= MEGABYTES_PER_CORE_WANTED {
+        return finding(Grade::Ok, "memory", text);
     }
+    let text = format!("{text}: little for {cpus} cores -> give it more, or lower turbo.instances");
+    finding(Grade::Warn, "memory", text)
 }
 
 /// Reports on core dumps, given the sysctl `kernel.core_pattern`. This never warns, because `run`
@@ -359,8 +347,6 @@ pub fn tuning(changes: &[String]) -> Finding {
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
-
-    use rustbalance_types::clock;
 
     use super::*;
     use crate::doctor::Grade;

@@ -276,10 +276,8 @@ impl Attribute {
             Attribute::Irqbalance => ban_irqbalance_cpus(machine, text),
             Attribute::Card { card, set, name, .. } => {
                 let arguments = [&format!("-{set}"), card, name, text];
-                machine.programs.as_ref().map_or_else(
-                    || Err(io::ErrorKind::Unsupported.into()),
-                    |programs| run(&programs.ethtool, &arguments).map(drop),
-                )
+                let programs = machine.programs.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+                run(&programs.ethtool, &arguments).map(drop)
             }
             Attribute::Boot(_) | Attribute::Limit(_) => Err(io::ErrorKind::Unsupported.into()),
         }

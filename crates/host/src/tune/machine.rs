@@ -191,9 +191,8 @@ impl Machine {
         let interrupts = numbers.iter().filter_map(|number| number.parse().ok()).collect();
         let queues = self.list_directory(&format!("{dir}/queues")).into_iter();
         let (receive_queues, transmit_queues) = queues.partition(|queue| queue.starts_with("rx-"));
-        let mut card = Card { name, interrupts, receive_queues, transmit_queues, cpus: Vec::new() };
-        card.cpus = self.interrupt_cpus(&card);
-        Some(card)
+        let cpus = self.interrupt_cpus(&dir);
+        Some(Card { name, interrupts, receive_queues, transmit_queues, cpus })
     }
 
     fn cpus_of_node(&self, node: u16) -> BTreeSet<u16> {
@@ -201,14 +200,14 @@ impl Machine {
         cpus.and_then(|cpus| parse_list(&cpus)).unwrap_or_default()
     }
 
-    /// Returns the CPUs that should handle the card's interrupts: those on the card's NUMA node
-    /// that RustBalance does not use. If these are too few, RustBalance's own CPUs on that node are
-    /// appended.
-    fn interrupt_cpus(&self, card: &Card) -> Vec<u16> {
+    /// Returns the CPUs that should handle the interrupts of the card at `card_dir` in sysfs: those
+    /// on the card's NUMA node that RustBalance does not use. If these are too few, RustBalance's
+    /// own CPUs on that node are appended.
+    fn interrupt_cpus(&self, card_dir: &str) -> Vec<u16> {
         // With virtio, the node belongs to the parent device. -1 means no node.
-        let node = ["device/numa_node", "device/../numa_node"].into_iter().find_map(|subpath| {
-            self.try_read(&format!("/sys/class/net/{}/{subpath}", card.name))?.parse().ok()
-        });
+        let read_node =
+            |file: &str| self.try_read(&format!("{card_dir}/{file}"))?.parse::<u16>().ok();
+        let node = read_node("device/numa_node").or_else(|| read_node("device/../numa_node"));
         let local = node.map(|node| self.cpus_of_node(node));
         let local = local.filter(|local| !local.is_disjoint(&self.cpus));
         let is_local = |cpu: &u16| local.as_ref().is_none_or(|local| local.contains(cpu));

@@ -31,7 +31,6 @@ pub enum OriginalsError {
     /// A file or directory cannot be used.
     #[error(
         "cannot {action} {path}: {source}; {fix}",
-        path = .path.display(),
         fix = remedy(.source)
     )]
     Io {
@@ -46,24 +45,20 @@ pub enum OriginalsError {
     /// Another user could change what is in the directory.
     #[error(
         "{path} belongs to another user, or others may write to it; run this as root, or move it \
-         away",
-        path = .path.display()
+         away"
     )]
     Exposed {
         /// The directory.
         path: PathBuf,
     },
     /// Another `tune` has locked the directory.
-    #[error(
-        "another `rustbalance tune` works with {path}; wait for its end",
-        path = .path.display()
-    )]
+    #[error("another `rustbalance tune` works with {path}; wait for its end")]
     InUse {
         /// The directory.
         path: PathBuf,
     },
     /// A newer version of RustBalance has written the file.
-    #[error("cannot read {path}: {source}; run `tune` of that RustBalance", path = .path.display())]
+    #[error("cannot read {path}: {source}; run `tune` of that RustBalance")]
     NewerVersion {
         /// The file.
         path: PathBuf,
@@ -74,8 +69,7 @@ pub enum OriginalsError {
     /// The file is not valid.
     #[error(
         "{path} does not have the originals any more: {source}; a restart of the machine restores \
-         them, then remove the file",
-        path = .path.display()
+         them, then remove the file"
     )]
     Broken {
         /// The file.

@@ -169,8 +169,7 @@ impl Profile {
         if paths.is_empty() || paths.len() > limits::PROFILE_FILES_MAX {
             let reason = format!("this directory has {} files *.toml", paths.len());
             let fix = format!("give one that has 1 to {}", limits::PROFILE_FILES_MAX);
-            let problems = vec![Problem { line: None, key: String::new(), reason, fix }];
-            return Err(ConfigError::Wrong { file: directory.to_owned(), problems });
+            return Err(ConfigError::wrong(directory, vec![Problem::nowhere("", reason, fix)]));
         }
         let mut files = Vec::new();
         for path in paths {
@@ -207,24 +206,17 @@ impl Profile {
             for raw in raw.setting {
                 let is_same =
                     |other: &Setting| (&other.name, other.kind) == (raw.name.as_ref(), raw.kind);
-                let is_duplicate = settings.iter().any(is_same);
-                let name_line = line_at(raw.name.span().start);
                 let name = raw.name.get_ref().clone();
-                let to_problem = |(at, reason, fix): Mistake| Problem {
-                    line: Some(line_at(at)),
-                    key: name.clone(),
-                    reason,
-                    fix,
+                let checked = if settings.iter().any(is_same) {
+                    Err(Mistake::at(&raw.name, "it is there twice", "keep one of them"))
+                } else {
+                    raw.checked()
                 };
-                match raw.checked() {
-                    _ if is_duplicate => problems.push(Problem {
-                        line: Some(name_line),
-                        key: name.clone(),
-                        reason: "it is there twice".to_owned(),
-                        fix: "keep one of them".to_owned(),
-                    }),
+                match checked {
                     Ok(setting) => settings.push(setting),
-                    Err(mistake) => problems.push(to_problem(mistake)),
+                    Err(Mistake { offset, reason, fix }) => {
+                        problems.push(Problem::at(line_at(offset), &name, reason, fix));
+                    }
                 }
             }
             if !problems.is_empty() {
@@ -235,8 +227,19 @@ impl Profile {
     }
 }
 
-/// An error in a profile's file: its byte offset, what is wrong, and how to fix it.
-type Mistake = (usize, String, String);
+/// An error in a profile's file. It becomes a [`Problem`] once its line is known.
+struct Mistake {
+    /// The byte offset of the wrong value in the file.
+    offset: usize,
+    reason: String,
+    fix: String,
+}
+
+impl Mistake {
+    fn at<T>(value: &Spanned<T>, reason: impl Into<String>, fix: impl Into<String>) -> Mistake {
+        Mistake { offset: value.span().start, reason: reason.into(), fix: fix.into() }
+    }
+}
 
 impl RawSetting {
     /// Checks the setting, and converts it to a [`Setting`].
@@ -246,8 +249,8 @@ impl RawSetting {
             text.split(separator).skip(1).all(|part| !part.is_empty() && part != "..")
         };
         if self.kind == SettingKind::Sysctl && !(name.contains('.') && is_path(name, '.')) {
-            let fix = "write one as net.core.somaxconn, or a `kind`".to_owned();
-            return Err((self.name.span().start, "this is no name of a sysctl".to_owned(), fix));
+            let fix = "write one as net.core.somaxconn, or a `kind`";
+            return Err(Mistake::at(&self.name, "this is no name of a sysctl", fix));
         }
         let file = self.file.as_ref().map_or("", |file| file.get_ref().as_str());
         let is_kernel_file = file.starts_with("/sys/") || file.starts_with("/proc/");
@@ -257,17 +260,17 @@ impl RawSetting {
             file.is_empty()
         };
         if !is_file_valid {
-            let at = self.file.as_ref().unwrap_or(&self.name).span().start;
-            let fix = "write a path below /proc or /sys with kind = \"file\", else none".to_owned();
-            return Err((at, "`file` is not valid for this `kind`".to_owned(), fix));
+            let wrong_value = self.file.as_ref().unwrap_or(&self.name);
+            let fix = "write a path below /proc or /sys with kind = \"file\", else none";
+            return Err(Mistake::at(wrong_value, "`file` is not valid for this `kind`", fix));
         }
         let value = self.value()?;
         let needs_ordering =
             matches!(self.direction.get_ref(), AllowedChange::Raise | AllowedChange::Lower);
         if needs_ordering && matches!(value, Some(Value::Word(_))) {
-            let fix = "write direction = \"set\" or \"report\"".to_owned();
-            let reason = "a word is neither above nor below another".to_owned();
-            return Err((self.direction.span().start, reason, fix));
+            let fix = "write direction = \"set\" or \"report\"";
+            let reason = "a word is neither above nor below another";
+            return Err(Mistake::at(&self.direction, reason, fix));
         }
         Ok(Setting {
             file: file.to_owned(),
@@ -286,7 +289,6 @@ impl RawSetting {
 
     /// Parses and checks the wanted value. Returns `None` for a kind whose value is computed.
     fn value(&self) -> Result<Option<Value>, Mistake> {
-        let at = self.value.span().start;
         let unit = *self.unit.get_ref();
         if let Some((placeholder, required_unit)) = self.kind.placeholder() {
             if unit != required_unit {
@@ -294,14 +296,15 @@ impl RawSetting {
             }
             if self.value.get_ref().as_str() != Some(placeholder) {
                 let fix = format!("write {placeholder:?}");
-                return Err((at, "this follows from the machine".into(), fix));
+                return Err(Mistake::at(&self.value, "this follows from the machine", fix));
             }
             return Ok(None);
         }
         let numbers = match self.value.get_ref() {
             toml::Value::String(word) if unit == Unit::Word => {
                 let parsed = Notation::Word.parse(word).filter(|_| !word.contains('['));
-                let wrong = || (at, "this is no word".into(), "write one without blanks".into());
+                let wrong =
+                    || Mistake::at(&self.value, "this is no word", "write one without blanks");
                 return parsed.ok_or_else(wrong).map(Some);
             }
             toml::Value::Integer(number) => vec![*number],
@@ -312,8 +315,8 @@ impl RawSetting {
             return Err(self.wrong_unit());
         };
         if let Some(wrong) = numbers.iter().find(|number| !(low..=high).contains(*number)) {
-            let fix = format!("write {low} to {high}");
-            return Err((at, format!("{wrong} is out of the range of {unit:?}"), fix));
+            let reason = format!("{wrong} is out of the range of {unit:?}");
+            return Err(Mistake::at(&self.value, reason, format!("write {low} to {high}")));
         }
         let numbers = numbers.into_iter().filter_map(|number| u64::try_from(number).ok());
         Ok(Some(Value::Numbers(numbers.collect())))
@@ -324,7 +327,7 @@ impl RawSetting {
         let reason =
             format!("the unit {unit:?} does not go with the value {}", self.value.get_ref());
         let fix = "use a unit that tuning/README.md lists for this value and `kind`";
-        (self.unit.span().start, reason.to_lowercase(), fix.to_owned())
+        Mistake::at(&self.unit, reason.to_lowercase(), fix)
     }
 }
 
