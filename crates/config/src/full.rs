@@ -116,8 +116,8 @@ pub struct ControlKeys {
     pub defaults: AddOnionDefaults,
 }
 
-/// The settings of a service from `ADD_ONION` where the command has none. `None` leaves the default
-/// of the service's own key.
+/// The defaults for the settings that an `ADD_ONION` command does not give. A field of `None` means
+/// the same default as in a `[[service]]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AddOnionDefaults {

@@ -1,9 +1,8 @@
-//! Defines [`ResolvedService`], the one value in which the running code gets a service's
-//! configuration.
+//! Defines [`ResolvedService`], which holds all settings of one service for the code that runs it.
 //!
-//! The released types cannot grow, so the checked configuration has a service's keys in two places:
-//! see [`crate::full`]. The crate `node` joins the two with [`ServiceExtension::resolve`], and no
-//! crate below `node` knows from which of them a key has come.
+//! Public types cannot get new fields, so a service's keys are stored in two places: in `Service`
+//! and in [`ServiceExtension`] (see [`crate::full`]). The crate `node` merges the two with
+//! [`ServiceExtension::resolve`], so the crates below `node` need not know of the split.
 
 use std::path::PathBuf;
 
@@ -70,8 +69,9 @@ impl ResolvedService {
         ServiceExtension::default().resolve(settings, Vec::new(), CircuitLimits::default())
     }
 
-    /// Resolves ports that a program sets at run time. A range that begins at the same port as a
-    /// configured range gets those settings of that range which a [`PortConfig`] cannot express.
+    /// Resolves ports that a program sets at run time. A [`PortConfig`] lacks some settings, such
+    /// as TLS for health checks. These are copied from the configured range that begins at the same
+    /// port, if there is one.
     pub fn resolve_ports(&self, ports: &[PortConfig]) -> Vec<ResolvedPort> {
         let resolve = |config: PortConfig| {
             let first = config.virtual_first;

@@ -60,7 +60,7 @@ pub fn plan_for_topology(workload: &Workload, topology: &Topology, quota: Option
 /// Returns the number of data cores that the configuration gets on this machine while Turbo is on.
 /// The operator's override does not count.
 pub fn configured_data_cores(workload: &Workload) -> u16 {
-    let plan = cpus::plan(written_data_cores(workload), workload.cores.as_deref());
+    let plan = cpus::plan(requested_data_cores(workload), workload.cores.as_deref());
     u16::try_from(plan.data.len()).unwrap_or(limits::INSTANCES_MAX)
 }
 
@@ -96,7 +96,7 @@ fn data_cores(workload: &Workload) -> Option<usize> {
     match chosen_instances(workload) {
         // With `instances = 0`, the override counts C tor daemons instead.
         Some(chosen) if workload.instances != Some(0) => Some(usize::from(chosen)),
-        _ if workload.is_turbo_enabled => written_data_cores(workload),
+        _ if workload.is_turbo_enabled => requested_data_cores(workload),
         _ => Some(1),
     }
 }
@@ -105,6 +105,6 @@ fn data_cores(workload: &Workload) -> Option<usize> {
 ///
 /// The result is `None` for 0 instances too. Data cores are still needed then: they serve the
 /// listeners, the sockets on which other programs bring clients.
-fn written_data_cores(workload: &Workload) -> Option<usize> {
+fn requested_data_cores(workload: &Workload) -> Option<usize> {
     workload.instances.filter(|instances| *instances > 0).map(usize::from)
 }

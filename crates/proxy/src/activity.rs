@@ -24,8 +24,8 @@ use rustbalance_types::sync::Mutex;
 use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS};
 use crate::status::{AnswersStatus, BackendStatusExtension};
 
-/// Counts the answers of all backends of one service, and of the built-in page. The counts outlast
-/// a backend that a reload removes.
+/// Counts the answers of all backends of one service, and of the built-in page. The counts remain
+/// when a reload removes a backend.
 #[derive(Debug, Default)]
 pub(crate) struct ServiceAnswers {
     answered_total: AtomicU64,
@@ -62,7 +62,7 @@ enum AnswerPhase {
     Answered,
 }
 
-/// Follows one stream from its connection to its end, when it is dropped.
+/// Measures one stream. It is created when the stream connects, and dropped when the stream ends.
 pub(crate) struct StreamWatch {
     backend: Arc<BackendActivity>,
     phase: AnswerPhase,
@@ -70,7 +70,7 @@ pub(crate) struct StreamWatch {
     waits_since: Instant,
     /// Bytes from the client that were not added to the backend's total yet.
     bytes_in: u64,
-    /// The same for bytes to the client.
+    /// Bytes to the client that were not added to the backend's total yet.
     bytes_out: u64,
 }
 
@@ -166,7 +166,7 @@ impl StreamWatch {
         self.phase = AnswerPhase::Asked;
         self.waits_since = time::cached_now();
         self.backend.asked_in_a_row.fetch_add(1, Relaxed);
-        // An earlier stream that still has no answer keeps its time.
+        // If an earlier request is still unanswered, `asked_at_ms` keeps that request's time.
         let _ = self.backend.asked_at_ms.compare_exchange(0, now_ms(), Relaxed, Relaxed);
     }
 

@@ -31,7 +31,7 @@ use crate::activity::{BackendActivity, ServiceAnswers, now_ms, timestamp};
 use crate::config::BackendAddress;
 use crate::limits;
 use crate::queue::Queue;
-use crate::reach::{Path, Reach, SocketKind};
+use crate::reach::{BackendPath, Reach, SocketKind};
 use crate::status::{BackendCommand, BackendState, BackendStatus, BackendStatusExtension};
 
 /// Why connecting to a backend failed.
@@ -48,7 +48,7 @@ pub(crate) enum ConnectError {
 }
 
 impl ConnectError {
-    /// Whether a healthy backend fails in this way when too many clients come.
+    /// Whether overload alone can cause this error, even if the backend is healthy.
     fn may_be_load(&self) -> bool {
         match self {
             ConnectError::Refused(error) => error.kind() == io::ErrorKind::WouldBlock,
@@ -74,7 +74,7 @@ pub enum BackendAvailability {
 pub(crate) struct Backend {
     pub(crate) address: BackendAddress,
     /// How to connect to the address.
-    pub(crate) path: Path,
+    pub(crate) path: BackendPath,
     /// Connections that are open or being made.
     open: AtomicU64,
     failed_total: AtomicU64,
@@ -162,7 +162,7 @@ impl BackendSlot {
     fn note_failure(&mut self, error: &ConnectError) {
         // A local lack of file descriptors is not the backend's fault. Neither is a host name that
         // is not resolved yet: the backend is up as soon as the name resolves.
-        if !matches!(error, ConnectError::Exhausted(_)) && !self.backend.path.is_unknown() {
+        if !matches!(error, ConnectError::Exhausted(_)) && !self.backend.path.is_unresolved() {
             self.backend.was_too_busy.store(error.may_be_load(), Ordering::Relaxed);
             let was_trial = self.trial_until_ms.take().is_some();
             self.backend.note_refused(was_trial);
@@ -181,7 +181,7 @@ impl Backend {
         isolation: Apart,
         answers: &Arc<ServiceAnswers>,
     ) -> Backend {
-        let path = Path::new(&address, reach, isolation);
+        let path = BackendPath::new(&address, reach, isolation);
         Backend {
             address,
             path,
@@ -222,7 +222,7 @@ impl Backend {
     /// Whether the backend is believed to accept streams.
     pub(crate) fn is_up(&self) -> bool {
         !self.checked_down.load(Ordering::Relaxed)
-            && !self.path.is_unknown()
+            && !self.path.is_unresolved()
             && self.back_off_until_ms.load(Ordering::Relaxed) <= now_ms()
     }
 
@@ -230,7 +230,7 @@ impl Backend {
     pub(crate) fn port_state(&self) -> BackendAvailability {
         if self.command() != BackendCommand::Ready
             || self.is_checked_down()
-            || self.path.is_unknown()
+            || self.path.is_unresolved()
         {
             BackendAvailability::Closed
         } else if !self.has_refused() {
@@ -401,7 +401,7 @@ impl Backend {
 
     /// Returns the backend's state, and records the time if the state is a new one.
     fn note_state(&self) -> BackendState {
-        let failing = self.has_refused() || self.path.is_unknown();
+        let failing = self.has_refused() || self.path.is_unresolved();
         let state = match self.command() {
             BackendCommand::Drain => BackendState::Draining,
             BackendCommand::Maintenance => BackendState::Maintenance,
@@ -431,7 +431,8 @@ impl Backend {
         BackendStatus {
             virtual_port,
             address: self.address.to_string(),
-            // A host name resolves without a call to the backend, so that change is noted here.
+            // The look-up of a host name can change the state without calling `note_state`, so that
+            // call is made here.
             state: self.note_state(),
             open: self.open_now(),
             failed_total: self.failed_total.load(Ordering::Relaxed),

@@ -163,10 +163,10 @@ impl Shard {
             });
             self.sweep_at = (2 * self.gates.len()).clamp(SWEEP_MIN, SHARD_MAX);
         }
-        let is_full = self.gates.len() >= SHARD_MAX && may_scan;
-        let evicted = if is_full { self.evict(now) } else { 0 };
+        let may_evict = self.gates.len() >= SHARD_MAX && may_scan;
+        let evicted = if may_evict { self.evict(now) } else { 0 };
         if self.gates.len() >= SHARD_MAX {
-            if is_full {
+            if may_evict {
                 self.only_bans_until_us = now + EVICT_RETRY_US;
             }
             return GateLookup { gate: Arc::clone(&self.shared), is_own_gate: false, evicted };

@@ -60,8 +60,8 @@ const _: () = assert!(BACKEND_ALL_DOWN_MS_MAX <= BACKEND_BACK_OFF_MS_MAX);
 /// no stream since. A web server answers much sooner, and a Tor client waits much longer.
 pub(crate) const BACKEND_SILENT_MS: u64 = 5_000;
 
-/// A stream adds its bytes to its backend's totals after this many in one direction, and at its
-/// end.
+/// A stream adds its byte counts to its backend's totals whenever it has carried this many bytes in
+/// one direction, and when it ends.
 pub(crate) const BACKEND_BYTES_UNREPORTED_MAX: u64 = 1 << 20;
 
 // Health checks and host names.
@@ -94,8 +94,8 @@ pub const RESOLVE_SECONDS_DEFAULT: u64 = 60;
 /// pause doubles each time, up to the configured interval.
 pub const RESOLVE_RETRY_SECONDS_MIN: u64 = 1;
 
-/// The longest interval between look-ups that a backend which is down does not shorten. With such
-/// an interval the queries are the same whether or not clients come.
+/// If the configured interval between look-ups is at most this long, it is not shortened while the
+/// backend is down. The DNS queries then do not reveal whether clients arrive.
 pub const RESOLVE_STEADY_SECONDS_MAX: u64 = 5;
 
 /// The most addresses of one host name that are tried.

@@ -154,19 +154,18 @@ impl LaneQueue {
     /// Takes a stream out of its party's line.
     fn take(&mut self, party: Party, position: LinePosition) -> Option<Arc<QueueTicket>> {
         let line = self.lines.get_mut(&party)?;
-        let before = line.streams.len();
+        let old_length = line.streams.len();
         let ticket = match position {
             LinePosition::Oldest => line.streams.pop_first().map(|(_, ticket)| ticket),
             LinePosition::Newest => line.streams.pop_last().map(|(_, ticket)| ticket),
             LinePosition::Number(number) => line.streams.remove(&number),
         }?;
-        self.lengths.remove(&(before, party));
-        match before - 1 {
-            0 => {
-                self.turns.remove(&line.turn);
-                self.lines.remove(&party);
-            }
-            length => drop(self.lengths.insert((length, party))),
+        self.lengths.remove(&(old_length, party));
+        if line.streams.is_empty() {
+            self.turns.remove(&line.turn);
+            self.lines.remove(&party);
+        } else {
+            self.lengths.insert((old_length - 1, party));
         }
         Some(ticket)
     }
@@ -244,14 +243,15 @@ impl Queue {
         let mut lanes = self.lanes.lock();
         let own_lane = lane as usize;
         if self.waiting() >= length_max {
-            // The longest line of each lane, as `((length, party), lane)`.
-            let longest = (0..LANES).filter_map(|lane| Some((*lanes[lane].lengths.last()?, lane)));
-            let longest = longest.max().filter(|((length, _), _)| {
-                length_max > 0 && *length > lanes[own_lane].line_length(party) + 1
-            });
+            // Either the new stream or an evicted stream is refused.
             self.refused_total.fetch_add(1, Ordering::Relaxed);
-            let ((_, other), lane) = longest?;
-            let ticket = lanes[lane].take(other, LinePosition::Newest)?;
+            let longest_of_each_lane =
+                (0..LANES).filter_map(|lane| Some((*lanes[lane].lengths.last()?, lane)));
+            let ((longest_length, longest_party), lane) = longest_of_each_lane.max()?;
+            if length_max == 0 || longest_length < lanes[own_lane].line_length(party) + 2 {
+                return None;
+            }
+            let ticket = lanes[lane].take(longest_party, LinePosition::Newest)?;
             self.waiting[lane].fetch_sub(1, Ordering::Relaxed);
             ticket.set_state(WaitState::Refused);
         }

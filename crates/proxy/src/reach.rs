@@ -44,7 +44,7 @@ pub(crate) enum SocketKind {
 
 /// A backend's address in the form that is needed to connect to it.
 #[derive(Debug)]
-pub(crate) enum Path {
+pub(crate) enum BackendPath {
     /// Socket addresses, which are tried in order. Empty if a unix socket's path is too long for a
     /// socket address.
     Sockets(Vec<SockAddr>),
@@ -75,38 +75,42 @@ impl OnionPath {
     }
 }
 
-impl Path {
+impl BackendPath {
     /// Prepares connections to `address`. Streams to an onion service share circuits only with
     /// streams that have the same `isolation` token.
-    pub(crate) fn new(address: &BackendAddress, reach: &Reach, isolation: Apart) -> Path {
+    pub(crate) fn new(address: &BackendAddress, reach: &Reach, isolation: Apart) -> BackendPath {
         match address {
-            BackendAddress::Tcp(address) => Path::Sockets(vec![SockAddr::from(*address)]),
+            BackendAddress::Tcp(address) => BackendPath::Sockets(vec![SockAddr::from(*address)]),
             BackendAddress::Localhost { port } => {
                 let loopbacks =
                     [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
                 let socket = |ip| SockAddr::from(SocketAddr::new(ip, *port));
-                Path::Sockets(loopbacks.map(socket).to_vec())
+                BackendPath::Sockets(loopbacks.map(socket).to_vec())
             }
-            BackendAddress::Unix(path) => Path::Sockets(SockAddr::unix(path).into_iter().collect()),
+            BackendAddress::Unix(path) => {
+                BackendPath::Sockets(SockAddr::unix(path).into_iter().collect())
+            }
             BackendAddress::UnixAbstract(name) => {
                 let address = SockAddr::unix(format!("\0{name}"));
-                Path::Sockets(address.into_iter().collect())
+                BackendPath::Sockets(address.into_iter().collect())
             }
-            BackendAddress::Handler(name) => Path::Handler(reach.handlers.get(name)),
-            BackendAddress::Onion { host, port } => Path::Onion(OnionPath {
+            BackendAddress::Handler(name) => BackendPath::Handler(reach.handlers.get(name)),
+            BackendAddress::Onion { host, port } => BackendPath::Onion(OnionPath {
                 host: host.clone(),
                 port: *port,
                 opener: reach.onions.clone(),
                 isolation,
             }),
-            BackendAddress::Name { host, port } => Path::Name(HostName::new(host.clone(), *port)),
+            BackendAddress::Name { host, port } => {
+                BackendPath::Name(HostName::new(host.clone(), *port))
+            }
         }
     }
 
     /// Returns the host name to resolve, if the backend has one.
     pub(crate) fn host_name(&self) -> Option<&HostName> {
         match self {
-            Path::Name(name) => Some(name),
+            BackendPath::Name(name) => Some(name),
             _ => None,
         }
     }
@@ -119,14 +123,16 @@ impl Path {
         port: u16,
     ) -> io::Result<net::Stream> {
         match self {
-            Path::Sockets(addresses) => {
+            BackendPath::Sockets(addresses) => {
                 let invalid = io::ErrorKind::InvalidInput.into();
                 connect_first(addresses.iter().cloned(), kind, invalid).await
             }
-            Path::Handler(Some(handler)) => handler.connect(circuit, port).map(net::Stream::Pipe),
-            Path::Handler(None) => Err(io::ErrorKind::NotFound.into()),
-            Path::Onion(onion) => onion.open().await,
-            Path::Name(name) => {
+            BackendPath::Handler(Some(handler)) => {
+                handler.connect(circuit, port).map(net::Stream::Pipe)
+            }
+            BackendPath::Handler(None) => Err(io::ErrorKind::NotFound.into()),
+            BackendPath::Onion(onion) => onion.open().await,
+            BackendPath::Name(name) => {
                 let unknown = io::Error::new(io::ErrorKind::NotFound, "the name is unknown");
                 let addresses = name.addresses();
                 connect_first(addresses.iter().copied().map(SockAddr::from), kind, unknown).await
@@ -135,14 +141,14 @@ impl Path {
     }
 
     /// Whether the backend has a host name that has not resolved to any address yet.
-    pub(crate) fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unresolved(&self) -> bool {
         self.host_name().is_some_and(|name| name.addresses().is_empty())
     }
 
     /// Waits until a health check can succeed: for an onion service, until the Tor stack is ready.
     /// Returns at once for other backends.
     pub(crate) async fn ready(&self) {
-        if let Path::Onion(OnionPath { opener: Some(opener), .. }) = self {
+        if let BackendPath::Onion(OnionPath { opener: Some(opener), .. }) = self {
             opener.ready().await;
         }
     }
@@ -150,7 +156,7 @@ impl Path {
     /// Connect for a health check; `None` for handlers, which are always healthy.
     pub(crate) async fn connect_to_check(&self) -> io::Result<Option<net::Stream>> {
         match self {
-            Path::Handler(_) => Ok(None),
+            BackendPath::Handler(_) => Ok(None),
             _ => {
                 let no_circuit = CircuitId { instance: 0, serial: 0 };
                 self.connect(SocketKind::Ring, no_circuit, 0).await.map(Some)

@@ -12,7 +12,7 @@ use crate::token_bucket::{TokenBucket, TokenRate};
 /// monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Allowance {
-    /// The instant that stands for a `now` of zero.
+    /// The bucket takes instants, so each `now` is added to this arbitrary instant.
     origin: Instant,
     bucket: TokenBucket,
     /// The times of the actions of the last hour.
@@ -33,8 +33,9 @@ impl Allowance {
         let hour = Duration::from_secs(3600);
         self.recent.retain(|at| now.saturating_sub(*at) < hour);
         let is_below_hourly_max = self.recent.len() < per_hour as usize;
-        let now = self.origin + now;
-        is_below_hourly_max && self.bucket.next_token_at(now) == now
+        let instant = self.origin + now;
+        let has_token = self.bucket.next_token_at(instant) == instant;
+        is_below_hourly_max && has_token
     }
 
     /// Count an action at `now`.

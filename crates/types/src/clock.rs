@@ -1,5 +1,5 @@
-//! The only code that reads the system's clocks (`clippy.toml` bans the others), and the text of
-//! times and durations.
+//! Reads the system's clocks, and formats and parses times and durations. No other code may read a
+//! clock: `clippy.toml` bans the direct calls.
 //!
 //! | function | can be set | counts a suspend | use it for |
 //! |---|---|---|---|

@@ -1,5 +1,5 @@
-//! Measures the room on the file system of the state directory, for the checks before a start, the
-//! status, and the introduction points. A quota is not seen.
+//! Measures the free space on the file system of the state directory. The checks before a start,
+//! the status report and the introduction points use it. Disk quotas are not taken into account.
 
 use std::io;
 use std::path::Path;
@@ -8,7 +8,7 @@ use nix::sys::statvfs::statvfs;
 
 use crate::limits;
 
-/// The room that a user other than root has on a file system.
+/// The space on a file system that is available to users other than root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
     /// Free bytes; `None` if the file system has no limit.

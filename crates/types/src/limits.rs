@@ -51,10 +51,10 @@ pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
 /// signed 32-bit integers.
 pub(crate) const CIRCUIT_NUMBER_MAX: u32 = (1 << 31) - 1;
 
-/// A process that continues another one's service starts its circuit numbers this far ahead. Even
-/// under a flood the other process needs a day to open this many circuits. A larger offset would
-/// make the numbers wrap around sooner; with this one they do so after eight such changes of
-/// process. Numbers should rarely be reused, because a front end may still ban the number of an
+/// When a new process takes a service over, it starts its circuit numbers this far ahead of the old
+/// process. Even under a flood, the old process would need a day to open this many circuits. With
+/// this offset the numbers wrap around after eight takeovers, and with a larger one they would do
+/// so sooner. Numbers should rarely be reused, because a front end may still ban the number of an
 /// earlier circuit.
 pub(crate) const CIRCUIT_NUMBER_PROCESS_OFFSET: u32 = 1 << 28;
 

@@ -1,5 +1,6 @@
-//! Tells how a file is mounted, for the rules on the volumes and secrets of containers. Without
-//! `/proc`, no path counts as a mount point.
+//! Finds out how a file is mounted. The permission checks need this to recognize the volumes and
+//! secrets that a container's platform has mounted. Without `/proc`, no path counts as a mount
+//! point.
 
 use std::path::{Path, PathBuf};
 
@@ -35,8 +36,8 @@ fn mount_of(path: &Path) -> Option<(PathBuf, String)> {
 }
 
 /// Finds the mount that contains the path `real`, which must have no symbolic link. The fourth
-/// field of a line is the root, and the fifth is the mount point. A later line covers an earlier
-/// one.
+/// field of a line is the root, and the fifth is the mount point. If several lines have the same
+/// mount point, the last one is the visible mount.
 fn find(table: &str, real: &Path) -> Option<(PathBuf, String)> {
     real.ancestors().find_map(|point| {
         // The table has octal escapes for backslashes and white space.

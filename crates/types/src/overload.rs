@@ -79,8 +79,8 @@ impl Overload {
         is_refusing
     }
 
-    /// Whether new clients are being refused. This takes a worse shortage than
-    /// [`Shortage::Short`], at which clients are still accepted.
+    /// Whether new clients are being refused. Clients are still accepted at [`Shortage::Short`],
+    /// and refused only in a worse shortage.
     pub fn is_short(&self) -> bool {
         self.is_refusing.load(Ordering::Relaxed)
     }

@@ -14,11 +14,11 @@ pub struct ProbeReport {
     pub served: bool,
     /// The time until the probe was served or gave up.
     pub time_ms: u64,
-    /// The step beyond which the probe did not get.
+    /// The step at which the probe failed, if it did.
     pub failed_step: Option<ProbeStepKind>,
     /// Why that step has failed.
     pub cause: Option<String>,
-    /// The status of the answer, if the answer began as HTTP does.
+    /// The status code, if the answer began with an HTTP status line.
     pub http_status: Option<u16>,
     /// All steps, in the order in which they ended.
     pub steps: Vec<ProbeStep>,

@@ -110,7 +110,7 @@ impl Causes {
         if list.len() >= limits::REPEAT_CAUSES_MAX {
             let oldest =
                 list.iter().min_by_key(|(_, logged)| logged.at).map(|(name, _)| name.clone());
-            oldest.and_then(|oldest| list.remove(&oldest));
+            list.remove(&oldest.unwrap_or_default());
         }
         list.insert(cause.to_owned(), LastLogged { at: now, left_out: 0 });
         Some(LeftOut(0))

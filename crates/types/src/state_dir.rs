@@ -60,7 +60,8 @@ pub enum StateDirError {
     },
     /// Other users can read or write the directory.
     #[error(
-        "state_dir {path} is open to other users (mode {mode:03o}); {fix}", fix = mode_fix(.path, *.mode)
+        "state_dir {path} is open to other users (mode {mode:03o}); {fix}",
+        fix = mode_fix(.path, *.mode)
     )]
     Open {
         /// The path.
@@ -70,7 +71,8 @@ pub enum StateDirError {
     },
     /// The directory belongs to another user.
     #[error(
-        "state_dir {path} belongs to another user (uid {owner}); {fix}", fix = owner_fix(.path, *.owner, *.us)
+        "state_dir {path} belongs to another user (uid {owner}); {fix}",
+        fix = owner_fix(.path, *.owner, *.us)
     )]
     Owner {
         /// The path.
@@ -80,7 +82,8 @@ pub enum StateDirError {
         /// The user that this process runs as.
         us: u32,
     },
-    /// There is no room for a first start. A directory that was used before needs none.
+    /// The disk is too full for a first start. This is not checked for a directory that was used
+    /// before.
     #[error(
         "state_dir {path}: the disk is full ({free} bytes and {files} files are left); make room, \
          or name another state_dir"
@@ -197,7 +200,7 @@ impl StateDir {
             return Err(StateDirError::NotADirectory { path: path.to_owned() });
         }
         let us = nix::unistd::geteuid().as_raw();
-        // Root would leave files that the group's users cannot open.
+        // Root may not share a directory: the group's users could not open root's new files.
         let is_shared =
             us != 0 && trusted_group::has(&metadata) && metadata.mode() & 0o070 == 0o070;
         if metadata.uid() != us && !is_shared {
@@ -297,7 +300,8 @@ fn check_files(directory: &Path) -> Result<(), StateDirError> {
     let is_new = match crate::bounded_file::read(&path, 4096) {
         Ok(found) => {
             let found = String::from_utf8_lossy(&found).trim().to_owned();
-            // A copy to a full disk leaves an empty file. Each other file states its own version.
+            // An empty file is accepted, because copying the directory to a full disk leaves one.
+            // That is safe, because the other stored files state their own versions.
             if !found.is_empty() && found.parse() != Ok(FORMAT) {
                 return Err(StateDirError::Newer { path: directory.to_owned(), found });
             }

@@ -70,8 +70,8 @@ impl CircuitId {
     }
 }
 
-/// A group of streams that counts as one in fair queueing. Parties are served round-robin, and so
-/// are the streams within one party.
+/// A group of streams that shares one turn in the queue for a free backend. Parties are served
+/// round-robin, and so are the streams within one party.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Party {
     /// The streams of a circuit.

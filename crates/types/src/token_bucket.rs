@@ -1,9 +1,9 @@
 //! The token bucket behind the rate limits: it allows a burst, and then one action per interval.
 //! The caller passes the time, so that a test can control it.
 //!
-//! The bucket stores no count, only the time at which it is full again (GCRA). Two limits on the
-//! path of every cell have their own arithmetic: `proxy::gate`, whose bucket is an atomic that
-//! cores share, and the pacing in `circuit`, which depends on no other crate.
+//! The bucket stores no count, only the time at which it is full again (GCRA). Two rate limits that
+//! apply to every cell do not use this type. `proxy::gate` needs an atomic bucket that cores can
+//! share, and the crate `circuit` cannot depend on this crate.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ pub struct TokenRate {
 }
 
 impl TokenRate {
-    /// Returns the pace of `rate` tokens a second, and at least one.
+    /// Returns a rate of `rate` tokens per second. A `rate` of 0 counts as 1.
     pub fn per_second(rate: u32, burst: u32) -> TokenRate {
         TokenRate { burst: burst.into(), interval: Duration::from_secs(1) / rate.max(1) }
     }
@@ -28,7 +28,8 @@ impl TokenRate {
     }
 }
 
-/// Keeps actions to a [`TokenRate`]. Each action takes one token.
+/// Limits actions to a [`TokenRate`], which is called the bucket's *pace*. Each action takes one
+/// token.
 #[derive(Clone, Debug)]
 pub struct TokenBucket {
     pace: TokenRate,
@@ -53,7 +54,8 @@ impl TokenBucket {
         if pace == self.pace {
             return;
         }
-        // Tokens are measured in the time that they took to gain, so they scale with the interval.
+        // `gained` is the number of tokens in the bucket times the old interval. `kept` is the same
+        // number of tokens times the new interval.
         let gained = self.pace.time_to_fill().saturating_sub(self.time_until_full(now));
         let kept_ns = (gained.as_nanos() * pace.interval.as_nanos())
             .checked_div(self.pace.interval.as_nanos())
@@ -76,7 +78,8 @@ impl TokenBucket {
         }
     }
 
-    /// Takes the next token, even a future one. That debt delays all later tokens.
+    /// Takes a token even if the bucket is empty. The bucket is then in debt, and all later tokens
+    /// come one interval later.
     pub fn reserve(&mut self, now: Instant) {
         self.full_at = self.full_at.max(now) + self.pace.interval;
     }

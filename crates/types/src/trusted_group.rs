@@ -8,9 +8,9 @@
 //!
 //! * a file or directory of that group may have any rights for the group, and any owner;
 //! * a mount point above the state or a key may be writable by everybody, as the root of an
-//!   `emptyDir` is. Only the container keeps other users from it.
+//!   `emptyDir` is. Only the container's isolation keeps other users out of that directory.
 //!
-//! Like its user, the trusted group is a property of the whole process.
+//! The trusted group applies to the whole process, as the user ID does.
 
 use std::fs::Metadata;
 use std::io;
@@ -58,8 +58,8 @@ pub fn allows_owner(step: &Path, target: &Path) -> bool {
     step.symlink_metadata().is_ok_and(|file| has(&file)) || allows_volume(step, target)
 }
 
-/// Whether `step` is a volume above `target`, which is acceptable although everybody may write to
-/// it.
+/// Whether `step` is acceptable although everybody may write to it. That is so if `step` is a
+/// volume (see [`is_volume`]) and a parent directory of `target`, not `target` itself.
 pub fn allows_volume(step: &Path, target: &Path) -> bool {
     is_volume(step) && !target.canonicalize().is_ok_and(|real| real == step)
 }
@@ -90,9 +90,10 @@ pub fn advice(path: &Path) -> String {
     )
 }
 
-/// Replace each file below `directory` that an earlier user has left by a copy of our own. arti
-/// refuses to open a state file or a consensus of another user, whatever its settings are. Its
-/// locks and its database stay as they are. The caller holds the lock of the state directory.
+/// Makes this user the owner of arti's files below `directory`, by replacing each file of another
+/// user with a copy. This is needed because arti refuses to open a state file or a consensus that
+/// another user owns, however arti is configured. arti's lock files and database are not changed.
+/// The caller holds the lock of the state directory.
 ///
 /// # Errors
 /// The file or directory that cannot be read or replaced, with the system's error.

@@ -136,9 +136,9 @@ pub(super) fn socket_problem(
         }),
         _ => false,
     };
-    let mut sites = services.iter().filter(|site| site.settings.name != DASHBOARD_SERVICE);
-    let service =
-        sites.find(|site| site.ports.iter().any(|port| port.target.any(is_own_socket)))?;
+    let service = services.iter().find(|service| {
+        service.settings.name != DASHBOARD_SERVICE && has_backend(service, is_own_socket)
+    })?;
     let reason =
         format!("service \"{}\" leads to a socket of RustBalance itself", service.settings.name);
     Some(Problem::nowhere("backends", reason, "name the application's socket"))
@@ -158,11 +158,14 @@ pub(super) fn check_backends(admin: &Admin, services: &[Service], checker: &mut 
         }
         _ => false,
     };
-    let leads_there =
-        |service: &&Service| service.ports.iter().any(|port| port.target.any(is_dashboard));
-    for service in services.iter().filter(leads_there) {
+    for service in services.iter().filter(|service| has_backend(service, is_dashboard)) {
         let reason = format!("service \"{}\" leads to the dashboard", service.settings.name);
         let fix = "write `onion = true` below [admin]: the dashboard gets an address of its own";
         checker.problems.push(Problem::nowhere("admin.listen", reason, fix));
     }
+}
+
+/// Whether `predicate` is true for the address of any backend of `service`.
+fn has_backend(service: &Service, predicate: impl Fn(&BackendAddress) -> bool + Copy) -> bool {
+    service.ports.iter().any(|port| port.target.any(predicate))
 }

@@ -1,5 +1,6 @@
 //! Checks the table `[control]` of the configuration file: the address and the authentication of
-//! the Tor control port that RustBalance offers, and what its services get. Called by `check`.
+//! the Tor control port that RustBalance offers, and the defaults of the services that are added
+//! through that port. Called by `check`.
 //!
 //! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
@@ -112,7 +113,7 @@ fn check_address(
 /// Checks `group`, and returns the group's ID.
 fn check_group(entry: &At<Scalar>, checker: &mut Checker<'_>) -> Option<u32> {
     let name = match &entry.value {
-        // To chown(2), the highest number means that the group stays.
+        // To chown(2), the highest number means "do not change the group".
         Scalar::Integer(id) => {
             return Some(checker.number(Some(&entry.with(*id)), 0..=u32::MAX - 1, 0));
         }
@@ -127,7 +128,8 @@ fn check_group(entry: &At<Scalar>, checker: &mut Checker<'_>) -> Option<u32> {
     group.map(|group| group.gid.as_raw())
 }
 
-/// Checks the keys that begin with `default_`, by the ranges of a service's keys.
+/// Checks the keys that begin with `default_`. Each has the same range as the key of `[[service]]`
+/// whose default it sets.
 fn check_defaults(raw: &RawControl, checker: &mut Checker<'_>) -> AddOnionDefaults {
     let pow = raw.default_pow().at;
     if pow.value && !cfg!(feature = "pow") {

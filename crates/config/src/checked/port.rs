@@ -267,7 +267,7 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
     let status = raw.status.as_ref().map(|entry| entry.with(()));
     let http_keys = [&raw.path, &raw.host].into_iter().flatten().map(|entry| entry.with(()));
     let http_keys: Vec<At<()>> = http_keys.chain(status).collect();
-    // Without `kind`, a key of HTTP checks implies such a check.
+    // Without `kind`, the check is an HTTP check if `path`, `host` or `status` is set.
     let is_http = is_http.unwrap_or(!http_keys.is_empty());
     let request = if is_http {
         CheckRequest::Http {

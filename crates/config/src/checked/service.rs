@@ -130,7 +130,8 @@ fn check_ports_and_extension(
         .collect();
     let mut checks = BTreeMap::new();
     for (index, raw) in raw.ports.iter().enumerate() {
-        // An invalid port leaves no checked ports, and these keys are still checked.
+        // `ports` is `None` if any port is invalid. Check these keys even then, to report their
+        // problems too.
         let check = raw.check.as_ref().map(|check| port::check_health_extension(check, checker));
         let check = check.filter(|check| *check != CheckExtension::default());
         let first_port = ports.as_ref().and_then(|ports| Some(ports.get(index)?.virtual_first));

@@ -52,7 +52,8 @@ pub(super) fn check_single_onion(
 impl Config {
     /// Returns the settings of single onion mode, if all services use that mode.
     pub fn single_onion(&self) -> Option<&SingleOnion> {
-        let all_use_it = self.services.iter().all(|one| one.settings.single_onion.is_some());
+        let all_use_it =
+            self.services.iter().all(|service| service.settings.single_onion.is_some());
         self.services.first()?.settings.single_onion.as_ref().filter(|_| all_use_it)
     }
 }

@@ -8,9 +8,9 @@
 
 use super::{Finding, Grade, finding};
 
-/// The rate in Mbit/s at which the first of a stack's guards and vanguards is full: the median of
-/// draws from the consensus of 2026-04-18. Circuits use the relays of a layer equally, whatever
-/// their bandwidth.
+/// The capacity of one stack in Mbit/s. Circuits use the guards and vanguards of a layer equally,
+/// whatever their bandwidth, so the relay that saturates first limits the stack. The figure is the
+/// median of random choices of relays from the consensus of 2026-04-18.
 const STACK_MBIT: u32 = 195;
 
 /// The bandwidth of a guard set in Mbit/s. A set has two guards in use, and the weighted median of
@@ -29,8 +29,8 @@ pub fn of_single_onion() -> Finding {
     finding(Grade::Ok, "capacity", text)
 }
 
-/// Reports the bandwidth of so many stacks and guard sets. If `wanted_mbit` exceeds it, warns and
-/// names a configuration that would be enough.
+/// Reports the estimated bandwidth for these numbers of `stacks` and `guard_sets`. If `wanted_mbit`
+/// exceeds it, warns and names a configuration that would be enough.
 pub fn capacity(stacks: u16, guard_sets: u16, wanted_mbit: Option<u32>) -> Finding {
     let max_mbit = (u32::from(stacks) * STACK_MBIT).min(u32::from(guard_sets) * GUARD_SET_MBIT);
     let text = format!(

@@ -154,7 +154,7 @@ fn restore(
 /// Returns the report line for an original whose attribute belongs to no setting of the profile.
 /// Such an original is never written back.
 fn unknown_attribute_line(original: &Original, machine: &Machine) -> PlanLine {
-    // The name of a network card's parameter is an ethtool command, and no path.
+    // The name of a network card's parameter is an ethtool command, not a path.
     let is_file = original.attribute.starts_with('/');
     let is_gone = is_file && !machine.path(&original.attribute).exists();
     let (step, note) = if is_gone {

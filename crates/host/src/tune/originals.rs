@@ -280,9 +280,9 @@ pub struct Directories {
 }
 
 impl Directories {
-    /// Chooses the directory for the originals. That is `systemd_dir`, from `$STATE_DIRECTORY`, if
-    /// `is_protected` finds that no other user can change it. Otherwise it is
-    /// `var/lib/rustbalance.tune` below `root`.
+    /// Chooses the directory for the originals. `systemd_dir` is the value of `$STATE_DIRECTORY`.
+    /// It is chosen if `is_protected` confirms that no other user can change it. Otherwise the
+    /// directory is `var/lib/rustbalance.tune` below `root`.
     pub fn find(
         root: &Path,
         systemd_dir: Option<PathBuf>,

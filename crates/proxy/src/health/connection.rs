@@ -58,7 +58,7 @@ impl CheckConnection {
         self.send_records().await
     }
 
-    /// Returns the next bytes of the answer; none at its end.
+    /// Returns the next bytes of the answer, or an empty vector at the end of the answer.
     pub(super) async fn receive(&mut self) -> io::Result<Vec<u8>> {
         while self.received.is_empty() {
             if !self.receive_piece().await? {
@@ -94,7 +94,8 @@ impl CheckConnection {
                 return Ok(false);
             }
             tls.process_new_packets().map_err(io::Error::other)?;
-            // The error says only that no more is decrypted yet; the bytes before it are appended.
+            // `read_to_end` fails when no more bytes are decrypted yet. It has then still appended
+            // the available bytes.
             let _ = tls.reader().read_to_end(&mut self.received);
         }
         Ok(length > 0)

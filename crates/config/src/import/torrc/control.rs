@@ -1,8 +1,9 @@
 //! Converts the torrc options of the control port to `[control]`. Called by `process`.
 //!
-//! RustBalance has one listener and one password, and no port without a login. An option that does
-//! not fit is left out with a warning, and never makes the import fail. `HashedControlPassword` is
-//! copied only if its value is a valid hash, so a plain password in its place is never printed.
+//! Unlike tor, RustBalance supports only one control listener and one password, and always requires
+//! authentication. An option that conflicts with this is left out with a warning, and never makes
+//! the import fail. `HashedControlPassword` is copied only if its value is a valid hash, so a plain
+//! password in its place is never printed.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,12 +31,12 @@ pub(super) const SOCKET_GROUP: &str = "ControlSocketsGroupWritable";
 const RUNTIME_DIRECTORY: &str = "/run/rustbalance";
 
 /// The name of tor's cookie in its `DataDirectory`.
-const TORS_COOKIE: &str = "control_auth_cookie";
+const TOR_COOKIE_FILE: &str = "control_auth_cookie";
 
 /// The lines that take effect in tor, by option.
 pub(super) type EffectiveLines<'lines> = BTreeMap<&'static str, Vec<&'lines TorrcLine>>;
 
-/// A listener of tor's that RustBalance can have too.
+/// A `ControlPort` or `ControlSocket` whose address RustBalance supports.
 struct TorrcListener<'lines> {
     line: &'lines TorrcLine,
     address: ControlAddress,
@@ -43,7 +44,7 @@ struct TorrcListener<'lines> {
     is_for_group: bool,
 }
 
-/// Why a listener of tor's is left out.
+/// Why a `ControlPort` or `ControlSocket` is not converted.
 #[derive(Debug, thiserror::Error)]
 enum TorrcListenerError {
     #[error("RustBalance needs a port, IP:PORT or unix:PATH here")]
@@ -51,19 +52,21 @@ enum TorrcListenerError {
     #[error("RustBalance cannot make a socket at this path")]
     Path,
     #[error("RustBalance has one control port")]
-    Further,
+    SecondListener,
     #[error("tor opens no such port without a login")]
     NoLogin,
 }
 
-/// Builds the text of `[control]`, in which a comment before a key names its line of the torrc.
+/// Builds the text of `[control]`, with a comment above each key that names the torrc line from
+/// which the key comes.
 struct ControlTable<'a, 'lines> {
     effective: &'a EffectiveLines<'lines>,
     report: &'a mut TorrcReport,
     text: String,
 }
 
-/// Returns the comment for an option of a control port that is left to tor.
+/// Returns the comment for a control port option that is not converted, because tor keeps its
+/// control port.
 pub(super) fn note(option: &str) -> &'static str {
     match option {
         PORT | SOCKET => {
@@ -100,14 +103,15 @@ pub(super) fn table(
 }
 
 impl<'lines> ControlTable<'_, 'lines> {
-    /// Writes the first listener that can be carried over, a TCP port before a `ControlSocket`.
+    /// Writes the first listener that can be converted. `ControlPort` lines are tried before
+    /// `ControlSocket` lines.
     fn write_listener(&mut self) -> Option<TorrcListener<'lines>> {
         let has_login = self.switched_on(COOKIE).is_some() || self.effective.contains_key(PASSWORD);
         let mut chosen = None;
         for line in [PORT, SOCKET].map(|option| self.lines(option)).concat() {
             let reason = match parse_listener(line, self.report) {
                 Ok(None) => continue,
-                Ok(Some(_)) if chosen.is_some() => TorrcListenerError::Further,
+                Ok(Some(_)) if chosen.is_some() => TorrcListenerError::SecondListener,
                 Ok(Some(listener)) if is_beyond_loopback(&listener.address) && !has_login => {
                     TorrcListenerError::NoLogin
                 }
@@ -154,7 +158,7 @@ impl<'lines> ControlTable<'_, 'lines> {
     fn write_cookie(&mut self, data_directory: Option<&TorrcLine>) {
         let named = self.lines(COOKIE_FILE).pop().and_then(|line| Some((line, path_of(line)?)));
         let in_data_directory =
-            || data_directory.and_then(|line| Some((line, path_of(line)?.join(TORS_COOKIE))));
+            || data_directory.and_then(|line| Some((line, path_of(line)?.join(TOR_COOKIE_FILE))));
         if let Some((line, path)) = named.or_else(in_data_directory) {
             self.write(line, "cookie_file", &quoted_path(&path));
             self.warn_of_directory(line, &path);
@@ -167,13 +171,13 @@ impl<'lines> ControlTable<'_, 'lines> {
     /// Writes the group, if tor lets its own group use the socket or the cookie.
     fn write_group(&mut self, listener: &TorrcListener<'lines>, has_cookie: bool) {
         let has_socket = matches!(listener.address, ControlAddress::Unix(_));
-        // The lines that give tor's group the socket and the cookie, if there are such lines.
-        let by_flag = listener.is_for_group.then_some(listener.line);
-        let of_socket = by_flag.or(self.switched_on(SOCKET_GROUP)).filter(|_| has_socket);
-        let of_cookie = self.switched_on(COOKIE_GROUP).filter(|_| has_cookie);
-        let Some(line) = of_cookie.or(of_socket) else { return };
+        // Find the torrc lines that give tor's group access to the socket, and to the cookie.
+        let flag_line = listener.is_for_group.then_some(listener.line);
+        let socket_line = flag_line.or(self.switched_on(SOCKET_GROUP)).filter(|_| has_socket);
+        let cookie_line = self.switched_on(COOKIE_GROUP).filter(|_| has_cookie);
+        let Some(line) = cookie_line.or(socket_line) else { return };
         self.write(line, "group", "\"auto\"");
-        let had_only_one = of_cookie.is_none() || of_socket.is_none();
+        let had_only_one = cookie_line.is_none() || socket_line.is_none();
         let extent = if has_socket && has_cookie && had_only_one {
             ", which gets both the socket and the cookie"
         } else {
@@ -225,9 +229,10 @@ fn parse_listener<'lines>(
     if values::integer(place) == Some(0) {
         return Ok(None);
     }
-    let address = if !is_printable_text(place) {
+    if !is_printable_text(place) {
         return Err(TorrcListenerError::Unreadable);
-    } else if line.is(SOCKET) || place.starts_with("unix:") {
+    }
+    let address = if line.is(SOCKET) || place.starts_with("unix:") {
         let text = format!("unix:{}", place.strip_prefix("unix:").unwrap_or(place));
         match parse_backend(&text, &std::env::current_dir().unwrap_or_default(), &[]) {
             Ok(BackendAddress::Unix(path)) if path.to_str().is_some_and(is_printable_text) => {

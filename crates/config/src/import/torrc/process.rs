@@ -213,7 +213,7 @@ pub(super) fn is_critical(option: &str) -> bool {
 
 /// The TOML text for the process-wide options.
 pub(super) struct TorrcProcess {
-    /// Comments, then tables.
+    /// The comments on the options, followed by the TOML tables.
     pub text: String,
     /// Whether `text` has `[control]`.
     pub has_control_port: bool,
@@ -221,7 +221,8 @@ pub(super) struct TorrcProcess {
 
 /// Converts the process-wide options. Records in `report` each option that makes the import fail.
 ///
-/// A torrc that `has_services` gets no control port: its tor may go on running, with that port.
+/// If the torrc `has_services`, its control port is not converted, because tor may keep running and
+/// using that port.
 pub(super) fn convert(
     lines: &[&TorrcLine],
     has_services: bool,
