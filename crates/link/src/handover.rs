@@ -33,7 +33,7 @@ use rustbalance_types::clock;
 use crate::first_hop::RelayIdentity;
 use crate::group::{current_group, open_links};
 use crate::limits;
-use crate::offer::LinkOffer;
+use crate::offer::OfferedLink;
 use crate::registry::LinkRecord;
 use crate::replay::{Replay, replaying};
 use crate::shared::{LinkConnection, LinkPipe, LostGuardLink, SharedLink};
@@ -81,7 +81,7 @@ impl LinkTerms {
     }
 
     /// Returns why an offered link, with the socket `tcp`, cannot pass to this process.
-    fn refusal(&self, offer: &LinkOffer, tcp: &OwnedFd) -> Option<&'static str> {
+    fn refusal(&self, offer: &OfferedLink, tcp: &OwnedFd) -> Option<&'static str> {
         if !offer.padding.is_empty() && offer.padding != self.padding.as_bytes() {
             return Some("their padding differs");
         }
@@ -196,7 +196,7 @@ pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
         let replay = link.with_connection(|connection| {
             // The transcript is the recorded handshake. `age` is the time since it ended.
             let transcript = connection.transcript();
-            let age = transcript.ended_at.map(|at| clock::since(at)).unwrap_or_default();
+            let age = transcript.ended_at.map(clock::since).unwrap_or_default();
             let pipe = LinkPipe::new(Arc::clone(&link), Some(transcript.certificate.clone()));
             Replay { pipe: Some(pipe), age }
         });
@@ -223,11 +223,11 @@ fn build_offer(
     record: &LinkRecord,
     connection: &mut LinkConnection,
     terms: &LinkTerms,
-) -> Option<LinkOffer> {
+) -> Option<OfferedLink> {
     let relay = record.first_hop().relay.filter(|_| connection.can_hand_over())?;
     let is_guard = connection.leads_to_guard();
     let transcript = connection.transcript();
-    Some(LinkOffer {
+    Some(OfferedLink {
         stack: record.stack,
         is_direct: record.is_direct(),
         is_guard,
@@ -240,14 +240,14 @@ fn build_offer(
     })
 }
 
-fn receive_offers(stream: &UnixStream) -> io::Result<Vec<(LinkOffer, [OwnedFd; 2])>> {
+fn receive_offers(stream: &UnixStream) -> io::Result<Vec<(OfferedLink, [OwnedFd; 2])>> {
     let mut offers = Vec::new();
     loop {
         let (bytes, sockets) = fd_passing::receive(stream)?;
         if bytes.is_empty() {
             return Ok(offers);
         }
-        let offer = LinkOffer::decode(&bytes).zip(sockets.try_into().ok());
+        let offer = OfferedLink::decode(&bytes).zip(sockets.try_into().ok());
         offers.push(offer.ok_or(io::ErrorKind::InvalidData)?);
     }
 }
@@ -257,7 +257,7 @@ fn receive_offers(stream: &UnixStream) -> io::Result<Vec<(LinkOffer, [OwnedFd; 2
 /// before that, it sets `lost`. `lost` refers to [`InheritedLinks::lost_guard`] for a link to a
 /// guard, and to nothing for any other link.
 fn inherit(
-    offer: LinkOffer,
+    offer: OfferedLink,
     [unix, tcp]: [OwnedFd; 2],
     lost: Weak<LostGuardLink>,
 ) -> io::Result<Arc<SharedLink>> {

@@ -1,5 +1,5 @@
-//! Encodes and decodes a [`LinkOffer`]: the message with which one process (the *exporter*) offers
-//! an open link to another (the *importer*). [`crate::handover`] sends and receives it.
+//! Encodes and decodes an [`OfferedLink`]: the message with which one process (the *exporter*)
+//! offers an open link to another (the *importer*). [`crate::handover`] sends and receives it.
 //!
 //! ```text
 //!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8
@@ -18,7 +18,7 @@ use crate::first_hop::RelayIdentity;
 
 /// The description of an open link. The importer replays the recorded handshake to arti, so that
 /// arti verifies and adopts the link.
-pub(crate) struct LinkOffer {
+pub(crate) struct OfferedLink {
     /// The number of the Tor stack (one set of arti's managers) that uses the link.
     pub(crate) stack: u16,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
@@ -38,7 +38,7 @@ pub(crate) struct LinkOffer {
     pub(crate) padding: Vec<u8>,
 }
 
-impl LinkOffer {
+impl OfferedLink {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.stack.to_be_bytes().to_vec();
         bytes.extend([u8::from(self.is_direct), u8::from(self.is_guard)]);
@@ -52,9 +52,9 @@ impl LinkOffer {
         bytes
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<LinkOffer> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<OfferedLink> {
         let mut bytes = Reader::from_slice(bytes);
-        Some(LinkOffer {
+        Some(OfferedLink {
             stack: bytes.take_u16().ok()?,
             is_direct: bytes.take_u8().ok()? == 1,
             is_guard: bytes.take_u8().ok()? == 1,

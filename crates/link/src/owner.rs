@@ -2,34 +2,26 @@
 //! and does its I/O. Every byte of a link costs the owner CPU time, so the links to guards are
 //! spread over different cores. `LinkStream::connect` makes the choice before it connects.
 
-use std::cell::Cell;
 use std::sync::Arc;
 
 use rustbalance_runtime::{CoreHandle, current_core};
 
 use crate::group::{CoreGroup, current_group};
 
-thread_local! {
-    /// Whether the future that is being polled opens direct links: see [`as_direct`].
-    static OPENS_DIRECT: Cell<bool> = const { Cell::new(false) };
+tokio::task_local! {
+    /// Set only within [`as_direct`].
+    static OPENS_DIRECT: ();
 }
 
 /// Run `future`, and treat the links that it opens as *direct*: links for the one-hop circuits of
 /// single onion mode. The calling core owns these links.
 pub async fn as_direct<F: Future>(future: F) -> F::Output {
-    let mut future = Box::pin(future);
-    std::future::poll_fn(|cx| {
-        OPENS_DIRECT.set(true);
-        let polled = future.as_mut().poll(cx);
-        OPENS_DIRECT.set(false);
-        polled
-    })
-    .await
+    OPENS_DIRECT.scope((), Box::pin(future)).await
 }
 
 /// Whether the caller runs within [`as_direct`].
 pub(crate) fn opens_direct() -> bool {
-    OPENS_DIRECT.get()
+    OPENS_DIRECT.try_with(|_| ()).is_ok()
 }
 
 /// The core chosen for a link that is still connecting. Until this value is dropped, the link

@@ -37,7 +37,7 @@ pub struct LinkRecord {
     first_hop: Mutex<FirstHop>,
     /// The link's `SharedLink`, through which the circuits of every core send cells on the link. It
     /// is stored as `Any` because the module `shared` depends on this one.
-    shared: OnceLock<Arc<dyn Any + Send + Sync>>,
+    pub(crate) shared: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// The ends of the link's connection, once this process has its socket. Never set for a direct
     /// link.
     pub(crate) ends: OnceLock<LinkEnds>,
@@ -223,11 +223,6 @@ impl LinkRecord {
         if before.guard().is_none() && first_hop.guard().is_some() && !self.is_direct {
             guard_cores.write().extend(self.data_core().map(|core| (self.number, core)));
         }
-    }
-
-    /// Stores the link's `SharedLink`.
-    pub(crate) fn set_shared(&self, link: Arc<dyn Any + Send + Sync>) {
-        let _ = self.shared.set(link);
     }
 
     /// Returns the link's `SharedLink`, once it is stored.

@@ -20,30 +20,22 @@ pub(crate) struct Replay {
     pub(crate) age: Duration,
 }
 
-thread_local! {
-    static REPLAY: RefCell<Option<Replay>> = const { RefCell::new(None) };
+tokio::task_local! {
+    /// Set only within [`replaying`].
+    static REPLAY: RefCell<Replay>;
 }
 
 /// Calls `open` with `replay` active on this thread. `open` must make arti dial the link's relay.
 pub(crate) fn replaying<T>(replay: Replay, open: impl FnOnce() -> T) -> T {
-    /// Ends the replay when dropped, even if `open` panics.
-    struct Replaying;
-    impl Drop for Replaying {
-        fn drop(&mut self) {
-            drop(REPLAY.take());
-        }
-    }
-    REPLAY.set(Some(replay));
-    let _replaying = Replaying;
-    open()
+    REPLAY.sync_scope(RefCell::new(replay), open)
 }
 
 /// Returns the age of the handshake that the calling thread replays; `None` outside a replay.
 pub(crate) fn age() -> Option<Duration> {
-    REPLAY.try_with(|replay| Some(replay.borrow().as_ref()?.age)).ok()?
+    REPLAY.try_with(|replay| replay.borrow().age).ok()
 }
 
 /// Takes [`Replay::pipe`] from the calling thread's replay. The TLS connector calls this.
 pub(crate) fn take_pipe() -> Option<LinkPipe> {
-    REPLAY.with_borrow_mut(|replay| replay.as_mut()?.pipe.take())
+    REPLAY.try_with(|replay| replay.borrow_mut().pipe.take()).ok()?
 }

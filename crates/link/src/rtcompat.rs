@@ -14,15 +14,13 @@
 //! with the pinned version of arti. If another version breaks it, the test
 //! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
 
-use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
+use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::panic::Location;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
-use std::thread::LocalKey;
 use std::time::{Duration, Instant, SystemTime};
 
 use async_trait::async_trait;
@@ -61,60 +59,33 @@ fn spawn_kind(caller: &Location<'_>) -> Option<SpawnKind> {
     None
 }
 
-thread_local! {
-    /// Whether the task being polled builds a circuit.
-    static IN_BUILD_TASK: Cell<bool> = const { Cell::new(false) };
-    /// Whether the task being polled is a background task of arti's guard manager.
-    static IN_GUARD_TASK: Cell<bool> = const { Cell::new(false) };
-    /// The tasks that arti has spawned within [`without_spawning`]; `None` outside that function.
-    static CAPTURED: RefCell<Option<Vec<FutureObj<'static, ()>>>> = const { RefCell::new(None) };
+// These variables need no tokio runtime: each is set for the duration of a call or of a poll.
+tokio::task_local! {
+    /// Set while the task being polled builds a circuit.
+    static IN_BUILD_TASK: ();
+    /// Set while the task being polled is a background task of arti's guard manager.
+    static IN_GUARD_TASK: ();
+    /// The tasks that arti has spawned within [`without_spawning`]; unset outside that function.
+    static CAPTURED: RefCell<Vec<FutureObj<'static, ()>>>;
 }
 
 /// Runs `call`. The tasks that arti spawns meanwhile are not started, but returned to the caller.
 pub fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj<'static, ()>>) {
-    /// Restores normal spawning on drop, also after a panic.
-    struct CaptureGuard;
-    impl Drop for CaptureGuard {
-        fn drop(&mut self) {
-            CAPTURED.set(None);
-        }
-    }
-    CAPTURED.set(Some(Vec::new()));
-    let _guard = CaptureGuard;
-    let returned = call();
-    (returned, CAPTURED.take().unwrap_or_default())
-}
-
-/// Polls `task` with the thread-local `flag` set.
-fn poll_flagged(
-    flag: &'static LocalKey<Cell<bool>>,
-    task: &mut FutureObj<'static, ()>,
-    cx: &mut Context<'_>,
-) -> Poll<()> {
-    /// Unsets the flag when the poll ends, and when it panics.
-    struct FlagGuard(&'static LocalKey<Cell<bool>>);
-    impl Drop for FlagGuard {
-        fn drop(&mut self) {
-            self.0.set(false);
-        }
-    }
-    flag.set(true);
-    let _guard = FlagGuard(flag);
-    Pin::new(task).poll(cx)
+    CAPTURED.sync_scope(RefCell::default(), || {
+        let returned = call();
+        (returned, CAPTURED.with(RefCell::take))
+    })
 }
 
 /// Whether the calling code runs in a background task of arti's guard manager.
 pub fn is_guard_manager_task() -> bool {
-    IN_GUARD_TASK.get()
+    IN_GUARD_TASK.try_with(|_| ()).is_ok()
 }
 
 /// If arti's guard manager has spawned `task`, marks the task for [`is_guard_manager_task`].
-fn mark_guard_task(
-    mut task: FutureObj<'static, ()>,
-    caller: &Location<'_>,
-) -> FutureObj<'static, ()> {
+fn mark_guard_task(task: FutureObj<'static, ()>, caller: &Location<'_>) -> FutureObj<'static, ()> {
     if caller.file().contains("tor-guardmgr") && caller.file().ends_with("src/lib.rs") {
-        Box::new(poll_fn(move |cx| poll_flagged(&IN_GUARD_TASK, &mut task, cx))).into()
+        Box::new(IN_GUARD_TASK.scope((), task)).into()
     } else {
         task
     }
@@ -150,7 +121,7 @@ impl Future for BuildTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        poll_flagged(&IN_BUILD_TASK, &mut self.0, cx)
+        IN_BUILD_TASK.sync_scope((), || Pin::new(&mut self.0).poll(cx))
     }
 }
 
@@ -158,13 +129,13 @@ impl Spawn for CoreRuntime {
     #[track_caller]
     fn spawn_obj(&self, future: FutureObj<'static, ()>) -> Result<(), SpawnError> {
         let future = mark_guard_task(future, Location::caller());
-        if CAPTURED.with_borrow(Option::is_some) {
-            CAPTURED.with_borrow_mut(|tasks| tasks.get_or_insert_default().push(future));
+        if CAPTURED.try_with(|_| ()).is_ok() {
+            CAPTURED.with(|tasks| tasks.borrow_mut().push(future));
             return Ok(());
         }
         let is_spawned = match spawn_kind(Location::caller()) {
             Some(SpawnKind::Link) => spawn_link_reactor(take_last_flushed_core(), future),
-            Some(SpawnKind::Circuit) if IN_BUILD_TASK.get() => {
+            Some(SpawnKind::Circuit) if IN_BUILD_TASK.try_with(|_| ()).is_ok() => {
                 note_circuit_started();
                 try_spawn(future)
             }

@@ -127,7 +127,7 @@ impl SharedLink {
         let task = LinkTask::new(Arc::clone(&link), lost_guard_link);
         match link_entry {
             Some(entry) => {
-                entry.set_shared(link.clone());
+                let _ = entry.shared.set(link.clone());
                 runtime::core::spawn_on(link.owner, task);
             }
             None => runtime::spawn(task),

@@ -84,10 +84,8 @@ impl CoreHandle {
 /// The cores of one process.
 #[derive(Debug, Default)]
 pub struct CoreSet {
-    /// The data cores in order. Each is added by its own thread.
-    data: RwLock<Vec<CoreHandle>>,
-    /// The control core, once it has entered.
-    control: RwLock<Option<CoreHandle>>,
+    /// Sorted by ID, so the control core comes first. Each core is added by its own thread.
+    cores: RwLock<Vec<CoreHandle>>,
 }
 
 thread_local! {
@@ -110,25 +108,18 @@ impl CoreSet {
         let thread = nix::unistd::gettid();
         let lag = Arc::default();
         let handle = CoreHandle { id, queue, thread, lag, resting: Arc::default() };
-        if id == CoreId::CONTROL {
-            *self.control.write() = Some(handle.clone());
-        } else {
-            let mut data = self.data.write();
-            data.retain(|core| core.id != id);
-            data.push(handle.clone());
-            data.sort_by_key(|core| core.id);
-        }
+        let mut cores = self.cores.write();
+        cores.retain(|core| core.id != id);
+        cores.push(handle.clone());
+        cores.sort_by_key(|core| core.id);
+        drop(cores);
         CURRENT.with_borrow_mut(|current| *current = Some((id, Arc::clone(self))));
         handle
     }
 
     /// Remove a core that has ended. It gets no tasks until it enters the set again.
     pub fn leave(&self, id: CoreId) {
-        if id == CoreId::CONTROL {
-            *self.control.write() = None;
-        }
-        let mut data = self.data.write();
-        data.retain(|core| core.id != id);
+        self.cores.write().retain(|core| core.id != id);
     }
 
     /// Set whether a core rests. A resting core gets no new work, but keeps running its tasks.
@@ -140,13 +131,12 @@ impl CoreSet {
 
     /// Data cores that have entered so far, in order.
     pub fn data_cores(&self) -> Vec<CoreHandle> {
-        self.data.read().clone()
+        self.cores.read().iter().filter(|core| core.id != CoreId::CONTROL).cloned().collect()
     }
 
     /// Every core that has entered and not left: the control core, then data cores in order.
     pub fn cores(&self) -> Vec<CoreHandle> {
-        let control = self.control.read().clone();
-        control.into_iter().chain(self.data_cores()).collect()
+        self.cores.read().clone()
     }
 
     /// Release memory. One core after another frees the socket buffers that it keeps for reuse, and
@@ -198,15 +188,16 @@ pub fn note_busy() {
 fn data_core_satisfies(number: u16, predicate: impl FnOnce(&CoreHandle) -> bool) -> bool {
     CURRENT.with_borrow(|current| {
         let Some((_, set)) = current else { return false };
-        let data = set.data.read();
-        let found = data.binary_search_by_key(&CoreId::data(number), |core| core.id);
-        found.is_ok_and(|at| predicate(&data[at]))
+        let cores = set.cores.read();
+        let found = cores.binary_search_by_key(&CoreId::data(number), |core| core.id);
+        found.is_ok_and(|at| predicate(&cores[at]))
     })
 }
 
 /// The number of data cores in the calling core's process.
 pub fn data_core_count() -> usize {
-    current_set().map_or(0, |set| set.data.read().len())
+    let Some(set) = current_set() else { return 0 };
+    set.cores.read().iter().filter(|core| core.id != CoreId::CONTROL).count()
 }
 
 /// Returns the set of the core that runs on this thread, if one does.

@@ -186,7 +186,7 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
     let _ring = ring::install(ring);
     let _timers = Timers::start();
     let executor = Executor::start_with(waker);
-    let queue = Arc::clone(executor.queue());
+    let queue = Arc::clone(&executor.queue);
     let main_waker =
         Arc::new(MainWaker { woken: AtomicBool::new(true), queue: Arc::clone(&queue) });
     let waker = Waker::from(Arc::clone(&main_waker));
@@ -233,8 +233,8 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
             && !main_waker.woken.load(Ordering::SeqCst))
         .then(|| next_timer.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
         let turn_result = ring::turn(wait_max, &mut to_wake);
-        executor::unpark(&queue);
-        remote_queue.wake_up();
+        queue.parking.wake_up();
+        remote_queue.parking.wake_up();
         to_wake.drain(..).for_each(Waker::wake);
         if let Err(error) = turn_result {
             // The panic ends this core, which is then restarted with a new ring.

@@ -27,7 +27,7 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::future::Future;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
@@ -52,7 +52,7 @@ pub(crate) struct RunQueue {
     /// number of tasks.
     remote: SegQueue<Runnable>,
     /// Whether the runner sleeps and has to be unparked.
-    parking: Parking,
+    pub(crate) parking: Parking,
     /// Whether the core has ended: nothing that is pushed will run.
     ended: AtomicBool,
     /// Wakes the runner; set when the runner first runs.
@@ -234,23 +234,16 @@ fn take_remote(queue: &RunQueue) {
     });
 }
 
-/// The runner of the control core: a tokio task that runs one batch each time it is polled.
-struct Runner(Arc<RunQueue>);
-
-impl Future for Runner {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let queue = &self.0;
-        // Storing the waker once is enough: a tokio task keeps the same waker for its whole life.
-        queue.runner.get_or_init(|| cx.waker().clone());
-        if !run_batch(queue) {
-            cx.waker().wake_by_ref();
-        } else if !park(queue) {
-            queue.wake_if_parked();
-        }
-        Poll::Pending
+/// Polls the runner of the control core: a tokio task that runs one batch in each poll.
+fn poll_runner(queue: &RunQueue, cx: &Context<'_>) -> Poll<()> {
+    // Storing the waker once is enough: a tokio task keeps the same waker for its whole life.
+    queue.runner.get_or_init(|| cx.waker().clone());
+    if !run_batch(queue) {
+        cx.waker().wake_by_ref();
+    } else if !park(queue) {
+        queue.wake_if_parked();
     }
+    Poll::Pending
 }
 
 /// Run a batch of tasks. Returns `true` if no ready task is left.
@@ -268,11 +261,6 @@ pub(crate) fn run_batch(queue: &RunQueue) -> bool {
 pub(crate) fn park(queue: &RunQueue) -> bool {
     queue.parking.fall_asleep();
     queue.remote.is_empty()
-}
-
-/// Mark the core as awake, so that other threads need not wake it.
-pub(crate) fn unpark(queue: &RunQueue) {
-    queue.parking.wake_up();
 }
 
 /// Rate-limits the log message about panicked tasks, on all cores: a client may be able to cause
@@ -338,14 +326,15 @@ fn end_batch() {
 
 /// The executor of the calling thread; dropping it drops all tasks.
 pub(crate) struct Executor {
-    queue: Arc<RunQueue>,
+    pub(crate) queue: Arc<RunQueue>,
 }
 
 impl Executor {
     /// Start an executor that runs as a tokio task. Call this inside a tokio runtime.
     pub(crate) fn start() -> Executor {
         let executor = Executor::install();
-        drop(tokio::spawn(Runner(Arc::clone(&executor.queue))));
+        let queue = Arc::clone(&executor.queue);
+        drop(tokio::spawn(poll_fn(move |cx| poll_runner(&queue, cx))));
         executor
     }
 
@@ -370,10 +359,6 @@ impl Executor {
         };
         LOCAL.with_borrow_mut(|slot| *slot = Some(local));
         Executor { queue }
-    }
-
-    pub(crate) fn queue(&self) -> &Arc<RunQueue> {
-        &self.queue
     }
 }
 

@@ -51,7 +51,7 @@ impl CoreHandle {
 
     /// Returns how long the pending probe has waited; zero if no probe is pending.
     pub fn waiting(&self) -> Duration {
-        self.lag.pending_since.lock().map_or(Duration::ZERO, |since| clock::since(since))
+        self.lag.pending_since.lock().map_or(Duration::ZERO, clock::since)
     }
 
     /// CPU time of the core's thread so far.

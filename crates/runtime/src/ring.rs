@@ -181,7 +181,7 @@ impl Ring {
             #[cfg(test)]
             faults: None,
         };
-        ring.start(|_| Some(Op::Wake(Wake::new(&wake_fd))));
+        ring.start(|_| Some(Op::Wake(Wake { wake_fd })));
         Ok(ring)
     }
 
@@ -437,7 +437,7 @@ impl Ring {
 impl Drop for Ring {
     fn drop(&mut self) {
         self.turn_until(limits::RING_END_SENDS_MS, |ring| {
-            ring.to_send.is_empty() && !ring.slots.iter().any(Op::is_worth_waiting_for)
+            ring.to_send.is_empty() && !ring.slots.iter().any(|op| matches!(op, Op::Send(_)))
         });
         self.remote_queue.ended.store(true, Ordering::Release);
         self.turn_until(limits::RING_END_MS, |ring| {

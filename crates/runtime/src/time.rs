@@ -121,8 +121,7 @@ impl Future for Sleep {
             && !timers::exist_on_this_thread()
         {
             // The sleep was moved to a thread without a timing wheel, so use tokio's timer.
-            let at = timer.at();
-            self.0 = TimerKind::Tokio(Box::pin(tokio::time::sleep_until(at.into())));
+            *self = sleep_until(timer.at);
         }
         match &mut self.0 {
             TimerKind::Core(timer) => Pin::new(timer).poll(cx),

@@ -260,7 +260,7 @@ struct TimerId {
 /// wheel, and dropping it cancels that timer.
 #[derive(Debug)]
 pub(crate) struct Timer {
-    at: Instant,
+    pub(crate) at: Instant,
     /// `None` while the timer is in no wheel.
     id: Option<TimerId>,
 }
@@ -268,10 +268,6 @@ pub(crate) struct Timer {
 impl Timer {
     pub(crate) fn new(at: Instant) -> Timer {
         Timer { at, id: None }
-    }
-
-    pub(crate) fn at(&self) -> Instant {
-        self.at
     }
 
     pub(crate) fn reset(&mut self, at: Instant) {
@@ -306,13 +302,9 @@ impl Timer {
             if !Arc::ptr_eq(&local.cancel_queue, &id.owner_queue) {
                 return false;
             }
-            match local.wheel.entry(id.entry) {
-                Some(entry) => {
-                    entry.waker.clone_from(waker);
-                    true
-                }
-                None => false,
-            }
+            let Some(entry) = local.wheel.entry(id.entry) else { return false };
+            entry.waker.clone_from(waker);
+            true
         })
     }
 }

@@ -69,8 +69,8 @@ impl BufferPools {
 
     /// Never free the memory: the kernel may still write there.
     pub(super) fn leak(&mut self) {
-        self.long.leak();
-        self.short.leak();
+        self.long.is_leaked = true;
+        self.short.is_leaked = true;
     }
 }
 
@@ -157,10 +157,6 @@ impl Buffers {
             &*tail.cast::<AtomicU16>()
         };
         tail.store(self.tail, Ordering::Release);
-    }
-
-    fn leak(&mut self) {
-        self.is_leaked = true;
     }
 
     pub(super) fn count(&self) -> u16 {

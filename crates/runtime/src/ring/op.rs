@@ -16,7 +16,6 @@ use super::wake::Wake;
 use super::watch::Watch;
 
 /// An I/O operation. It owns the memory and the file descriptor that the kernel uses for it.
-#[derive(Debug)]
 pub(super) enum Op {
     Accept(Accept),
     Connect(Connect),
@@ -48,7 +47,7 @@ impl Op {
             Op::Accept(accept) => accept.fd(),
             Op::Connect(connect) => connect.fd(),
             Op::Receive(receive) => receive.socket.fd(),
-            Op::Send(send) => send.fd(),
+            Op::Send(send) => send.socket.fd(),
             Op::Wake(wake) => wake.fd(),
             Op::Watch(watch) => watch.fd(),
         }
@@ -72,10 +71,5 @@ impl Op {
             Op::Wake(wake) => wake.complete(completion).map(Op::Wake),
             Op::Watch(watch) => watch.complete(completion, tick).map(Op::Watch),
         }
-    }
-
-    /// Whether a ring that shuts down gives this operation time to finish before it cancels it.
-    pub(super) fn is_worth_waiting_for(&self) -> bool {
-        matches!(self, Op::Send(_))
     }
 }

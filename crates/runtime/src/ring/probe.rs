@@ -127,11 +127,11 @@ fn receive_once() -> Result<(), ProbeError> {
     let (ours, theirs) = UnixStream::pair()?;
     io::Write::write_all(&mut &theirs, b"?")?;
     let socket = Socket::new(ours.into(), ring.remote_queue());
-    ring.carry_out(RemoteOperation::Receive(socket.shared()));
+    ring.carry_out(RemoteOperation::Receive(socket.shared.clone()));
     let mut wakers = Vec::new();
     for _ in 0..10 {
         ring.turn(Some(Duration::from_millis(100)), &mut wakers)?;
-        if socket.has_received() {
+        if socket.shared.state.lock().received.len() > 0 {
             return Ok(());
         }
     }

@@ -48,7 +48,7 @@ pub struct RemoteQueue {
     /// [`limits::REMOTE_OPERATIONS_PER_SOCKET_MAX`] requests here, so the queue needs no bound.
     pub(super) operations: SegQueue<RemoteOperation>,
     /// Whether the ring's thread waits in the kernel.
-    pub(super) parking: Parking,
+    pub(crate) parking: Parking,
     /// Whether the ring has shut down, or is cancelling its operations in order to do so.
     pub(super) ended: AtomicBool,
     /// The number of bytes that the ring's sockets have received and that no task has read yet.
@@ -77,10 +77,5 @@ impl RemoteQueue {
     pub(crate) fn fall_asleep(&self) -> bool {
         self.parking.fall_asleep();
         self.operations.is_empty()
-    }
-
-    /// Mark the ring as awake, so that other threads need not wake it.
-    pub(crate) fn wake_up(&self) {
-        self.parking.wake_up();
     }
 }

@@ -8,7 +8,6 @@
 //! off only above tens of kilobytes on real network cards (ADR 0009).
 
 use std::io::IoSlice;
-use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use io_uring::{opcode, squeue, types};
@@ -21,9 +20,8 @@ use super::slots::OpKey;
 use super::tick::Tick;
 
 /// A send operation.
-#[derive(Debug)]
-pub struct Send {
-    socket: Arc<ConnectedSocket>,
+pub(super) struct Send {
+    pub(super) socket: Arc<ConnectedSocket>,
     /// The bytes to send. Not touched while the operation is in flight.
     bytes: Box<OutgoingBytes>,
     /// The header for `sendmsg(2)`, if the bytes are not contiguous. Not touched while the
@@ -42,12 +40,6 @@ unsafe impl std::marker::Send for MessageHeader {}
 // SAFETY: only the kernel follows the pointers, which lead to memory of the same operation; a
 // shared reference gives only the header's address.
 unsafe impl Sync for MessageHeader {}
-
-impl std::fmt::Debug for MessageHeader {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("MessageHeader")
-    }
-}
 
 impl MessageHeader {
     fn new(bytes: &OutgoingBytes) -> MessageHeader {
@@ -96,15 +88,11 @@ impl Send {
         opcode::Send::new(fd, part.as_ptr(), length).flags(libc::MSG_NOSIGNAL).build()
     }
 
-    pub(super) fn fd(&self) -> RawFd {
-        self.socket.fd()
-    }
-
     /// With epoll: send as many bytes as the kernel accepts without blocking.
     pub(super) fn attempt(&self) -> OpAttempt {
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
         let slices: Vec<_> = self.bytes.slices().map(IoSlice::new).collect();
-        match socket::sendmsg::<()>(self.fd(), &slices, &[], flags, None) {
+        match socket::sendmsg::<()>(self.socket.fd(), &slices, &[], flags, None) {
             Ok(length) => OpAttempt::Ended(Ok(length as u32)),
             Err(error) => OpAttempt::failed(error),
         }

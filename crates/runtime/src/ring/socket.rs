@@ -35,7 +35,7 @@ use super::{RemoteOperation, RemoteQueue};
 /// sent or [`crate::limits::SOCKET_LINGER_MS`] have passed.
 #[derive(Debug)]
 pub struct Socket {
-    shared: Arc<ConnectedSocket>,
+    pub(super) shared: Arc<ConnectedSocket>,
 }
 
 impl Socket {
@@ -80,14 +80,6 @@ impl Socket {
     /// [`RemoteOperation`], such as `RemoteOperation::Send`.
     fn request(&self, operation: fn(Arc<ConnectedSocket>) -> RemoteOperation) {
         self.shared.remote_queue.run(operation(Arc::clone(&self.shared)));
-    }
-
-    pub(super) fn shared(&self) -> Arc<ConnectedSocket> {
-        Arc::clone(&self.shared)
-    }
-
-    pub(super) fn has_received(&self) -> bool {
-        self.shared.state.lock().received.len() > 0
     }
 
     /// Pass received bytes directly to `write`, so that the caller need not copy them first. The
@@ -295,7 +287,7 @@ impl AsFd for Socket {
 }
 
 /// Store the waker of the polling task in `slot`.
-fn store_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
+pub(super) fn store_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
     match slot {
         Some(waker) => waker.clone_from(cx.waker()),
         None => *slot = Some(cx.waker().clone()),

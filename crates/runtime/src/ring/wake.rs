@@ -48,18 +48,13 @@ impl std::task::Wake for WakeFd {
 /// The operation that polls the eventfd.
 #[derive(Debug)]
 pub(super) struct Wake {
-    wake_fd: Arc<WakeFd>,
+    pub(super) wake_fd: Arc<WakeFd>,
 }
 
 impl Wake {
-    pub(super) fn new(wake_fd: &Arc<WakeFd>) -> Wake {
-        Wake { wake_fd: Arc::clone(wake_fd) }
-    }
-
     /// Returns the entry for io_uring's submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
-        let wake_fd = types::Fd(self.wake_fd.0.as_raw_fd());
-        opcode::PollAdd::new(wake_fd, libc::POLLIN as u32).multi(true).build()
+        opcode::PollAdd::new(types::Fd(self.fd()), libc::POLLIN as u32).multi(true).build()
     }
 
     pub(super) fn fd(&self) -> RawFd {

@@ -11,6 +11,7 @@ use rustbalance_types::sync::Mutex;
 use super::RemoteQueue;
 use super::completion::error;
 use super::remote::RemoteOperation;
+use super::socket::store_waker;
 use super::watched_socket::{ERROR_EVENTS, WatchState, WatchedSocket, event_bits};
 
 /// The direction in which a socket may be ready.
@@ -51,19 +52,9 @@ impl Watched {
     pub fn adopt(fd: OwnedFd) -> io::Result<Watched> {
         let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
         // The socket starts out as ready, so that the caller tries a system call before it waits.
-        let state = WatchState {
-            ready_events: event_bits(libc::POLLIN | libc::POLLOUT),
-            awaited_events: 0,
-            waker: None,
-            is_start_requested: false,
-            operation_key: None,
-            errno: None,
-            closed: false,
-        };
-        Ok(Watched {
-            shared: Arc::new(WatchedSocket { fd, state: Mutex::new(state) }),
-            remote_queue,
-        })
+        let ready_events = event_bits(libc::POLLIN | libc::POLLOUT);
+        let state = Mutex::new(WatchState { ready_events, ..WatchState::default() });
+        Ok(Watched { shared: Arc::new(WatchedSocket { fd, state }), remote_queue })
     }
 
     /// Wait until the socket is believed to be ready for `interest`. A system call may still return
@@ -83,10 +74,7 @@ impl Watched {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         }
         state.awaited_events |= interest.events();
-        match &mut state.waker {
-            Some(waker) => waker.clone_from(cx.waker()),
-            slot => *slot = Some(cx.waker().clone()),
-        }
+        store_waker(&mut state.waker, cx);
         let must_request = state.operation_key.is_none() && !state.is_start_requested;
         state.is_start_requested |= must_request;
         drop(state);

@@ -24,7 +24,7 @@ pub(super) struct WatchedSocket {
     pub(super) state: Mutex<WatchState>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct WatchState {
     /// The events for which the socket is believed to be ready.
     pub(super) ready_events: u32,

@@ -38,7 +38,7 @@ use zeroize::Zeroizing;
 use super::LinkConnection;
 use crate::limits;
 use crate::multiplexer::{Framer, LinkCell, LinkParty, Multiplexer};
-use crate::offer::LinkOffer;
+use crate::offer::OfferedLink;
 use crate::shared::parties::GUEST_PORT;
 use crate::stream::LinkStream;
 use crate::tls::{RecordLayer, TlsSession};
@@ -92,7 +92,7 @@ impl LinkConnection {
     pub(crate) fn inherited(
         stream: LinkStream,
         tcp_fd: OwnedFd,
-        offer: &LinkOffer,
+        offer: &OfferedLink,
     ) -> LinkConnection {
         let mut connection = LinkConnection::new(stream, None, offer.certificate.clone());
         connection.forwarding.framer = Framer::after_versions();
