@@ -108,8 +108,7 @@ impl CircuitError {
 
     /// Whether the guard has refused to create the circuit. No other relay has then seen it.
     pub fn is_refused(&self) -> bool {
-        let CircuitError::Launch(error) = self else { return false };
-        matches!(&**error, CircuitLaunchError::Circuit(error) if crate::load::is_refusal(error))
+        matches!(self, CircuitError::Launch(error) if crate::load::is_refusal(error))
     }
 }
 

@@ -183,10 +183,6 @@ impl ArtiSettings {
         self.budget_bytes_max.or(self.configured_bytes_max)
     }
 
-    pub(crate) fn has_reduced_padding(&self) -> bool {
-        self.padding == "reduced"
-    }
-
     /// Returns the value of `channel.padding`.
     #[doc(hidden)]
     pub fn padding(&self) -> &str {
@@ -300,9 +296,8 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     let arti_dir = state_dir.join("arti");
     // A literal path: `~` and `${...}` in a directory's name are not expanded.
     let literal = |path: &Path| {
-        let mut literal = toml::Table::new();
-        literal.insert("literal".to_owned(), path.display().to_string().into());
-        toml::Value::Table(literal)
+        let entry = ("literal".to_owned(), path.display().to_string().into());
+        toml::Value::Table(toml::Table::from_iter([entry]))
     };
     put_default(table, &["storage", "state_dir"], literal(&arti_dir.join("state")));
     put_default(table, &["storage", "cache_dir"], literal(&arti_dir.join("cache")));

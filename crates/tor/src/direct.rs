@@ -128,7 +128,14 @@ impl DirectLinks {
         closed: impl Future<Output = ()> + Send + 'static,
     ) -> Option<()> {
         let params = exit_circparams_from_netparams(netdir.params()).ok()?;
-        runtime::spawn(self.keepalives.send_until(closed, Arc::clone(channel), params));
+        let schedule = self.keepalives.schedule(channel.unique_id());
+        let channel = Arc::clone(channel);
+        runtime::spawn(async move {
+            tokio::select! {
+                () = closed => {}
+                () = schedule.run(&channel, &params) => {}
+            }
+        });
         Some(())
     }
 

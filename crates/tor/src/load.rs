@@ -97,7 +97,7 @@ pub(crate) struct Load {
     /// Estimates how many more circuits the guards would accept.
     allowance: Mutex<GuardAllowance>,
     /// Circuits that relays have refused, also on links that have since closed.
-    refused_total: AtomicU64,
+    pub(crate) refused_total: AtomicU64,
 }
 
 impl Load {
@@ -218,7 +218,12 @@ impl Load {
         let built = circuit.await;
         match &built {
             Ok(_) => self.note_built(),
-            Err(error) => self.note_failed(error),
+            Err(ArtiError::Protocol {
+                error: ProtocolError::CircRefused(_), unique_id, ..
+            }) => {
+                self.note_refused(unique_id.as_ref().and_then(|id| self.load_of_circuit(id)));
+            }
+            Err(_) => {}
         }
         Ok(built?)
     }
@@ -308,15 +313,6 @@ impl Load {
         allowance.circuits_left()
     }
 
-    /// Record a failed build, but only if the first relay has refused the circuit.
-    fn note_failed(&self, error: &ArtiError) {
-        if let ArtiError::Protocol { unique_id, .. } = error
-            && is_refusal(error)
-        {
-            self.note_refused(unique_id.as_ref().and_then(|circuit| self.load_of_circuit(circuit)));
-        }
-    }
-
     /// Record that the relay of this channel has refused a circuit of the engine.
     pub(crate) fn note_refused_on(&self, channel: &Channel) {
         self.note_refused(self.load_of_channel(channel));
@@ -330,14 +326,11 @@ impl Load {
         }
         self.health.poll_links();
     }
-
-    pub(crate) fn refused_total(&self) -> u64 {
-        self.refused_total.load(Ordering::Relaxed)
-    }
 }
 
 /// Whether the first relay has refused a circuit.
-pub(crate) fn is_refusal(error: &ArtiError) -> bool {
+pub(crate) fn is_refusal(error: &CircuitLaunchError) -> bool {
+    let CircuitLaunchError::Circuit(error) = error else { return false };
     matches!(error, ArtiError::Protocol { error: ProtocolError::CircRefused(_), .. })
 }
 

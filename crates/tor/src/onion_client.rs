@@ -16,15 +16,14 @@ use futures::StreamExt as _;
 use rustbalance_link::CoreRuntime;
 use rustbalance_types::stream::{Apart, OnionStream};
 use tokio::io::AsyncWrite;
-use tor_circmgr::CircuitTiming;
 use tor_circmgr::isolation::{IsolationHelper, StreamIsolation};
-use tor_hsclient::{HsClientConnector, HsClientConnectorConfig, HsClientSecretKeys};
+use tor_hsclient::{HsClientConnector, HsClientSecretKeys};
 use tor_hscrypto::pk::HsId;
 use tor_netdir::{DirEvent, NetDirProvider, Timeliness};
 use tor_proto::client::stream::{DataWriter, StreamParameters};
 
 use crate::config::{ArtiSettings, report};
-use crate::error::StackError;
+use crate::error::{StackError, cannot};
 use crate::stack::CircuitPool;
 
 /// Opens streams to other onion services. Use it only on the core that its circuit pool belongs to.
@@ -40,17 +39,6 @@ impl std::fmt::Debug for OnionClient {
         f.write_str("OnionClient([redacted])")
     }
 }
-
-/// The configuration of arti's connector, which reads its retry limits from `CircuitTiming`.
-struct RetryCounts(CircuitTiming);
-
-impl AsRef<CircuitTiming> for RetryCounts {
-    fn as_ref(&self) -> &CircuitTiming {
-        &self.0
-    }
-}
-
-impl HsClientConnectorConfig for RetryCounts {}
 
 /// Wraps our stream isolation token (`Apart`) for arti. Only streams with equal tokens share a
 /// circuit.
@@ -78,17 +66,10 @@ impl OnionClient {
         let events = directory
             .events()
             .filter_map(async |event| matches!(event, DirEvent::NewConsensus).then_some(()));
-        let timing: &CircuitTiming = settings.config().as_ref();
-        let connector = HsClientConnector::new(
-            CoreRuntime,
-            Arc::clone(pool.circuits()),
-            &RetryCounts(timing.clone()),
-            events.boxed(),
-        )
-        .map_err(|error| StackError::Manager {
-            action: "start a client of onion services",
-            problem: report(&error),
-        })?;
+        let circuits = Arc::clone(pool.circuits());
+        let connector =
+            HsClientConnector::new(CoreRuntime, circuits, settings.config(), events.boxed())
+                .map_err(cannot("start a client of onion services"))?;
         Ok(OnionClient {
             connector,
             directory: Arc::clone(directory),

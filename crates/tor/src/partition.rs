@@ -92,9 +92,7 @@ impl RelayShare {
     fn contains(self, identity: &[u8]) -> bool {
         let hash: [u8; 32] =
             Sha3_256::new().chain_update(b"guard share").chain_update(identity).finalize().into();
-        let number = u64::from_be_bytes([
-            hash[0], hash[1], hash[2], hash[3], hash[4], hash[5], hash[6], hash[7],
-        ]);
+        let number = u64::from_be_bytes(*hash.first_chunk().expect("the hash has 32 bytes"));
         number % u64::from(self.total) == u64::from(self.number)
     }
 

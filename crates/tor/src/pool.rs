@@ -13,7 +13,6 @@ use tor_netdir::NetDirProvider;
 use tor_proto::circuit::UniqId;
 use tor_rtcompat::scheduler::TaskHandle;
 
-use crate::direct::DirectLinks;
 use crate::engine::{CoreEngine, PathPlanner};
 use crate::guards::GuardSupervisor;
 use crate::load::{CircuitLaunchError, CountedCircuit, Load};
@@ -32,8 +31,6 @@ pub struct CircuitPool {
     pub(crate) engine: Option<CoreEngine>,
     /// Chooses the paths of the core's circuits; `None` if arti chooses them.
     pub(crate) planner: Option<Arc<PathPlanner>>,
-    /// In single onion mode, the stack's direct links to rendezvous and introduction points.
-    pub(crate) direct: Option<Arc<DirectLinks>>,
     /// The handles of the pool's background tasks. Dropping them would stop the tasks.
     pub(crate) _tasks: Arc<Vec<TaskHandle>>,
     /// The wrapper around the directory that the pool's background tasks get. The tasks end when it

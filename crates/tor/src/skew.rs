@@ -51,7 +51,7 @@ use crate::limits;
 
 /// A reading of two clocks at the same moment.
 #[derive(Clone, Copy, Debug)]
-struct Clocks {
+pub(crate) struct Clocks {
     /// The wall clock, which can be set: time since 1970.
     wall: Duration,
     /// The clock that cannot be set: time since the machine's start, `CLOCK_BOOTTIME`.
@@ -59,7 +59,7 @@ struct Clocks {
 }
 
 impl Clocks {
-    fn now() -> Clocks {
+    pub(crate) fn now() -> Clocks {
         Clocks { wall: clock::unix_time(), boot: clock::boot_time() }
     }
 
@@ -120,14 +120,10 @@ impl Skews {
         self.by_link.lock().contains_key(&link)
     }
 
-    pub(crate) fn note(&self, link: u64, relay: RsaIdentity, skew: ClockSkew) {
-        self.note_at(link, relay, skew, Clocks::now());
-    }
-
-    fn note_at(&self, link: u64, relay: RsaIdentity, skew: ClockSkew, at: Clocks) {
-        self.by_link
-            .lock()
-            .insert(link, Some(RelaySkew { relay, skew_ms: milliseconds(skew), at }));
+    /// Records the skew that the relay of `link` has reported, with a reading of our clocks.
+    pub(crate) fn note_at(&self, link: u64, relay: RsaIdentity, skew: ClockSkew, at: Clocks) {
+        let report = RelaySkew { relay, skew_ms: milliseconds(skew), at };
+        self.by_link.lock().insert(link, Some(report));
     }
 
     /// Record that no report could be read for `link`, so that it is not tried again.
@@ -137,11 +133,7 @@ impl Skews {
 
     /// Returns the median of the reported skews, positive if our clock is behind; `None` while no
     /// relay has reported.
-    pub(crate) fn median_ms(&self) -> Option<i64> {
-        self.median_ms_at(Clocks::now())
-    }
-
-    fn median_ms_at(&self, now: Clocks) -> Option<i64> {
+    pub(crate) fn median_ms_at(&self, now: Clocks) -> Option<i64> {
         median(&self.skews_at(now))
     }
 
@@ -161,11 +153,7 @@ impl Skews {
 
     /// Returns the proof that our clock is too fast to publish with, if there is one. `consensus`
     /// is the lifetime of the newest consensus.
-    pub(crate) fn proof_of_fast_clock(&self, consensus: Option<&Lifetime>) -> Option<FastProof> {
-        self.proof_of_fast_clock_at(consensus, Clocks::now())
-    }
-
-    fn proof_of_fast_clock_at(
+    pub(crate) fn proof_of_fast_clock_at(
         &self,
         consensus: Option<&Lifetime>,
         now: Clocks,

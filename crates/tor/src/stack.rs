@@ -27,7 +27,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::StreamExt;
 use rustbalance_link::rtcompat::without_spawning;
 use rustbalance_link::{CoreRuntime, circuits_started, connect_attempts, open_links};
-use rustbalance_runtime as runtime;
+use rustbalance_runtime::{self as runtime, blocking};
 use rustbalance_types::clock;
 use tor_chanmgr::ChannelUsage;
 use tor_circmgr::hspool::HsCircPool;
@@ -40,7 +40,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 pub use self::inherited_links::link_settings;
 use self::locked_cache::LockedCacheDownload;
-use self::managers::Managers;
+use self::managers::{Managers, open_state};
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
@@ -53,7 +53,7 @@ use crate::network::{self, DirectoryReport};
 use crate::partition::GuardPlan;
 pub use crate::pool::CircuitPool;
 use crate::quota::QueueQuota;
-use crate::skew::{FastProof, Skews};
+use crate::skew::{Clocks, FastProof, Skews};
 use crate::turns::GuardShare;
 use crate::{limits, protocols};
 
@@ -128,7 +128,9 @@ impl TorStack {
         let config = settings.config();
         let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
         let queue_quota = QueueQuota::new(settings).map_err(cannot("account for memory"))?;
-        let managers = Managers::new(settings, plan, 0, &queue_quota)?;
+        // An earlier stack of this process keeps the lock on its files until its last write.
+        blocking::wait_for_disk();
+        let managers = Managers::new(settings, open_state(settings, plan, 0)?, 0, &queue_quota)?;
         let fetcher =
             Directory::new(directory, Arc::clone(&managers.circmgr), managers.state.clone())?;
         let locked_cache_download = settings
@@ -159,7 +161,9 @@ impl TorStack {
         number: u16,
         share: Option<GuardShare>,
     ) -> Result<Arc<TorStack>, StackError> {
-        let managers = Managers::new(settings, first.plan, number, &first.queue_quota)?;
+        blocking::wait_for_disk();
+        let state = open_state(settings, first.plan, number)?;
+        let managers = Managers::new(settings, state, number, &first.queue_quota)?;
         TorStack::launch_beside(first, managers, settings, number, share)
     }
 
@@ -176,7 +180,12 @@ impl TorStack {
         if let Some(leader) = leader {
             leader.queue_state();
         }
-        let managers = Managers::open(settings, first.plan, number, &first.queue_quota).await?;
+        let copy = Box::new(settings.clone());
+        let plan = first.plan;
+        let opened = blocking::on_disk(move || open_state(&copy, plan, number)).await;
+        let opened = opened.map_err(cannot("start the thread for the disk"))?;
+        let state = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        let managers = Managers::new(settings, state, number, &first.queue_quota)?;
         TorStack::launch_beside(first, managers, settings, number, share())
     }
 
@@ -437,24 +446,20 @@ impl TorStack {
             pool.launch_background_tasks(&CoreRuntime, &task_directory)
                 .map_err(cannot("start a circuit pool's tasks"))
         });
-        let tasks = tasks?;
+        let tasks = Arc::new(tasks?);
         for future in futures {
             let guards = Arc::clone(&guards);
             runtime::spawn(async move { guards.with_choice_lock(future).await });
         }
-        let load = Arc::clone(&self.load);
-        let tasks = Arc::new(tasks);
         self.advance_builds.add_pool(&tasks);
-        let allows_local_addrs = self.allows_local_addrs;
         Ok(CircuitPool {
-            direct: self.paths.as_ref().and_then(|paths| paths.direct.clone()),
             engine: planner.clone().filter(|_| is_data_core).map(CoreEngine::start),
             planner,
             pool,
             directory: self.directory(),
             guards,
-            load,
-            allows_local_addrs,
+            load: Arc::clone(&self.load),
+            allows_local_addrs: self.allows_local_addrs,
             _tasks: tasks,
             _task_directory: task_directory,
             is_used,
@@ -535,7 +540,7 @@ impl TorStack {
             match (runtime::timeout(wait, open).await, relay.rsa_identity()) {
                 (Ok(Ok((channel, _))), Some(identity)) => {
                     self.load.set_channel(link.number, &channel);
-                    self.skews.note(link.number, *identity, channel.clock_skew());
+                    self.skews.note_at(link.number, *identity, channel.clock_skew(), Clocks::now());
                 }
                 _ => self.skews.note_no_report(link.number),
             }
@@ -545,14 +550,15 @@ impl TorStack {
     /// Returns how far our clock is off according to the relays: positive if it is behind theirs.
     /// Returns `None` while no relay has reported its time.
     pub fn clock_skew_ms(&self) -> Option<i64> {
-        self.skews.median_ms()
+        self.skews.median_ms_at(Clocks::now())
     }
 
     /// Returns the proof, if there is one, that our clock is so far ahead that no descriptor may be
     /// published.
     pub fn proof_of_fast_clock(&self) -> Option<FastProof> {
         let netdir = self.directory.netdir(Timeliness::Unchecked).ok();
-        self.skews.proof_of_fast_clock(netdir.as_ref().map(|netdir| netdir.lifetime()))
+        let lifetime = netdir.as_ref().map(|netdir| netdir.lifetime());
+        self.skews.proof_of_fast_clock_at(lifetime, Clocks::now())
     }
 
     /// Returns the numbers of open and of refused circuits on a link; `None` for a link that was
@@ -563,7 +569,7 @@ impl TorStack {
 
     /// Circuits that relays refused so far, also on links that have since closed.
     pub fn creates_refused_total(&self) -> u64 {
-        self.load.refused_total()
+        self.load.refused_total.load(Ordering::Relaxed)
     }
 
     /// Whether a guard refuses all circuits and no other takes them, so that requests are
@@ -581,7 +587,7 @@ impl TorStack {
     /// Write guards and vanguards to disk now. Blocks.
     pub fn store_state(&self) {
         self.queue_state();
-        runtime::blocking::wait_for_disk();
+        blocking::wait_for_disk();
     }
 
     /// Queues the guards for the thread `disk`.

@@ -87,11 +87,12 @@ struct ArtiFolder<'a> {
     settings: &'a ArtiSettings,
 }
 
-/// A storage that parses one text as the type that a manager asks for, which is private to arti.
-/// The manager itself finds the storage empty.
-#[derive(Clone)]
-struct ParsingStorage {
-    text: Arc<[u8]>,
+/// A storage that arti's managers always find empty, and that stores nothing.
+#[derive(Clone, Default)]
+pub(crate) struct EmptyStorage {
+    /// A text to check. It is parsed as the type that a manager loads, which is private to arti.
+    text: Option<Arc<[u8]>>,
+    /// The parser's message, if `text` is invalid.
     error: Arc<OnceLock<String>>,
 }
 
@@ -144,7 +145,7 @@ impl ArtiFolder<'_> {
     fn check_contents(
         &self,
         path: PathBuf,
-        load: impl FnOnce(ParsingStorage),
+        load: impl FnOnce(EmptyStorage),
     ) -> Result<(), ArtiFileError> {
         self.check_file(&path, AccessFlags::R_OK)?;
         let text = match bounded_file::read(&path, STATE_FILE_BYTES_MAX) {
@@ -152,7 +153,7 @@ impl ArtiFolder<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(ArtiFileError::Unusable { path, problem: error.to_string() }),
         };
-        let storage = ParsingStorage { text: text.into(), error: Arc::default() };
+        let storage = EmptyStorage { text: Some(text.into()), error: Arc::default() };
         load(storage.clone());
         match storage.error.get() {
             Some(problem) => Err(ArtiFileError::Damaged { path, problem: problem.clone() }),
@@ -211,10 +212,11 @@ impl ArtiFolder<'_> {
     }
 }
 
-impl StateMgr for ParsingStorage {
+impl StateMgr for EmptyStorage {
     fn load<D: DeserializeOwned>(&self, _: &str) -> Result<Option<D>, tor_persist::Error> {
         // As in a start, the text first becomes a JSON value.
-        if let Err(error) = serde_json::from_slice(&self.text).and_then(serde_json::from_value::<D>)
+        if let Some(text) = &self.text
+            && let Err(error) = serde_json::from_slice(text).and_then(serde_json::from_value::<D>)
         {
             self.error.get_or_init(|| error.to_string());
         }

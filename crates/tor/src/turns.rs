@@ -235,13 +235,12 @@ impl Turns {
         if pace == self.guard_limit.as_ref().map(TokenBucket::pace) {
             return;
         }
-        self.guard_limit = pace.map(|pace| match self.guard_limit.take() {
-            Some(mut limit) if limit.pace().burst == pace.burst => {
-                limit.set_pace(pace, now);
-                limit
+        match (&mut self.guard_limit, pace) {
+            (Some(limit), Some(pace)) if limit.pace().burst == pace.burst => {
+                limit.set_pace(pace, now)
             }
-            _ => TokenBucket::new(pace, now),
-        });
+            _ => self.guard_limit = pace.map(|pace| TokenBucket::new(pace, now)),
+        }
         self.grant_due_turns(now);
     }
 

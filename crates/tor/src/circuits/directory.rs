@@ -178,13 +178,9 @@ impl CircuitPool {
                 }
             },
             build: |_| planner.tunnel_to(hsdir, is_upload),
-            is_before_point: is_refused,
+            is_before_point: is_refusal,
         };
         let tunnel = attempts.first_built().await?;
         Ok(if is_upload { Tunnel::Service(tunnel.into()) } else { Tunnel::Client(tunnel.into()) })
     }
-}
-
-fn is_refused(error: &CircuitLaunchError) -> bool {
-    matches!(error, CircuitLaunchError::Circuit(error) if is_refusal(error))
 }

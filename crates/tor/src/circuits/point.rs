@@ -180,7 +180,7 @@ impl CircuitPool {
         netdir: &NetDir,
         relay: &OwnedCircTarget,
     ) -> Option<AnyPointCircuit> {
-        let links = self.direct.as_ref()?;
+        let links = self.planner.as_ref()?.paths.direct.as_ref()?;
         let Some(engine) = &self.engine else {
             let tunnel = links.one_hop_tunnel(netdir, &netdir.by_ids(relay)?).await?;
             return Some(self.wrap_tunnel(tunnel.into()));

@@ -28,27 +28,11 @@ const INTERVAL: Duration = Duration::from_secs(limits::DIRECT_KEEPALIVE_SECONDS)
 pub(super) struct Keepalives(Mutex<HashMap<UniqId, Weak<Schedule>>>);
 
 /// When a link's next keepalive is due.
-struct Schedule(Mutex<Instant>);
+pub(super) struct Schedule(Mutex<Instant>);
 
 impl Keepalives {
-    /// Returns a task that sends keepalives on `channel` until `closed` resolves.
-    pub(super) fn send_until<Closed: Future<Output = ()>>(
-        &self,
-        closed: Closed,
-        channel: Arc<Channel>,
-        params: CircParameters,
-    ) -> impl Future<Output = ()> + use<Closed> {
-        let schedule = self.schedule(channel.unique_id());
-        async move {
-            tokio::select! {
-                () = closed => {}
-                () = schedule.run(&channel, &params) => {}
-            }
-        }
-    }
-
     /// Returns the schedule of `link`, and creates it if the link has none.
-    fn schedule(&self, link: UniqId) -> Arc<Schedule> {
+    pub(super) fn schedule(&self, link: UniqId) -> Arc<Schedule> {
         let mut schedules = self.0.lock();
         schedules.get(&link).and_then(Weak::upgrade).unwrap_or_else(|| {
             schedules.retain(|_, schedule| schedule.strong_count() > 0);
@@ -62,7 +46,7 @@ impl Keepalives {
 impl Schedule {
     /// Send a keepalive whenever one is due, unless another task of the link has claimed it. The
     /// task then waits for the answer, so it leaves at most one circuit pending at a silent relay.
-    async fn run(&self, channel: &Arc<Channel>, params: &CircParameters) {
+    pub(super) async fn run(&self, channel: &Arc<Channel>, params: &CircParameters) {
         loop {
             match self.claim(time::cached_now()) {
                 Err(due) => runtime::sleep_until(due).await,

@@ -33,7 +33,7 @@ impl CompletedDirectory {
         copy.as_ref().filter(is_more_complete).cloned().unwrap_or(netdir)
     }
 
-    /// Use `netdir`, the directory of a manager that is being replaced, as the copy.
+    /// Uses `netdir` as the copy, for example the directory of a manager that is being replaced.
     pub(super) fn keep(&self, netdir: Option<Arc<NetDir>>) {
         *self.0.write() = netdir;
     }
@@ -54,8 +54,9 @@ impl CompletedDirectory {
             }
         }
         let has_added = netdir.n_missing() < missing_before;
-        let copy = (!Arc::ptr_eq(&netdir, &original)).then_some(netdir);
-        *self.0.write() = copy;
+        // No copy is needed while arti's own directory is the most complete one.
+        let is_copy = !Arc::ptr_eq(&netdir, &original);
+        self.keep(is_copy.then_some(netdir));
         has_added
     }
 }

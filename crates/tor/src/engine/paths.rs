@@ -124,7 +124,7 @@ impl StackPaths {
             memory_bytes_max: settings
                 .data_bytes_max()
                 .unwrap_or(limits::ENGINE_MEMORY_BYTES_DEFAULT),
-            has_reduced_padding: settings.has_reduced_padding(),
+            has_reduced_padding: settings.padding() == "reduced",
             has_padding_of_relays: settings.padding() == "normal",
             chooser: RelayChooser::new(mode, vanguards, subnets),
             _vanguards: vanguard_manager,

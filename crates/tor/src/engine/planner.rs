@@ -61,7 +61,7 @@ pub(super) struct StemPlan {
 /// Plans the stems of one core.
 pub(crate) struct PathPlanner {
     /// The guards, vanguards, link manager and counters that this core shares with other cores.
-    pub(super) paths: Arc<StackPaths>,
+    pub(crate) paths: Arc<StackPaths>,
     /// This core's cache of the guards that arti has in use.
     guards: Mutex<GuardChoice>,
 }

@@ -75,7 +75,7 @@ fn a_link_that_has_closed_does_not_count() {
     assert_eq!(skews.median_ms_at(NOON), Some(-600_000));
     skews.retain_links(&[2]);
     assert!(!skews.has_link(1));
-    assert_eq!(skews.median_ms(), None);
+    assert_eq!(skews.median_ms_at(Clocks::now()), None);
 }
 
 /// One guard or two may report any skew.

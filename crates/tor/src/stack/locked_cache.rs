@@ -18,8 +18,6 @@ use futures::FutureExt as _;
 use rustbalance_link::{CoreRuntime, connect_attempts, open_links};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tor_chanmgr::ChanMgr;
 use tor_circmgr::CircMgr;
 use tor_dircommon::fallback::FallbackList;
@@ -28,12 +26,12 @@ use tor_guardmgr::bridge::BridgeConfig;
 use tor_guardmgr::{GuardMgr, GuardMgrConfig};
 use tor_linkspec::{HasAddrs as _, HasRelayIds as _, OwnedChanTarget};
 use tor_netdir::{NetDirProvider as _, Timeliness};
-use tor_persist::{Error, LockStatus, StateMgr};
 
 use super::TorStack;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
 use crate::error::{StackError, cannot};
+use crate::stored_files::EmptyStorage;
 use crate::{limits, network};
 
 /// How often the progress of the download is checked.
@@ -48,10 +46,6 @@ pub(super) struct LockedCacheDownload {
 
 /// The configuration of a guard manager that has only fallback directories.
 struct FallbackRelays(FallbackList);
-
-/// A storage that is empty, and stays so.
-#[derive(Clone)]
-struct NoStorage;
 
 /// Why a download was given up.
 #[derive(Debug, thiserror::Error)]
@@ -102,10 +96,11 @@ impl LockedCacheDownload {
         if self.relays.0.is_empty() {
             return Ok(None);
         }
-        let guards = GuardMgr::new(CoreRuntime, NoStorage, &self.relays)
+        let storage = EmptyStorage::default();
+        let guards = GuardMgr::new(CoreRuntime, storage.clone(), &self.relays)
             .map_err(cannot("start a guard manager for the download"))?;
         let config = self.settings.config();
-        let circuits = CircMgr::new(config, NoStorage, &CoreRuntime, Arc::clone(links), &guards)
+        let circuits = CircMgr::new(config, storage, &CoreRuntime, Arc::clone(links), &guards)
             .map_err(cannot("start a circuit manager for the download"))?;
         Ok(Some(Arc::new(circuits)))
     }
@@ -220,28 +215,6 @@ impl AsRef<[BridgeConfig]> for FallbackRelays {
 impl GuardMgrConfig for FallbackRelays {
     fn bridges_enabled(&self) -> bool {
         false
-    }
-}
-
-impl StateMgr for NoStorage {
-    fn load<D: DeserializeOwned>(&self, _: &str) -> Result<Option<D>, Error> {
-        Ok(None)
-    }
-
-    fn store<S: Serialize>(&self, _: &str, _: &S) -> Result<(), Error> {
-        Ok(())
-    }
-
-    fn can_store(&self) -> bool {
-        false
-    }
-
-    fn try_lock(&self) -> Result<LockStatus, Error> {
-        Ok(LockStatus::NoLock)
-    }
-
-    fn unlock(&self) -> Result<(), Error> {
-        Ok(())
     }
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
-use rustbalance_runtime::blocking;
 use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy, ProxyProtocol};
 use tor_circmgr::CircMgr;
 use tor_guardmgr::{GuardMgr, VanguardConfig, VanguardMode};
@@ -39,33 +38,8 @@ pub(super) struct Managers {
 }
 
 impl Managers {
-    /// Opens the storage of stack `number`, and makes its managers. Blocks.
+    /// Makes the managers of stack `number`, which keep their guards and vanguards in `state`.
     pub(super) fn new(
-        settings: &ArtiSettings,
-        plan: GuardPlan,
-        number: u16,
-        queue_quota: &QueueQuota,
-    ) -> Result<Managers, StackError> {
-        // An earlier stack of this process keeps its lock until its last write.
-        blocking::wait_for_disk();
-        Managers::with_state(settings, open_state(settings, plan, number)?, number, queue_quota)
-    }
-
-    /// As [`Managers::new`], but the thread `disk` opens the storage.
-    pub(super) async fn open(
-        settings: &ArtiSettings,
-        plan: GuardPlan,
-        number: u16,
-        queue_quota: &QueueQuota,
-    ) -> Result<Managers, StackError> {
-        let copy = Box::new(settings.clone());
-        let opened = blocking::on_disk(move || open_state(&copy, plan, number)).await;
-        let opened = opened.map_err(cannot("start the thread for the disk"))?;
-        let state = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        Managers::with_state(settings, state, number, queue_quota)
-    }
-
-    fn with_state(
         settings: &ArtiSettings,
         state: StateFiles,
         number: u16,
@@ -148,7 +122,7 @@ impl Managers {
 
 /// Opens the storage of stack `number`: the directory `state` (`state-N` for stack N above 0), next
 /// to the cache of the Tor directory. Blocks.
-fn open_state(
+pub(super) fn open_state(
     settings: &ArtiSettings,
     plan: GuardPlan,
     number: u16,
