@@ -125,9 +125,12 @@ impl EndedLinks {
             is_recent(hop.refused_at.max(hop.late_at), limits::GUARD_UNDO_MS_MAX)
                 || hop.is_late(now)
         };
-        let mut failed = self.failed.iter();
-        (is_recent(self.closed_at, limits::GUARD_UNDO_MS_MAX) || open.iter().any(has_failure))
-            && failed.all(|(peer, at)| !is_recent(Some(*at), limits::GUARD_DOWN_MS) || is_up(*peer))
+        let may_have_failed_circuits =
+            is_recent(self.closed_at, limits::GUARD_UNDO_MS_MAX) || open.iter().any(has_failure);
+        let shows_guard_down =
+            |peer, at| is_recent(Some(at), limits::GUARD_DOWN_MS) && !is_up(peer);
+        may_have_failed_circuits
+            && !self.failed.iter().any(|(peer, at)| shows_guard_down(*peer, *at))
     }
 }
 

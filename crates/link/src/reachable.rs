@@ -44,6 +44,7 @@ impl ReachableAddrs {
 pub(crate) fn requested_address(message: &[u8]) -> Option<SocketAddr> {
     let port = |bytes: &[u8]| bytes.try_into().ok().map(u16::from_be_bytes);
     match message {
+        // SOCKS4: version, CONNECT, port, IPv4 address, user name.
         [4, 1, rest @ ..] => {
             let (port_bytes, rest) = rest.split_at_checked(2)?;
             let port = port(port_bytes)?;
@@ -55,6 +56,7 @@ pub(crate) fn requested_address(message: &[u8]) -> Option<SocketAddr> {
             let host = std::str::from_utf8(rest.split(|byte| *byte == 0).nth(1)?).ok()?;
             Some(SocketAddr::new(host.parse().ok()?, port))
         }
+        // SOCKS5: version, CONNECT, reserved, address type (1 is IPv4, 4 is IPv6), address, port.
         [5, 1, 0, 1, rest @ ..] => {
             let (address, rest) = rest.split_first_chunk::<4>()?;
             Some((Ipv4Addr::from(*address), port(rest)?).into())

@@ -43,7 +43,7 @@ pub struct LinkRecord {
     pub(crate) ends: OnceLock<LinkEnds>,
     /// Set with the handshake if the relay may count an earlier link too.
     second_link: OnceLock<SecondLink>,
-    /// How the link has ended. Set only if that shows whether the relay knows of the end.
+    /// How the link has ended. Stays unset after any end that [`LinkEnd`] does not list.
     pub(crate) end: OnceLock<LinkEnd>,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     is_direct: bool,
@@ -155,8 +155,9 @@ impl Drop for LinkRecord {
         if let Some(guard) = first_hop.guard().filter(|_| !self.is_direct) {
             guard_cores.write().retain(|(link, _)| *link != self.number);
             history.note_closed(guard, now);
-            // After a timeout in our kernel, a connection from the same port resets the guard's
-            // side. A link that was only silent may end at a proxy, which keeps the guard's side.
+            // The guard may not know of the end if our kernel has timed out, or if a CREATE got no
+            // answer. Only after a timeout can a connection from the same port reset the guard's
+            // side: a link that was merely silent may lead through a proxy.
             let has_timed_out = self.end.get() == Some(&LinkEnd::TimedOut);
             if let Some(ends) = self.ends.get()
                 && self.end.get() != Some(&LinkEnd::ClosedByRelay)

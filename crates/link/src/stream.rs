@@ -115,7 +115,9 @@ impl LinkStream {
         let reachable = group.as_ref().and_then(|group| group.reachable.get());
         let is_proxy = reachable.is_some_and(|reachable| reachable.is_proxy(peer));
         // Check first: an excluded address does not count as a failed attempt.
-        reachable.filter(|_| !is_proxy).map_or(Ok(()), |reachable| reachable.check(peer))?;
+        if !is_proxy && let Some(reachable) = reachable {
+            reachable.check(peer)?;
+        }
         if let Some(group) = group.as_ref().filter(|_| !opens_direct()) {
             // Wait until this process may connect to guards: see `DialHold`.
             group.dial_holds.closed().await;
@@ -145,8 +147,9 @@ impl LinkStream {
     async fn open(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
         let source = group.as_ref().and_then(|group| group.source());
-        let may_be_guard = group.as_deref().filter(|_| !opens_direct());
-        let socket = match same_port::connect(may_be_guard, peer, source).await? {
+        // Only a link that may lead to a guard reuses the port of a half-open link.
+        let group_if_guard = group.as_deref().filter(|_| !opens_direct());
+        let socket = match same_port::connect(group_if_guard, peer, source).await? {
             Some(socket) => socket,
             None => LinkSocket::connect(new_socket(peer, source)?, peer).await?,
         };
@@ -172,9 +175,9 @@ impl LinkStream {
     /// Take the next received bytes; an empty vector means that the relay has closed the link.
     pub(crate) fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         if let LinkSocket::Ring(socket) = &self.socket {
-            return socket
-                .poll_take(cx)
-                .map(|bytes| bytes.inspect(|bytes| self.count_received(bytes.len())));
+            let bytes = ready!(socket.poll_take(cx))?;
+            self.count_received(bytes.len());
+            return Poll::Ready(Ok(bytes));
         }
         let mut bytes = vec![0; limits::LINK_READ_AHEAD_BYTES];
         let length = ready!(Pin::new(self).poll_read(cx, &mut bytes))?;

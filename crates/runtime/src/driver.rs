@@ -227,11 +227,11 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
         }
         // Sleep only if no work has come meanwhile. `park` and `fall_asleep` mark the core as
         // asleep, and return `false` if another thread has queued a task or a request for the ring.
-        let wait_max = (idle
+        let may_sleep = idle
             && executor::park(&queue)
             && remote_queue.fall_asleep()
-            && !main_waker.woken.load(Ordering::SeqCst))
-        .then(|| next_timer.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
+            && !main_waker.woken.load(Ordering::SeqCst);
+        let wait_max = may_sleep.then(|| next_timer.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
         let turn_result = ring::turn(wait_max, &mut to_wake);
         queue.parking.wake_up();
         remote_queue.parking.wake_up();

@@ -28,11 +28,17 @@ const FREE_RETRIES_MAX: u32 = 4;
 
 /// How long the circuits of one core take to build: the smoothed mean and deviation of RFC 6298.
 #[derive(Debug)]
-pub struct BuildTimes(Mutex<(Duration, Duration)>);
+pub struct BuildTimes(Mutex<SmoothedTime>);
+
+#[derive(Debug)]
+struct SmoothedTime {
+    mean: Duration,
+    deviation: Duration,
+}
 
 impl Default for BuildTimes {
     fn default() -> BuildTimes {
-        BuildTimes(Mutex::new((FIRST_ESTIMATE, FIRST_ESTIMATE / 4)))
+        BuildTimes(Mutex::new(SmoothedTime { mean: FIRST_ESTIMATE, deviation: FIRST_ESTIMATE / 4 }))
     }
 }
 
@@ -40,13 +46,13 @@ impl BuildTimes {
     /// Records the time of a build.
     pub fn note(&self, time: Duration) {
         let mut times = self.0.lock();
-        let (mean, deviation) = *times;
-        *times = ((7 * mean + time) / 8, (3 * deviation + mean.abs_diff(time)) / 4);
+        times.deviation = (3 * times.deviation + times.mean.abs_diff(time)) / 4;
+        times.mean = (7 * times.mean + time) / 8;
     }
 
     /// Returns the time after which an attempt counts as late.
     pub fn late_after(&self) -> Duration {
-        let (mean, deviation) = *self.0.lock();
+        let SmoothedTime { mean, deviation } = *self.0.lock();
         mean + 4 * deviation + LAST_HOP_TIME
     }
 }
@@ -85,6 +91,7 @@ impl<Wait, Build, E> CircuitAttempts<Wait, Build, E> {
             };
             start.fuse()
         };
+        // `next_start` is terminated while no further attempt is planned.
         let mut next_start = pin!(start_after(Duration::ZERO));
         let mut running = FuturesUnordered::new();
         let mut begun = 0;

@@ -111,7 +111,8 @@ impl Directory {
     /// Whether there is a timely directory with nearly all of its microdescriptors. arti builds
     /// circuits with fewer, but every missing relay can shift the HSDir ring.
     pub(crate) fn is_complete(&self) -> bool {
-        self.netdir(Timeliness::Timely).is_ok_and(|netdir| is_few(netdir.n_missing(), &netdir))
+        self.netdir(Timeliness::Timely)
+            .is_ok_and(|netdir| are_few_missing(netdir.n_missing(), &netdir))
     }
 
     /// Replace the manager by one with a writable copy of the permanent cache. The new manager
@@ -240,7 +241,7 @@ impl Directory {
             return false;
         }
         let lost = cache.retain(&netdir);
-        self.has_lost_microdescs.store(!is_few(lost, &netdir), Ordering::Relaxed);
+        self.has_lost_microdescs.store(!are_few_missing(lost, &netdir), Ordering::Relaxed);
         true
     }
 
@@ -264,7 +265,7 @@ fn new_manager(
 }
 
 /// Whether `missing` microdescriptors of `netdir` are too few to be worth a new manager.
-fn is_few(missing: usize, netdir: &NetDir) -> bool {
+fn are_few_missing(missing: usize, netdir: &NetDir) -> bool {
     missing * 100 <= netdir.all_relays().count() * limits::DIRECTORY_MISSING_PERCENT_MAX
 }
 

@@ -193,6 +193,7 @@ impl Load {
     /// Reads the state of the links if that is due, and applies the resulting rate limit.
     pub(crate) fn poll_health(&self) {
         self.health.poll_links_if_due();
+        // `turns` applies the rate limit as a side effect.
         drop(self.turns());
     }
 

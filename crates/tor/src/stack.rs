@@ -365,35 +365,34 @@ impl TorStack {
         let netdir = |timeliness| self.directory.netdir(timeliness).ok();
         // When this task last made arti retry the download.
         let mut asked_at: Option<Instant> = None;
-        // When the consensus was first seen expired. The manager is replaced `renew_after` later.
+        // When the consensus was first seen expired. The manager is replaced `replace_after` later.
         let mut expired_at = None;
-        let mut renew_after = DIRECTORY_RENEW * 3;
+        let mut replace_after = DIRECTORY_RENEW * 3;
         // When the manager was last replaced. It needs some time to fill an incomplete cache.
         let mut replaced_at: Option<Instant> = None;
         loop {
             // Check periodically, and at once when this process gets the lock on the state.
             let _ = runtime::timeout(NETWORK_RETRY, self.managers.state.wait_for_new_lock()).await;
-            let Some(last) = netdir(Timeliness::Unchecked) else { continue };
-            let has_expired = last.lifetime().valid_until() < clock::wall();
+            let Some(newest) = netdir(Timeliness::Unchecked) else { continue };
+            let has_expired = newest.lifetime().valid_until() < clock::wall();
             let is_usable = netdir(Timeliness::Timely).is_some();
             if !has_expired {
                 asked_at = None;
                 expired_at = None;
-                renew_after = DIRECTORY_RENEW * 3;
+                replace_after = DIRECTORY_RENEW * 3;
             }
-            if !is_usable
-                || has_expired && asked_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW)
-            {
+            let is_retry_due = asked_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW);
+            if !is_usable || (has_expired && is_retry_due) {
                 asked_at = Some(clock::now());
                 self.retry_directory();
             }
             let mut time_since_expiry = || clock::since(*expired_at.get_or_insert_with(clock::now));
             let is_overdue = has_expired
-                && (fetcher.has_unwritable_cache() || time_since_expiry() >= renew_after);
+                && (fetcher.has_unwritable_cache() || time_since_expiry() >= replace_after);
             let may_refill = replaced_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW);
             if is_overdue
                 || fetcher.can_return_to_permanent_cache()
-                || may_refill && fetcher.has_incomplete_cache()
+                || (may_refill && fetcher.has_incomplete_cache())
             {
                 replaced_at = Some(clock::now());
                 tracing::debug!("another manager asks for a directory");
@@ -405,7 +404,7 @@ impl TorStack {
                 // If the network has no consensus, or the clock is wrong, a new manager does not
                 // help: wait longer each time.
                 expired_at = None;
-                renew_after = (renew_after * 2).min(DIRECTORY_RENEW_MAX);
+                replace_after = (replace_after * 2).min(DIRECTORY_RENEW_MAX);
             }
         }
     }

@@ -3,12 +3,11 @@
 //!
 //! Cells that have left their engine keep their order. So a short answer waits for all bytes that
 //! are queued before it: in the link's messages, in the ring and in the kernel. The *budget* is the
-//! number of bytes that the link sends in [`limits::BUDGET_MS`]. The drawing shows how much of it
-//! each queue may hold.
+//! number of bytes that the link sends in [`limits::BUDGET_MS`]. The messages may hold the whole
+//! budget. The ring and the kernel may each hold half of the budget.
 //!
 //! ```text
-//!   engines --bulk, in turns--> messages --> ring --> kernel --> relay
-//!           --urgent---------->  all         half     half
+//!   engines --> the link's messages --> ring (io_uring) --> kernel --> relay
 //! ```
 //!
 //! Once the budget is used up, downloads (*bulk* cells) wait in their engines. *Urgent* cells, such

@@ -50,14 +50,11 @@ impl LinkPort {
         engine_waker: Waker,
     ) -> Option<LinkPort> {
         let is_local = current_core() == Some(link.owner);
+        let credits = if is_local { LOCAL_CREDITS } else { limits::BATCHES_OUTWARD_MAX + 1 };
         let state = Arc::new(PortState {
             inward: SegQueue::new(),
             inward_bytes: AtomicUsize::new(0),
-            credits: AtomicUsize::new(if is_local {
-                LOCAL_CREDITS
-            } else {
-                limits::BATCHES_OUTWARD_MAX + 1
-            }),
+            credits: AtomicUsize::new(credits),
             wants_turn: AtomicBool::new(false),
             has_turn: AtomicBool::new(false),
             engine_waker,
@@ -92,6 +89,7 @@ impl LinkPort {
     /// Whether the link accepts a bulk batch now. If not, the engine is woken when the link does.
     pub fn has_room(&self) -> bool {
         let PortState { credits, wants_turn, has_turn, .. } = &*self.state;
+        // The last credit is kept for an urgent batch.
         if credits.load(Ordering::SeqCst) <= 1 {
             return false;
         }

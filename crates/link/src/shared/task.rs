@@ -95,6 +95,7 @@ impl LinkTask {
             late_destroys.release(for_arti, time::cached_now());
             late_destroys.due()
         });
+        // Poll again, to deliver the released DESTROYs or to send what the hand-over has held up.
         if !for_arti.is_empty() || handover_ended {
             cx.waker().wake_by_ref();
         }
@@ -114,18 +115,19 @@ impl LinkTask {
             let has_room = connection.stream.poll_room(cx)?.is_ready();
             self.was_socket_full |= !has_room;
             let has_guest_sent = has_room && connection.poll_guest(cx)?.is_ready();
-            let has_room = has_room && !connection.is_handing_over();
+            // arti and the ports must wait while the TLS state is being handed over.
+            let may_send = has_room && !connection.is_handing_over();
             if self.link.pipe_changed.load(Ordering::SeqCst) {
                 let is_artis_turn = !self.arti_sent_last || self.link.messages.is_empty();
-                if has_room && is_artis_turn && self.send_for_arti(connection) {
+                if may_send && is_artis_turn && self.send_for_arti(connection) {
                     continue;
                 }
                 if self.link.pipe.lock().is_dropped && !connection.stays_for_guest() {
                     return Poll::Ready(Ok(()));
                 }
             }
-            let next = has_room.then(|| self.link.messages.pop());
-            let (port, message) = match next.flatten() {
+            let next = if may_send { self.link.messages.pop() } else { None };
+            let (port, message) = match next {
                 Some(next) => next,
                 None if has_guest_sent => continue,
                 None => return Poll::Pending,
@@ -145,9 +147,9 @@ impl LinkTask {
         Poll::Pending
     }
 
-    /// Adjusts the link's budget, and gives the ports that wait for it their turns. A timer
-    /// triggers the samples. Samples taken whenever the socket gets room would find the kernel less
-    /// full than it usually is.
+    /// Adjusts the link's [budget](super::budget) from samples of its rate, and lets the ports that
+    /// wait for a share of the budget send. A timer triggers the samples: at the moments when the
+    /// socket gets room, the kernel's queue is shorter than usual.
     fn poll_budget(&mut self, connection: &LinkConnection, cx: &mut Context<'_>) {
         let budget = &self.link.budget;
         poll_timer(&mut self.rate_timer, cx, || {

@@ -129,9 +129,10 @@ impl RecordOpener {
             _ => return Err(RecordError::UnexpectedMessage),
         }
         self.idle_records += 1;
-        (self.idle_records <= limits::IDLE_RECORDS_MAX)
-            .then_some(0)
-            .ok_or(RecordError::UnexpectedMessage)
+        if self.idle_records > limits::IDLE_RECORDS_MAX {
+            return Err(RecordError::UnexpectedMessage);
+        }
+        Ok(0)
     }
 
     /// Handle the handshake messages in the `content` of one record. A message may span records.
@@ -142,7 +143,10 @@ impl RecordOpener {
             let Some((byte, rest)) = content[skipped..].split_first() else { return Ok(()) };
             content = rest;
             self.partial_message.push(*byte);
+            // A message is its type, a length of three bytes, and its body. The body of a KeyUpdate
+            // is one byte: 1 if the relay requests an update of our keys too, and otherwise 0.
             match self.partial_message[..] {
+                // The message needs more bytes.
                 [_] | [_, _] | [_, _, _] | [KEY_UPDATE, 0, 0, 1] => continue,
                 [NEW_SESSION_TICKET, a, b, c] => {
                     self.ticket_bytes_left = u32::from_be_bytes([0, a, b, c])

@@ -42,11 +42,8 @@ impl RecordLayer {
                 self.receiving.as_mut().is_ok_and(|opener| std::mem::take(&mut opener.owes_update));
             if is_requested || self.sending.needs_update() {
                 // As in rustls, an update that we initiate asks the relay to update its keys too.
-                self.sending.seal_message(
-                    HANDSHAKE,
-                    sealed,
-                    &[KEY_UPDATE, 0, 0, 1, (!is_requested).into()],
-                );
+                let key_update = [KEY_UPDATE, 0, 0, 1, u8::from(!is_requested)];
+                self.sending.seal_message(HANDSHAKE, sealed, &key_update);
                 self.sending.update();
             }
             let end = data.end.min(start + RECORD_DATA_BYTES_MAX);

@@ -71,7 +71,8 @@ pub(super) struct SocketState {
     pub(super) reader: Option<Waker>,
     /// Written and not given to the kernel yet.
     pub(super) outgoing: Option<Box<OutgoingBytes>>,
-    /// The bound of `outgoing` is [`limits::SOCKET_OUTGOING_BYTES_MAX`] minus this number.
+    /// Lowers the bound of `outgoing`, which is [`limits::SOCKET_OUTGOING_BYTES_MAX`], by this many
+    /// bytes. It is 0 except on a slow link to a relay.
     pub(super) outgoing_reduction_bytes: u16,
     /// The operation that sends, while there is one.
     pub(super) sending: Option<OpKey>,

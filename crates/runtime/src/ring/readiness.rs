@@ -163,10 +163,8 @@ impl Readiness {
         {
             // `Op::Watch` expects poll(2) event bits, and those of epoll(7) have the same values.
             let events = event.events().bits().cast_unsigned();
-            completions.push((
-                key.user_data(),
-                Completion { result: Ok(events), more: true, buffer: None },
-            ));
+            let completion = Completion { result: Ok(events), more: true, buffer: None };
+            completions.push((key.user_data(), completion));
             return;
         }
         let reader = waiters.reader.filter(|_| has_event(EpollFlags::EPOLLIN));
@@ -179,7 +177,6 @@ impl Readiness {
         }
         if reader.is_none() && writer.is_none() {
             // No operation waits for this event: disarm it, or epoll would keep reporting it.
-            let waiters = *self.waiters_of(fd);
             let _ = self.arm(fd, waiters.needed_events());
         }
     }

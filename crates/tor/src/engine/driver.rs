@@ -314,8 +314,9 @@ impl DrivenEngine {
             let Some(port) = self.ports.get(&link).filter(|_| is_new) else { continue };
             let cells_max = port.batch_cells_max();
             let backlog = self.engine.backlog(link, cells_max);
+            // *Bulk* cells are downloads. *Urgent* cells are handshakes and short answers.
             let takes_bulk = backlog.has_bulk && port.has_room();
-            if takes_bulk || backlog.has_urgent && port.has_urgent_room() {
+            if takes_bulk || (backlog.has_urgent && port.has_urgent_room()) {
                 circuits += backlog.circuits.max(1);
                 let wire = LinkPort::batch(backlog.cells);
                 self.batches.push(LinkBatch { link, wire, cells_max, takes_bulk });

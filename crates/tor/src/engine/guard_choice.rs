@@ -56,7 +56,7 @@ impl GuardChoice {
         let mut link_cores = self.link_cores(paths);
         // A guard without an open link will be dialled. The stem that dials it needs an unused
         // monitor, to report the result to arti. So refill the cache in that case too.
-        if self.cached_until <= Some(now) || link_cores.contains(&None) {
+        if self.cached_until.is_none_or(|until| until <= now) || link_cores.contains(&None) {
             self.refill_cache(&paths.guards, netdir)?;
             self.cached_until = Some(now + Duration::from_millis(limits::GUARD_CACHE_MS));
             link_cores = self.link_cores(paths);
@@ -66,6 +66,7 @@ impl GuardChoice {
             self.cached.iter().map(|(guard, _)| is_allowed(guard).then(|| rank(guard))).collect();
         let preferred = current_core().filter(|_| kind == StemKind::Rendezvous);
         let index = candidates(&ranks, &link_cores, preferred, is_serving).choose(&mut rand::rng());
+        // If every cached guard is `avoided`, ask arti for another primary guard.
         let Some(index) = index else { return primary_guard(&paths.guards, avoided) };
         let (guard, monitor) = &mut self.cached[index];
         Ok((*guard, monitor.take()))

@@ -76,6 +76,7 @@ impl BuildObserver {
         let health = &self.paths.guards.health;
         let hop = self.hop;
         self.hop += 1;
+        // `last_judged_hop` is put back below only if this hop succeeds and is not the last one.
         let Some(last_judged_hop) = self.last_judged_hop.take() else {
             return runtime::timeout(ANSWER_TIME_MAX, answer).await.ok();
         };

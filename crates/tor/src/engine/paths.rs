@@ -218,6 +218,7 @@ impl RelayChooser {
         let mut layer: Vec<_> = with_flags.into_iter().map(|(relay, _)| relay).collect();
         for (_, expires) in without_flags {
             let middles = self.middles(netdir);
+            // Convert the cumulative weights back to the weight of each relay.
             let weighted = middles.iter().scan(0.0, |previous_sum, (sum, relay)| {
                 Some((sum - std::mem::replace(previous_sum, *sum), *relay))
             });
@@ -260,11 +261,9 @@ impl RelayChooser {
 
     /// Like [`Self::are_too_close`], for a relay and a point. The directory may not list the point.
     fn is_too_close_to_point(&self, netdir: &NetDir, relay: &Relay<'_>, point: &RelayIds) -> bool {
+        let is_related = |point: Relay<'_>| self.are_too_close(netdir, relay, &point);
         relay.has_any_relay_id_from(point)
-            || self.mode == VanguardMode::Disabled
-                && netdir
-                    .by_ids(point)
-                    .is_some_and(|point| self.are_too_close(netdir, relay, &point))
+            || (self.mode == VanguardMode::Disabled && netdir.by_ids(point).is_some_and(is_related))
     }
 
     /// Draw a middle relay, weighted by bandwidth.
@@ -278,7 +277,8 @@ impl RelayChooser {
         let total = middles.last()?.0;
         let draw = |_| {
             let offset = rng.random_range(0.0..total);
-            netdir.by_id(&middles.get(middles.partition_point(|(sum, _)| *sum <= offset))?.1)
+            let (_, identity) = middles.get(middles.partition_point(|(sum, _)| *sum <= offset))?;
+            netdir.by_id(identity)
         };
         let drawn = (0..MIDDLE_DRAWS_MAX).filter_map(draw).find(|relay| is_usable(relay));
         drawn.or_else(|| {

@@ -71,7 +71,9 @@ impl<'a> StemNeeds<'a> {
         StemNeeds { kind, point, slot: None, trial: None }
     }
 
-    /// Returns the rank of a relay; of the relays that may be at a hop, the lowest is chosen.
+    /// Returns the rank of a relay; of the relays that may be at a hop, the lowest is chosen. The
+    /// relay of a trial ranks lowest (`None`), and the others rank by their verdicts. A tie goes to
+    /// the relay that the instance's other introduction points use least.
     fn rank(&self, verdicts: &Verdicts, position: HopPosition) -> impl Ord + use<> {
         let verdict = match self.trial {
             Some(trial) if trial == position => None,
@@ -190,7 +192,7 @@ impl PathPlanner {
         // circuits.
         if let Some((hop, relay)) = needs.trial
             && (relays.get(hop) != Some(&relay)
-                || hop > 0 && verdicts.of((0, guard)) > RelayVerdict::Failing)
+                || (hop > 0 && verdicts.of((0, guard)) > RelayVerdict::Failing))
         {
             return Err(NativeError::NoRelay("relay of a trial"));
         }

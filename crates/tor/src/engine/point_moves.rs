@@ -35,10 +35,11 @@ impl PathPlanner {
         let mut changes = health.changes();
         runtime::sleep_until(slot.next_move_at(time::cached_now())).await;
         while !self.has_better_path(path, point, slot).await {
+            let is_harmed = health.verdicts().has_harmful_relay(path);
             tokio::select! {
                 // Cannot fail: `self` holds the sender.
                 _ = changes.changed() => {}
-                () = runtime::sleep(RETRY_INTERVAL), if health.verdicts().harm(path) => {}
+                () = runtime::sleep(RETRY_INTERVAL), if is_harmed => {}
             }
         }
         slot.note_move(time::cached_now());
@@ -53,18 +54,17 @@ impl PathPlanner {
     ) -> bool {
         let Some(guard) = path.first() else { return false };
         let verdicts = self.paths.guards.health.verdicts();
-        let is_harmed = verdicts.harm_lastingly(path);
-        if !is_harmed && !slot.is_first_of_all_behind(guard) {
+        let is_harmed = verdicts.has_lasting_harm(path);
+        if !is_harmed && !slot.should_leave_common_guard(guard) {
             return false;
         }
         let needs =
             StemNeeds { slot: Some(slot), ..StemNeeds::new(StemKind::Introduction, Some(point)) };
-        let plan = self.plan(needs).await;
-        plan.is_ok_and(|plan| {
-            // A build that the guard refuses would use up a move.
-            verdicts.of((0, plan.relays[0])) <= RelayVerdict::Suspected
-                && !verdicts.harm(&plan.relays)
-                && (is_harmed || plan.relays[0] != *guard)
-        })
+        let Ok(plan) = self.plan(needs).await else { return false };
+        let new_guard = plan.relays[0];
+        // The new guard has to accept circuits, because a refused build would count as a move too.
+        verdicts.of((0, new_guard)) <= RelayVerdict::Suspected
+            && !verdicts.has_harmful_relay(&plan.relays)
+            && (is_harmed || new_guard != *guard)
     }
 }

@@ -61,9 +61,9 @@ impl PathSlot<'_> {
         (other_slots.count(), paths_through_relay.count())
     }
 
-    /// Whether the instance has several points, all behind `guard`, and this one has the first
-    /// slot.
-    pub(super) fn is_first_of_all_behind(self, guard: &Ed25519Identity) -> bool {
+    /// Whether this point should move because all of the instance's points use `guard`. Only the
+    /// point in slot 0 moves for that reason, and only if the instance has several points.
+    pub(super) fn should_leave_common_guard(self, guard: &Ed25519Identity) -> bool {
         let paths = self.paths.recorded.lock();
         let mut guards =
             paths.iter().filter_map(|(slot, path)| slot.and(path.upgrade()?.first().copied()));
@@ -120,7 +120,7 @@ mod tests {
         let paths = PointPaths::default();
         let guard = [1; 32].into();
         let leaving =
-            || [0, 1, 2].map(|slot| paths.slot(Some(slot)).is_first_of_all_behind(&guard));
+            || [0, 1, 2].map(|slot| paths.slot(Some(slot)).should_leave_common_guard(&guard));
         let built = [1, 1, 2].map(|guard| PointPath::from([[guard; 32].into()]));
         let after_each = [0, 1, 2].map(|slot| {
             paths.slot(Some(slot)).record(&built[usize::from(slot)]);

@@ -248,6 +248,7 @@ impl CoreEngine {
             StemNeeds { slot: Some(slot), ..StemNeeds::new(StemKind::Introduction, Some(&relay)) };
         // A further build must still end before the caller's timeout.
         let last_start = time::cached_now() + Duration::from_millis(limits::POINT_BUILD_MS_MAX / 4);
+        // A circuit that is among the slowest through its guard is rejected, and built again.
         let mut rejections = 0;
         loop {
             let Stem { circuit, mut observer, .. } = self.0.builder.build(needs).await?;
@@ -308,12 +309,13 @@ impl StemPool {
         let fits = |ReadyStem { stem, .. }: &ReadyStem| {
             let relays = &stem.observer.relays;
             stem.circuit.is_open()
-                && !verdicts.harm(relays)
+                && !verdicts.has_harmful_relay(relays)
                 && chooser.can_lead_to(netdir, relays, &point)
         };
         // Prefer a stem without a suspected relay, which may have fallen silent since the stem was
         // built.
-        let is_healthy = |ready: &ReadyStem| !verdicts.suspect(&ready.stem.observer.relays);
+        let is_healthy =
+            |ready: &ReadyStem| !verdicts.has_suspected_relay(&ready.stem.observer.relays);
         let healthy = state.ready.iter().position(|ready| is_healthy(ready) && fits(ready));
         if let Some(index) = healthy.or_else(|| state.ready.iter().position(fits)) {
             let _ = answer.send(Ok(state.ready.remove(index).stem));
@@ -457,7 +459,7 @@ impl StemPool {
         let verdicts = self.builder.planner.paths.guards.health.verdicts();
         let mut state = self.state.lock();
         let now = time::cached_now();
-        state.ready.retain(|ready| !verdicts.harm(&ready.stem.observer.relays));
+        state.ready.retain(|ready| !verdicts.has_harmful_relay(&ready.stem.observer.relays));
         let mut surplus = state.ready.len().saturating_sub(state.demand.target_size(now));
         state.ready.retain(|ready| {
             let age = now.saturating_duration_since(ready.built_at);

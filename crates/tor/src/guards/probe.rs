@@ -257,6 +257,7 @@ impl Probe {
         self.guards.manager.mark_all_guards_retriable();
         let mut avoided = others_tried.clone();
         let mut primaries = Vec::new();
+        // Collect the primary guards. `other` is the first non-primary guard that arti offers.
         let other = loop {
             match self.select(&avoided).await {
                 Some(guard) if guard.is_primary => {
@@ -287,6 +288,7 @@ impl Probe {
             let now = time::cached_now();
             let is_silent = now.saturating_duration_since(dialled) >= PROBE_PAUSE;
             let down_for = now.saturating_duration_since(self.down_since.unwrap_or(now));
+            // After enough silent guards, the next round starts again with the best one.
             if is_silent && others_tried.len() >= silent_guards_max(down_for) {
                 *others_tried = RelayIdSet::new();
             }
@@ -315,7 +317,9 @@ impl Probe {
             dials.extend(waiting.next().map(dial));
             match runtime::timeout(PROBE_PAUSE, dials.next()).await {
                 Ok(Some(Some(reached))) => break reached,
+                // A dial has failed, or the pause has passed: dial the next guard.
                 Ok(Some(None)) | Err(_) => {}
+                // All dials have failed.
                 Ok(None) => return None,
             }
         };

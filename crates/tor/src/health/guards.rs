@@ -44,6 +44,7 @@ struct GuardRecord {
 #[derive(Debug, Default)]
 pub(super) struct GuardRecords(BTreeMap<Ed25519Identity, GuardRecord>);
 
+/// Whether at least `ms` milliseconds lie between `since` and `now`.
 fn has_passed(ms: u64, since: Instant, now: Instant) -> bool {
     since + Duration::from_millis(ms) <= now
 }
@@ -70,6 +71,7 @@ impl GuardRecord {
             self.since = now;
             self.next_trial_at = now + self.refusal_pause(now);
         }
+        // An existing ration keeps its tokens for as long as the guard may count two links.
         self.ration = second_link.filter(|link| now < link.until).map(|link| {
             self.ration.take().unwrap_or_else(|| (ration(link.unused_since, now), link.until))
         });
@@ -80,6 +82,7 @@ impl GuardRecord {
         back_off(self.since, limits::REFUSED_PAUSE_MS_MIN, limits::REFUSED_PAUSE_MS_MAX, now)
     }
 
+    /// Whether the verdict has held for [`health::GUARD_LASTING_MS`].
     fn is_lasting(&self, now: Instant) -> bool {
         has_passed(health::GUARD_LASTING_MS, self.since, now)
     }
@@ -92,32 +95,29 @@ impl GuardRecord {
     /// Whether circuits go to this guard. The link of a former guard may stay open for hours.
     fn is_in_use(&self, now: Instant) -> bool {
         let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
-        self.link.is_some_and(|hop| {
-            self.ration.is_some()
-                || hop.is_guard
-                    && (self.verdict != RelayVerdict::Good || hop.created_at.is_some_and(is_recent))
-        })
+        let Some(hop) = self.link else { return false };
+        let is_in_trouble = self.verdict != RelayVerdict::Good;
+        let has_recent_circuit = hop.created_at.is_some_and(is_recent);
+        self.ration.is_some() || (hop.is_guard && (is_in_trouble || has_recent_circuit))
     }
 
     /// Returns the rate of circuits for a guard that refuses them, or that stays silent.
     fn trouble_pace(&self, now: Instant) -> Option<TokenRate> {
         let is_slowed = self.verdict == RelayVerdict::Refusing
-            || self.verdict == RelayVerdict::Silent && self.is_lasting(now);
+            || (self.verdict == RelayVerdict::Silent && self.is_lasting(now));
         is_slowed.then(|| TokenRate { burst: 1, interval: self.refusal_pause(now) })
     }
 }
 
-/// Returns a new ration. Its burst is what the guard's own bucket has regained since
-/// `unused_since`, minus a reserve.
+/// Returns a new ration. The guard limits our circuits with a token bucket of its own. The ration's
+/// burst is the number of tokens that this bucket has gained since `unused_since`, minus a reserve.
 fn ration(unused_since: Instant, now: Instant) -> TokenBucket {
     let regained =
         limits::GUARD_CREATES_PER_SECOND * now.saturating_duration_since(unused_since).as_secs();
     let burst = regained.min(limits::GUARD_CREATES_BURST);
     let burst = burst.saturating_sub(limits::GUARD_CREATES_RESERVE);
-    TokenBucket::new(
-        TokenRate { burst, interval: Duration::from_millis(health::RATION_PAUSE_MS) },
-        now,
-    )
+    let interval = Duration::from_millis(health::RATION_PAUSE_MS);
+    TokenBucket::new(TokenRate { burst, interval }, now)
 }
 
 impl GuardRecords {
@@ -136,10 +136,9 @@ impl GuardRecords {
         // again, the silent guards are therefore forgotten.
         let is_outage_over = !had_link && self.link_count() > 0;
         self.0.retain(|_, record| {
-            record.link.is_some()
-                || record.verdict == RelayVerdict::Silent
-                    && !is_outage_over
-                    && !has_passed(1000 * health::VERDICT_SECONDS_MAX, record.since, now)
+            let is_silent = record.verdict == RelayVerdict::Silent;
+            let has_expired = has_passed(1000 * health::VERDICT_SECONDS_MAX, record.since, now);
+            record.link.is_some() || (is_silent && !is_outage_over && !has_expired)
         });
     }
 
@@ -222,7 +221,8 @@ impl GuardRecords {
         let working = in_use.clone().filter(|record| record.trouble_pace(now).is_none());
         let rations = working.clone().filter_map(|record| Some(record.ration.as_ref()?.0.pace()));
         let Some(smallest) = rations.clone().min_by_key(|pace| pace.burst) else {
-            // No working guard has a ration. Use the fastest guard's rate; `None` sorts first.
+            // No working guard has a ration, so the rate of the fastest guard applies. A guard
+            // without trouble has the rate `None` (no limit), which `min_by_key` prefers.
             let slowed = in_use.map(|record| record.trouble_pace(now));
             return slowed.min_by_key(|pace| pace.map(|pace| pace.interval))?;
         };
@@ -249,6 +249,7 @@ impl GuardRecords {
     /// nothing, because a former guard keeps its link and gets no circuit.
     pub(super) fn are_silent(&self, now: Instant) -> bool {
         let Some(since) = self.last_fell_silent() else { return false };
+        // For a short time, another guard counts as working although its trial has not ended yet.
         let awaits_trial = !has_passed(health::GUARD_LASTING_MS, since, now);
         let good = self.0.values().filter(|record| record.verdict == RelayVerdict::Good);
         let mut links = good.filter_map(|record| record.link).filter(|hop| hop.is_guard);

@@ -32,7 +32,9 @@ struct HopRecord {
     failing_since: Option<Instant>,
     /// When a build last counted against the relay.
     noted_at: Instant,
+    /// When the first *trial*, a test circuit through the relay, began.
     first_trial_at: Option<Instant>,
+    /// The earliest time of the next trial.
     next_trial_at: Instant,
 }
 
@@ -56,7 +58,7 @@ struct GuardBuildTimes {
 }
 
 impl HopRecord {
-    /// Returns the verdict, and when it began.
+    /// Returns the verdict and, for `Failing` and `Slow`, the time at which the verdict began.
     fn verdict(&self) -> (RelayVerdict, Option<Instant>) {
         let is_suspected = self.is_overdue
             || self.failed_builds > 0
@@ -142,11 +144,12 @@ impl HopRecords {
         let usual = self.build_times.get(&path[0]).and_then(|times| times.usual);
         let excess_min = Duration::from_millis(limits::SLOW_EXCESS_MS_MIN);
         let is_slow = usual.is_some_and(|usual| time > usual + (usual / 2).max(excess_min));
-        // A vanguard that is known to be slow explains the time, so no other relay is blamed.
-        let is_explained = self.positions(path).any(|position| self.is_slow(position));
-        // Trials and explained builds lead through the worst relays, and would raise the usual
-        // time. So their times are not recorded.
-        let is_rejected = !is_trial && !is_explained && {
+        // If the path has a vanguard that is known to be slow, no other relay is blamed.
+        let has_slow_vanguard = self.positions(path).any(|position| self.is_slow(position));
+        // Such builds and trials lead through the worst relays, and would raise the usual time. So
+        // their times are not recorded.
+        let mut is_rejected = false;
+        if !is_trial && !has_slow_vanguard {
             let times = self.build_times.entry(path[0]).or_insert_with(|| GuardBuildTimes {
                 latest: VecDeque::new(),
                 usual: None,
@@ -154,21 +157,22 @@ impl HopRecords {
                 noted_at: now,
             });
             times.note(time, now);
-            times.timeout.rejects(time)
-        };
+            is_rejected = times.timeout.rejects(time);
+        }
         for position @ (hop, _) in self.positions(path) {
+            // Every relay has extended this circuit, and a guard (hop 0) never counts as slow.
             if !is_slow || hop == 0 {
                 self.records.remove(&position);
                 continue;
             }
-            let counts = !is_explained || self.is_slow(position);
+            let is_blamed = !has_slow_vanguard || self.is_slow(position);
             // At most one vanguard of a layer counts as slow.
             let layer_has_slow_relay =
                 self.records.keys().any(|other| other.0 == hop && self.is_slow(*other));
             let record = self.record(position, now);
             record.note_extended();
-            record.slow_builds = record.slow_builds.saturating_add(counts.into());
-            if !layer_has_slow_relay && counts && record.slow_builds >= limits::SLOW_BUILDS_MAX {
+            record.slow_builds = record.slow_builds.saturating_add(is_blamed.into());
+            if !layer_has_slow_relay && is_blamed && record.slow_builds >= limits::SLOW_BUILDS_MAX {
                 record.slow_since = Some(now);
             }
         }
@@ -231,7 +235,8 @@ impl HopRecords {
         let span = Duration::from_secs(limits::VERDICT_SECONDS_MAX);
         let recent = self.build_times.values().filter(|times| Some(times.noted_at + span) > newest);
         let minimum = Duration::from_millis(limits::LATE_MS_MIN);
-        (2 * recent.filter_map(|times| times.usual).max().unwrap_or(minimum)).max(minimum)
+        let slowest_usual = recent.filter_map(|times| times.usual).max().unwrap_or(minimum);
+        (2 * slowest_usual).max(minimum)
     }
 
     /// Returns the guard and the vanguards of a path.

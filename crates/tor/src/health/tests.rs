@@ -211,7 +211,7 @@ impl World {
     }
 
     fn should_point_leave(&self, relays: [u8; 3]) -> bool {
-        self.health.verdicts(self.now).harm_lastingly(&relays.map(id))
+        self.health.verdicts(self.now).has_lasting_harm(&relays.map(id))
     }
 }
 

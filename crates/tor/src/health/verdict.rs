@@ -56,24 +56,24 @@ impl Verdicts {
         findings.map(|finding| finding.verdict).max().unwrap_or(RelayVerdict::Good)
     }
 
-    /// Returns the rank of a relay for a new path; the lowest is chosen. A suspicion does not
-    /// count, because an attacker can raise one against any number of relays.
+    /// Returns the rank of a relay for a new path; the lowest is chosen. `Good` and `Suspected`
+    /// have the same rank, because an attacker can make any number of relays suspected.
     pub(crate) fn rank(&self, position: HopPosition) -> RelayVerdict {
         self.of(position).max(RelayVerdict::Suspected)
     }
 
     /// Whether a circuit on `path` would be slow, or carry nothing.
-    pub(crate) fn harm(&self, path: &[Ed25519Identity]) -> bool {
+    pub(crate) fn has_harmful_relay(&self, path: &[Ed25519Identity]) -> bool {
         self.on(path).any(|finding| finding.verdict.harms_circuits())
     }
 
     /// Whether an introduction point should leave `path`.
-    pub(crate) fn harm_lastingly(&self, path: &[Ed25519Identity]) -> bool {
+    pub(crate) fn has_lasting_harm(&self, path: &[Ed25519Identity]) -> bool {
         self.on(path).any(|finding| finding.is_lasting)
     }
 
     /// Whether a relay of `path` is `Suspected`.
-    pub(crate) fn suspect(&self, path: &[Ed25519Identity]) -> bool {
+    pub(crate) fn has_suspected_relay(&self, path: &[Ed25519Identity]) -> bool {
         self.on(path).any(|finding| finding.verdict == RelayVerdict::Suspected)
     }
 
