@@ -8,8 +8,8 @@ pub mod clock {
 
 pub mod command {
     pub use rustbalance_cluster::command::{
-        Command, DocumentName, FencingToken, MemberId, Name32, NamedMachine as Away, NotHex32, Outcome, Rejection,
-        UsedTicket, Written,
+        Command, DocumentName, FencingToken, MemberId, Name32, NamedMachine as Away, NotHex32,
+        Outcome, Rejection, UsedTicket, Written,
     };
 }
 

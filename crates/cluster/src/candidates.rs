@@ -62,7 +62,8 @@ pub(crate) fn prefer_serving(
     }
 }
 
-fn is_serving(served: &Served) -> bool {
+/// Whether a member takes clients for this service, and has introduction points for it.
+pub(crate) fn is_serving(served: &Served) -> bool {
     served.percent > 0 && !served.points.is_empty()
 }
 

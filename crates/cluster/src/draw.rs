@@ -6,7 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use rand::{CryptoRng, RngExt as _};
+use rand::CryptoRng;
+use rand::seq::IndexedRandom as _;
 
 use crate::command::MemberId;
 use crate::state::{MemberRecord, State};
@@ -45,16 +46,8 @@ pub fn draw(
     }
     exclude(&|(_, member)| Some(member.machine) == state.published_before());
     exclude(&|(_, member)| member.weight == 0);
-    let weight = |member: &MemberRecord| u32::from(member.weight.max(1));
-    let total_weight: u32 = candidates.iter().map(|(_, member)| weight(member)).sum();
-    let mut offset = rng.random_range(0..total_weight.max(1));
-    candidates.into_iter().find_map(|(id, member)| match offset.checked_sub(weight(member)) {
-        Some(rest) => {
-            offset = rest;
-            None
-        }
-        None => Some(id),
-    })
+    let chosen = candidates.choose_weighted(rng, |(_, member)| u32::from(member.weight.max(1)));
+    chosen.ok().map(|(id, _)| *id)
 }
 
 #[cfg(test)]

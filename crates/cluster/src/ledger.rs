@@ -201,7 +201,7 @@ impl Rounds {
         all.extend(self.0.drain(..));
         all.sort_by_key(|round| round.at);
         self.0 = all.into();
-        self.drop_expired(now_seconds());
+        self.drop_expired(clock::unix_time().as_secs());
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &LedgerRound> {
@@ -210,7 +210,7 @@ impl Rounds {
 
     /// Adds a round, dated now.
     pub(crate) fn note(&mut self, key: Name32, counter: u64, documents: Vec<DocumentName>) {
-        let at = now_seconds();
+        let at = clock::unix_time().as_secs();
         self.0.push_back(LedgerRound { at, key, counter, documents });
         self.drop_expired(at);
     }
@@ -242,10 +242,6 @@ impl Rounds {
         let surplus = self.0.len().saturating_sub(CLUSTER_ROUNDS_KEPT_MAX);
         self.0.drain(..surplus);
     }
-}
-
-fn now_seconds() -> u64 {
-    clock::unix_time().as_secs()
 }
 
 #[cfg(test)]

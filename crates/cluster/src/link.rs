@@ -457,7 +457,7 @@ pub(crate) async fn read_frame<T: DeserializeOwned>(
 
 /// Parses a header into the frame's route and the length of its body.
 fn parse_header(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> {
-    let (version, rest) = header.split_first().unwrap_or((&0, &[]));
+    let [version, rest @ ..] = header;
     if *version != VERSION {
         return Err(LinkError::Version(*version));
     }

@@ -270,12 +270,11 @@ impl Member {
         founding: Founding,
         listener: TcpListener,
     ) -> Result<Member, MemberError> {
-        let peer = host.peer();
         let machine = host.identity.public();
         let identity = host.identity.clone();
         let asker = Asker { identity, cluster: rand::random(), id: 0 };
         let member = Member::start(asker, &host, MemberList::default()).await?;
-        member.log.found(0, peer).await?;
+        member.log.found(0, host.peer()).await?;
         let Arrival { name, addresses, weight, .. } = host.arrival;
         let Founding { known, members_min, lost } = founding;
         let found = Command::Found { machine, name, addresses, weight, known, members_min, lost };
@@ -317,9 +316,7 @@ impl Member {
             let request = Request::Join(host.arrival.clone());
             match host.client_for(endpoint).ask(&request, REQUEST_TIMEOUT * 2).await {
                 Ok(JoinAnswer::Welcome(welcome)) => {
-                    let started =
-                        Member::start_admitted(host.clone(), endpoint, welcome.clone(), listener)
-                            .await;
+                    let started = Member::start_admitted(&host, endpoint, &welcome, listener).await;
                     if started.is_err() {
                         host.undo_admission(endpoints, &welcome).await;
                     }
@@ -336,22 +333,21 @@ impl Member {
 
     /// Starts this machine's member, after the peer at `endpoint` has admitted it.
     async fn start_admitted(
-        host: Host,
+        host: &Host,
         endpoint: &PeerEndpoint,
-        welcome: Welcome,
+        welcome: &Welcome,
         listener: TcpListener,
     ) -> Result<Member, MemberError> {
-        let Welcome { id, cluster, told: list } = welcome;
+        let Welcome { id, cluster, told: list } = welcome.clone();
         let is_endpoint = |(_, machine): &(&MemberId, &Name32)| **machine == endpoint.machine;
         let admitter_id = list.members.iter().find(is_endpoint).map_or(0, |(id, _)| *id);
-        let own_peer = host.peer();
         let asker = Asker { identity: host.identity.clone(), cluster, id };
-        let member = Member::start(asker, &host, list).await?;
+        let member = Member::start(asker, host, list).await?;
         member.start_listening(listener);
         // If the caller drops this future, the member must stop answering.
         let guard = JoinGuard(Some(member.clone()));
         let client = member.client_for(admitter_id, peer(endpoint.machine, &endpoint.addresses));
-        match member.announce_ready(client, own_peer).await {
+        match member.announce_ready(client, host.peer()).await {
             Ok(()) => {
                 guard.disarm();
                 Ok(member)
@@ -473,6 +469,13 @@ impl Member {
     /// Returns a client for requests to member `id`.
     pub(crate) fn client_for(&self, id: MemberId, peer: Peer) -> MemberClient {
         MemberClient::new(Arc::clone(&self.asker), id, peer)
+    }
+
+    /// Returns a client for member `id` at its recorded addresses, or `None` if it is no member.
+    fn client_for_member(&self, id: MemberId) -> Option<MemberClient> {
+        let state = self.log.current();
+        let member = state.members().get(&id)?;
+        Some(self.client_for(id, peer(member.machine, &member.addresses)))
     }
 
     /// Returns each member's endpoint: its machine's key and its addresses.

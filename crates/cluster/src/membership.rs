@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use rustbalance_policy::roulette::Level;
 use rustbalance_types::clock;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::storage::{
@@ -142,7 +143,7 @@ pub struct Membership {
     /// next cluster that it joins. [`Membership::run`] writes it to disk.
     rounds: watch::Sender<Rounds>,
     /// Caches the names of the machines that are absent and may rejoin.
-    names: NameCache,
+    names: Mutex<NameCache>,
 }
 
 impl Membership {
@@ -159,7 +160,7 @@ impl Membership {
             isolations: AtomicU64::new(0),
             is_leaving: AtomicBool::new(false),
             rounds: watch::Sender::default(),
-            names: NameCache::default(),
+            names: Mutex::default(),
         }
     }
 
@@ -552,7 +553,7 @@ impl Membership {
     /// Returns the names of the machines that are absent and may rejoin without a ticket. Omits the
     /// machines that were absent at a refounding. [`Self::evict`] accepts each of the names.
     pub fn away(&self, state: &State) -> Vec<String> {
-        self.names.names_of_away_machines(&self.state_dir, state)
+        self.names.lock().away_machines(&self.state_dir, state)
     }
 
     /// Takes a node's introduction points out of the descriptors, and lists those of a standby node

@@ -30,8 +30,8 @@ use crate::candidates;
 use crate::command::{Command, DocumentName, FencingToken, MemberId, Name32, Rejection};
 use crate::limits::{
     CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_LEAVE_SECONDS_MAX,
-    CLUSTER_POINTS_SILENCE_MS, CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT,
-    CLUSTER_ROTATION_SECONDS_DEFAULT, CLUSTER_VOTER_SILENCE_SECONDS,
+    CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT, CLUSTER_ROTATION_SECONDS_DEFAULT,
+    CLUSTER_VOTER_SILENCE_SECONDS,
 };
 use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
 use crate::protocol::{Report, Served, Unable};
@@ -201,8 +201,7 @@ impl Node {
 
     /// Returns the other members that have reported recently, each with its services.
     pub fn live_peers(&self) -> BTreeMap<MemberId, Serves> {
-        let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let reports = self.member.recent_reports(silence_max);
+        let reports = self.member.live_reports();
         let served = self.member.served();
         let served = served.borrow();
         let live = served.iter().filter(|(id, _)| reports.contains_key(id));
@@ -219,8 +218,7 @@ impl Node {
     /// ([`Self::has_lost_machines`]), and every member answers and has added its earlier
     /// descriptors ([`Self::note_handed_in`]).
     pub fn hears_all(&self) -> bool {
-        let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let reports = self.member.recent_reports(silence_max);
+        let reports = self.member.live_reports();
         let state = self.member.current();
         let is_up_to_date = |id: &MemberId| {
             if *id == self.member.id() {
@@ -531,9 +529,7 @@ impl Node {
     /// Ask other members to serve `clients`, whose introductions for `onion` this member has
     /// received. Returns the clients that no member has accepted.
     pub async fn refer(&self, onion: &str, clients: Vec<String>) -> Vec<String> {
-        let can_serve = |served: &Served| {
-            served.onion == onion && served.percent > 0 && !served.points.is_empty()
-        };
+        let can_serve = |served: &Served| served.onion == onion && candidates::is_serving(served);
         let peers = self.live_peers().into_iter();
         let able = peers.filter(|(_, serves)| serves.iter().any(can_serve)).map(|(id, _)| id);
         self.member.refer(&able.collect(), onion, clients).await

@@ -126,12 +126,6 @@ pub(crate) struct ServedOnWire {
     pub(crate) accepted_points: Option<Vec<u32>>,
 }
 
-impl ServedOnWire {
-    pub(crate) fn accepted_points_len(&self) -> usize {
-        self.accepted_points.as_ref().map_or(0, Vec::len)
-    }
-}
-
 /// A request from a machine to a member. [`crate::access`] defines which callers may send each
 /// request.
 #[derive(Serialize, Deserialize)]

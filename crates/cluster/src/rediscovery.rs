@@ -286,14 +286,10 @@ pub(crate) async fn find_better_cluster(
 ) {
     loop {
         tokio::time::sleep(Duration::from_secs(CLUSTER_OTHERS_SECONDS)).await;
-        let machines: BTreeSet<Name32> =
-            member.current().members().values().map(|record| record.machine).collect();
-        let cluster = member.cluster_id();
-        let ours = (cluster, machines.len() as u64);
-        let absent: Vec<PeerEndpoint> = endpoints()
-            .into_iter()
-            .filter(|endpoint| !machines.contains(&endpoint.machine))
-            .collect();
+        let machines = member.current().machines();
+        let ours = (member.cluster_id(), machines.len() as u64);
+        let mut absent = endpoints();
+        absent.retain(|endpoint| !machines.contains(&endpoint.machine));
         let answers = join_all(absent.iter().map(|endpoint| host.meet(endpoint))).await;
         if answers.iter().flatten().any(|answer| is_better(answer, ours)) {
             return;

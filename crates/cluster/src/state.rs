@@ -17,7 +17,7 @@
 //!
 //! Every collection is bounded: a full one causes a [`Rejection`], or drops its oldest entry.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rustbalance_policy::roulette::Selection;
 use serde::{Deserialize, Serialize};
@@ -120,6 +120,11 @@ impl State {
     /// The members, by their IDs.
     pub fn members(&self) -> &BTreeMap<MemberId, MemberRecord> {
         &self.members
+    }
+
+    /// The machines that have a member.
+    pub(crate) fn machines(&self) -> BTreeSet<Name32> {
+        self.members.values().map(|member| member.machine).collect()
     }
 
     /// The IDs of a machine's members.

@@ -50,8 +50,7 @@ use rustbalance_vault::{KeysKind, MasterKey, ServiceKeys};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-pub use self::commands::CommandResults;
-pub use self::commands::LockOrWipe;
+pub use self::commands::{CommandResults, LockOrWipe};
 use self::record::VaultRecord;
 use crate::command::Name32;
 use crate::files::StoredMembership;
@@ -82,6 +81,10 @@ pub struct LocalService {
 }
 
 impl LocalService {
+    fn is_locked(&self) -> bool {
+        matches!(*self.keys, ServiceKeys::Locked(_))
+    }
+
     /// Returns the master key, if it is unlocked.
     fn master(&self) -> Option<&MasterKey> {
         match &*self.keys {
@@ -352,9 +355,7 @@ impl ClusterVault {
         match stored {
             Ok(Some(membership)) => {
                 let known = membership.known();
-                if state.record.joined_ms.is_none() {
-                    state.record.joined_ms = Some(clock::unix_ms());
-                }
+                state.record.joined_ms.get_or_insert_with(clock::unix_ms);
                 if state.record.known != known {
                     let at_ms = state.timestamp();
                     state.record.set_known(known.clone(), at_ms);
@@ -494,7 +495,7 @@ impl ClusterVault {
         let service = self.keys.local_services().into_iter().find(|service| service.name == *name);
         let service =
             service.ok_or_else(|| NotGiven(format!("service {name:?} has just stopped")))?;
-        if matches!(*service.keys, ServiceKeys::Locked(_)) {
+        if service.is_locked() {
             return Err(NotGiven(format!(
                 "service {name:?} has just been locked on the other node"
             )));
@@ -511,10 +512,8 @@ impl ClusterVault {
         let mut state = self.state();
         let grant = service.master().zip(asker).map(|(master, (address, is_strict))| {
             let at_ms = state.timestamp();
-            MasterSigned::new(
-                master,
-                NodeGrant { machine: machine.0, kind, address, is_strict, at_ms },
-            )
+            let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
+            MasterSigned::new(master, grant)
         });
         grant.iter().for_each(|grant| state.record.note_grant(grant));
         state.note_hand_over(machine, kind);

@@ -5,7 +5,7 @@
 //! A *wrong frame* is an invalid or misaddressed message. It closes its link, and is counted.
 //! [`LinkError::Astray`] is the error for a misaddressed message.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -136,14 +136,9 @@ impl Member {
                 Request::Report { report, last, clock_ms, clients, traffic } => {
                     if is_granted {
                         let skew_ms = skew_ms(clock_ms, clock::unix_ms());
-                        let heard = ReceivedReport {
-                            at: clock::boot_time(),
-                            report,
-                            skew_ms,
-                            clients,
-                            traffic,
-                        };
-                        self.last_reports.lock().insert(route.from, heard);
+                        let at = clock::boot_time();
+                        let received = ReceivedReport { at, report, skew_ms, clients, traffic };
+                        self.last_reports.lock().insert(route.from, received);
                     }
                     link.write(reply, &self.answer_report(route.from, last, is_granted)).await?;
                 }
@@ -241,10 +236,8 @@ impl Member {
         }
         let state = self.log.current();
         if state.is_known(machine) {
-            MeetAnswer::Member {
-                cluster: self.asker.cluster,
-                members: state.members().len() as u64,
-            }
+            let members = state.members().len() as u64;
+            MeetAnswer::Member { cluster: self.asker.cluster, members }
         } else {
             MeetAnswer::Stranger(self.asker.cluster)
         }
@@ -256,19 +249,20 @@ impl Member {
         if bytes > CLUSTER_SERVES_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(bytes).unwrap_or(u32::MAX)));
         }
-        let protections = services
-            .iter()
-            .take(SERVICES_MAX)
-            .filter_map(|service| Some((service.served.onion.clone(), service.protections?)));
-        self.note_protections(id, protections.collect());
-        let accepted = services
-            .iter()
-            .take(SERVICES_MAX)
-            .filter(|service| service.accepted_points_len() <= CLUSTER_ACCEPTED_POINTS_MAX)
-            .filter_map(|service| {
-                Some((service.served.onion.clone(), service.accepted_points.clone()?))
-            });
-        self.note_accepted_points(id, accepted.collect());
+        let mut protections = BTreeMap::new();
+        let mut accepted = BTreeMap::new();
+        for service in services.iter().take(SERVICES_MAX) {
+            if let Some(reported) = service.protections {
+                protections.insert(service.served.onion.clone(), reported);
+            }
+            if let Some(points) = &service.accepted_points
+                && points.len() <= CLUSTER_ACCEPTED_POINTS_MAX
+            {
+                accepted.insert(service.served.onion.clone(), points.clone());
+            }
+        }
+        self.note_protections(id, protections);
+        self.note_accepted_points(id, accepted);
         let served = services.into_iter().map(|service| service.served).collect();
         let state = self.log.current();
         self.served.send_modify(|by_member| {
@@ -422,15 +416,14 @@ impl Member {
     /// request was already forwarded (`passed_on`). Returns whether the request succeeded.
     async fn answer_ready(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
         let Some(leader) = self.log.leader().await else { return false };
-        if leader != self.asker.id {
-            let known = self.log.current().members().get(&leader).cloned();
-            let Some(record) = known.filter(|_| !passed_on) else { return false };
-            let leader_peer = super::peer(record.machine, &record.addresses);
-            let mut client = self.client_for(leader, leader_peer);
+        if leader == self.asker.id {
+            self.log.take_in(id, peer, REQUEST_TIMEOUT).await
+        } else if !passed_on && let Some(mut client) = self.client_for_member(leader) {
             let ready = Request::Ready { id, peer, passed_on: true };
-            return client.ask(&ready, REQUEST_TIMEOUT).await.unwrap_or(false);
+            client.ask(&ready, REQUEST_TIMEOUT).await.unwrap_or(false)
+        } else {
+            false
         }
-        self.log.take_in(id, peer, REQUEST_TIMEOUT).await
     }
 }
 

@@ -67,13 +67,9 @@ impl Member {
         let found = found.ok().and_then(Result::ok).and_then(|state| find_signer(&state));
         let reason = "the node that made the ticket has left the cluster";
         let (id, peer) = found.ok_or_else(|| MemberError::NoKeys(reason.to_owned()))?;
-        let (pending, mut request) = PendingKeyRequest::new(
-            self.cluster_id(),
-            self.machine(),
-            ticket_text,
-            &ticket,
-            services,
-        );
+        let cluster = self.cluster_id();
+        let (pending, mut request) =
+            PendingKeyRequest::new(cluster, self.machine(), ticket_text, &ticket, services);
         request.asker = grant_details;
         let request = Request::Keys(request);
         let mut client = self.client_for(id, peer);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Member, peer};
+use super::Member;
 use crate::command::MemberId;
 use crate::protocol::Request;
 
@@ -43,11 +43,8 @@ impl Member {
         while !clients.is_empty()
             && let Some((_, id)) = by_load.pop()
         {
-            let member = self.log.current().members().get(&id).cloned();
-            let Some(member) = member else { continue };
-            let link = links
-                .entry(id)
-                .or_insert_with(|| self.client_for(id, peer(member.machine, &member.addresses)));
+            let Some(unconnected) = self.client_for_member(id) else { continue };
+            let link = links.entry(id).or_insert(unconnected);
             let request = Request::Clients { onion: onion.to_owned(), clients: clients.clone() };
             let mut answer = link.ask(&request, ANSWER_TIMEOUT).await;
             if answer.is_err() {

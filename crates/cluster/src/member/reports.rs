@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustbalance_types::clock;
 use tokio::sync::watch;
 
-use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves, peer};
+use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves};
 use crate::command::MemberId;
 use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS, CLUSTER_SILENCE_MS};
 use crate::link::LinkError;
@@ -30,9 +30,7 @@ impl Member {
         mut serves: watch::Receiver<Serves>,
     ) -> bool {
         let mut state = self.log.state().clone();
-        let member = state.borrow().members().get(&id).cloned();
-        let Some(member) = member else { return false };
-        let mut client = self.client_for(id, peer(member.machine, &member.addresses));
+        let Some(mut client) = self.client_for_member(id) else { return false };
         let interval = self.pace.ms(CLUSTER_REPORT_MS);
         let mut sent_services: Option<Serves> = None;
         loop {
@@ -124,6 +122,12 @@ impl Member {
         self.recent_reports(self.pace.ms(CLUSTER_SILENCE_MS))
     }
 
+    /// Returns the reports of the other members that still count as alive. These reports may be
+    /// older than those of [`Self::fresh_reports`].
+    pub(crate) fn live_reports(&self) -> BTreeMap<MemberId, Report> {
+        self.recent_reports(self.pace.ms(CLUSTER_POINTS_SILENCE_MS))
+    }
+
     /// Returns for each other member the age of its last report, and how many milliseconds its
     /// clock is ahead of ours.
     pub fn clocks(&self) -> BTreeMap<MemberId, (Duration, i64)> {
@@ -148,8 +152,7 @@ impl Member {
     /// Logs a warning for each member that has stopped reporting since the previous call. `before`
     /// has the members that were reporting at that call, and is updated for the next call.
     pub(crate) fn log_silence(&self, before: &mut BTreeSet<MemberId>) {
-        let reporting =
-            self.recent_reports(self.pace.ms(CLUSTER_POINTS_SILENCE_MS)).into_keys().collect();
+        let reporting = self.live_reports().into_keys().collect();
         let state = self.log.current();
         for member in before.difference(&reporting).filter_map(|id| state.members().get(id)) {
             let answering = reporting.len() + 1;

@@ -14,56 +14,54 @@ use tokio::sync::watch;
 use crate::command::{Name32, NamedMachine};
 use crate::files::{FileError, StoredMembership};
 use crate::ledger::Rounds;
-use crate::link::ClusterId;
 use crate::member::{Member, MemberError, RETRY_PAUSE};
 use crate::node::Node;
 use crate::state::{MemberRecord, State};
-use crate::ticket::PeerEndpoint;
 
 /// Writes the membership file from the current state of `member`.
 pub(super) fn store_membership(member: &Member, state_dir: &Path) -> Result<(), FileError> {
-    let state = member.current();
-    let cluster = member.cluster_id();
-    let endpoints = member.endpoints();
-    write_membership(cluster, endpoints, member.voters(), &state, state_dir)
+    write_membership(current_membership(member), state_dir)
 }
 
-/// Writes the membership file. `endpoints` has the members' addresses. The addresses and names of
-/// machines that are away are copied from the previous file.
-fn write_membership(
-    cluster: ClusterId,
-    mut endpoints: Vec<PeerEndpoint>,
-    voters: Vec<Name32>,
-    state: &State,
-    state_dir: &Path,
-) -> Result<(), FileError> {
+/// Returns the membership as `member` sees it. It lacks the addresses and names of the machines
+/// that are away, because the replicated state does not have those.
+fn current_membership(member: &Member) -> StoredMembership {
+    let state = member.current();
+    let name =
+        |record: &MemberRecord| NamedMachine { machine: record.machine, name: record.name.clone() };
+    StoredMembership {
+        cluster: member.cluster_id(),
+        changed: state.changed().max(state.votes_since()),
+        doors: member.endpoints(),
+        known: state.known().collect(),
+        voters: member.voters(),
+        names: state.members().values().map(name).collect(),
+        lost: state.lost().to_vec(),
+    }
+}
+
+/// Writes the membership file. The addresses and names of machines that are away are copied from
+/// the previous file.
+fn write_membership(mut membership: StoredMembership, state_dir: &Path) -> Result<(), FileError> {
     let before = StoredMembership::load(state_dir)?;
     let (old_endpoints, old_names) =
         before.map(|stored| (stored.doors, stored.names)).unwrap_or_default();
+    let endpoints = &mut membership.doors;
     let mut names = Vec::new();
     // `known` lists the machines that may join without a ticket, including the members.
-    for machine in state.known() {
+    for &machine in &membership.known {
         if endpoints.iter().all(|endpoint| endpoint.machine != machine) {
             endpoints.extend(old_endpoints.iter().find(|old| old.machine == machine).cloned());
             names.extend(old_names.iter().find(|old| old.machine == machine).cloned());
         }
     }
-    let name =
-        |record: &MemberRecord| NamedMachine { machine: record.machine, name: record.name.clone() };
-    names.extend(state.members().values().map(name));
-    let known = state.known().collect();
-    let lost = state.lost().to_vec();
-    let changed = state.changed().max(state.votes_since());
-    StoredMembership { cluster, changed, doors: endpoints, known, voters, names, lost }
-        .store(state_dir)
+    names.append(&mut membership.names);
+    StoredMembership { names, ..membership }.store(state_dir)
 }
 
 /// Caches the machine names from the membership file, until the members change.
 #[derive(Debug, Default)]
-pub(super) struct NameCache(Mutex<CachedNames>);
-
-#[derive(Debug, Default)]
-struct CachedNames {
+pub(super) struct NameCache {
     /// The Raft log index of the last change of members before the file was read.
     changed: u64,
     names: Vec<NamedMachine>,
@@ -73,7 +71,7 @@ impl NameCache {
     /// Returns the names of the machines that are away, except the *lost* ones, which were absent
     /// when the cluster was founded anew. A machine whose name is unknown or not unique is listed
     /// by its identity key.
-    pub(super) fn names_of_away_machines(&self, state_dir: &Path, state: &State) -> Vec<String> {
+    pub(super) fn away_machines(&mut self, state_dir: &Path, state: &State) -> Vec<String> {
         let is_away = |machine: &Name32| {
             !state.has_machine(*machine) && state.lost().iter().all(|lost| lost.machine != *machine)
         };
@@ -81,14 +79,13 @@ impl NameCache {
         if away.is_empty() {
             return Vec::new();
         }
-        let mut cache = self.0.lock();
-        if cache.changed != state.changed() {
+        if self.changed != state.changed() {
             let stored = StoredMembership::load(state_dir).ok().flatten();
-            cache.names = stored.map(|stored| stored.names).unwrap_or_default();
-            cache.changed = state.changed();
+            self.names = stored.map(|stored| stored.names).unwrap_or_default();
+            self.changed = state.changed();
         }
         let name = |machine: &Name32| {
-            let known = cache.names.iter().find(|stored| stored.machine == *machine);
+            let known = self.names.iter().find(|stored| stored.machine == *machine);
             known.map(|stored| stored.name.clone())
         };
         let members = state.members().values().map(|member| member.name.clone());
@@ -134,26 +131,18 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
         let _ = tokio::time::timeout(RETRY_PAUSE * 5, state.changed()).await;
         let member = node.member();
         let current = Arc::clone(&state.borrow_and_update());
-        let changed = current.changed();
         let should_store = is_worth_storing(member, &current);
-        let version = (changed, member.voters());
+        let version = (current.changed(), member.voters());
         if !should_store || last_stored.as_ref() == Some(&version) {
             continue;
         }
         // Write on a blocking thread, so that a slow disk does not delay heartbeats.
-        let cluster = member.cluster_id();
-        let endpoints = member.endpoints();
-        let voters = member.voters();
-        let state = member.current();
+        let membership = current_membership(member);
         let state_dir = state_dir.to_owned();
         let ended = Arc::clone(ended);
         let write = move || {
             let ended = ended.lock();
-            if *ended {
-                Ok(())
-            } else {
-                write_membership(cluster, endpoints, voters, &state, &state_dir)
-            }
+            if *ended { Ok(()) } else { write_membership(membership, &state_dir) }
         };
         match tokio::task::spawn_blocking(write).await {
             Ok(Ok(())) => last_stored = Some(version),

@@ -10,8 +10,7 @@
 //!
 //! The leader polls the [`Scheduler`], which decides on all these, and commits its decisions.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::MutexGuard;
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Scheduler, Selection};
@@ -61,10 +60,6 @@ impl SeenSelection {
     }
 }
 
-fn machines(state: &State) -> BTreeSet<Name32> {
-    state.members().values().map(|member| member.machine).collect()
-}
-
 impl Node {
     /// Returns the services of this member, and of the others that have reported recently.
     pub(super) fn services_by_member(&self) -> BTreeMap<MemberId, Serves> {
@@ -89,15 +84,12 @@ impl Node {
         MachineSets { able, ..sets }
     }
 
-    fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
-        self.scheduler.lock()
-    }
-
     /// If a new epoch has begun, record its start in the scheduler and in [`SeenSelection`].
     pub(super) fn note_epoch_start(&self) {
         let state = self.member.current();
-        let members = machines(&state);
-        self.scheduler().look(clock::boot_time(), (state.selection(), &members), &mut rand::rng());
+        let members = state.machines();
+        let now = clock::boot_time();
+        self.scheduler.lock().look(now, (state.selection(), &members), &mut rand::rng());
         self.observe_selection(&state);
     }
 
@@ -175,7 +167,7 @@ impl Node {
         let pool = sets.pool();
         // The scheduler is unlocked before the commit below.
         let (why_kept_before, decided, why_kept, is_postponed) = {
-            let mut scheduler = self.scheduler();
+            let mut scheduler = self.scheduler.lock();
             let why_kept_before = scheduler.kept();
             let decided =
                 scheduler.decide(clock::boot_time(), state.selection(), pool, &mut rand::rng());
@@ -230,7 +222,7 @@ impl Node {
     ) -> Result<u64, MemberError> {
         let expect = state.selection().changed;
         // The list of replaced machines keeps only the members that are not published again.
-        let selection = selection.among(&machines(state));
+        let selection = selection.among(&state.machines());
         let (index, _) = self.member.propose(&Command::Name { expect, naming: selection }).await?;
         Ok(index)
     }
@@ -296,7 +288,7 @@ impl Node {
         let selection = state.selection().without(machine, (&able, &points), &mut rand::rng());
         let selection = selection.ok_or(MemberError::NoStandby)?;
         self.note_epoch_start();
-        if !self.scheduler().may_replace(clock::boot_time()) {
+        if !self.scheduler.lock().may_replace(clock::boot_time()) {
             return Err(MemberError::TooManySwaps);
         }
         self.commit_selection(&state, selection).await

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -16,10 +16,12 @@ use super::RaftTypes;
 /// Raft's log storage. All clones share the same contents.
 // rustdoc 1.95 panics when it derives the auto traits of this type.
 #[doc(hidden)]
+#[derive(Clone, Default)]
 pub struct MemoryLog<C: RaftTypes>(Arc<Mutex<Contents<C>>>);
 
 // Hidden for the same reason as `MemoryLog`.
 #[doc(hidden)]
+#[derive(Default)]
 struct Contents<C: RaftTypes> {
     vote: Option<VoteOf<C>>,
     /// The ID of the last entry that was purged from the start of the log.
@@ -28,35 +30,16 @@ struct Contents<C: RaftTypes> {
     entries: BTreeMap<u64, EntryOf<C>>,
 }
 
-impl<C: RaftTypes> Default for MemoryLog<C> {
-    fn default() -> MemoryLog<C> {
-        let contents = Contents { vote: None, last_purged: None, entries: BTreeMap::new() };
-        MemoryLog(Arc::new(Mutex::new(contents)))
-    }
-}
-
-impl<C: RaftTypes> Clone for MemoryLog<C> {
-    fn clone(&self) -> MemoryLog<C> {
-        MemoryLog(Arc::clone(&self.0))
-    }
-}
-
-impl<C: RaftTypes> MemoryLog<C> {
-    fn lock(&self) -> MutexGuard<'_, Contents<C>> {
-        self.0.lock()
-    }
-}
-
 impl<C: RaftTypes> RaftLogReader<C> for MemoryLog<C> {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> io::Result<Vec<EntryOf<C>>> {
-        Ok(self.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self.0.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<C>>> {
-        Ok(self.lock().vote)
+        Ok(self.0.lock().vote)
     }
 }
 
@@ -64,7 +47,7 @@ impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
     type LogReader = MemoryLog<C>;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
-        let contents = self.lock();
+        let contents = self.0.lock();
         let last = contents.entries.last_key_value().map(|(_, entry)| entry.log_id);
         let last_purged_log_id = contents.last_purged;
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
@@ -75,7 +58,7 @@ impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<C>) -> io::Result<()> {
-        self.lock().vote = Some(*vote);
+        self.0.lock().vote = Some(*vote);
         Ok(())
     }
 
@@ -85,19 +68,19 @@ impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().map(|entry| (entry.log_id.index(), entry));
-        self.lock().entries.extend(entries);
+        self.0.lock().entries.extend(entries);
         callback.io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<C>>) -> io::Result<()> {
         let first_removed = last.map_or(0, |last| last.index() + 1);
-        drop(self.lock().entries.split_off(&first_removed));
+        drop(self.0.lock().entries.split_off(&first_removed));
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogIdOf<C>) -> io::Result<()> {
-        let mut contents = self.lock();
+        let mut contents = self.0.lock();
         contents.entries = contents.entries.split_off(&(upto.index() + 1));
         contents.last_purged = Some(upto);
         Ok(())

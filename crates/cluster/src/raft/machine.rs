@@ -40,11 +40,6 @@ impl<C: RaftTypes> StateMachine<C> {
 
 type LastSnapshot<C> = Arc<Mutex<Option<SnapshotOf<C, Vec<u8>>>>>;
 
-/// Replaces the snapshot in `last` with a copy of `snapshot`.
-fn store_snapshot<C: RaftTypes>(last: &LastSnapshot<C>, snapshot: &SnapshotOf<C, Vec<u8>>) {
-    *last.lock() = Some(snapshot.clone());
-}
-
 /// Builds a snapshot of the state as it was when this builder was created.
 // rustdoc 1.95 panics when it derives the auto traits of this type.
 #[doc(hidden)]
@@ -61,7 +56,7 @@ impl<C: RaftTypes> RaftSnapshotBuilder<C> for Writer<C> {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, Vec<u8>>> {
         let snapshot = serde_json::to_vec(&*self.state)?;
         let snapshot = SnapshotOf::<C, Vec<u8>> { meta: self.meta.clone(), snapshot };
-        store_snapshot::<C>(&self.last_snapshot, &snapshot);
+        *self.last_snapshot.lock() = Some(snapshot.clone());
         Ok(snapshot)
     }
 }
@@ -122,8 +117,7 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.state.send_replace(Arc::new(state));
-        let snapshot = SnapshotOf::<C, Vec<u8>> { meta: meta.clone(), snapshot };
-        store_snapshot::<C>(&self.snapshot, &snapshot);
+        *self.snapshot.lock() = Some(SnapshotOf::<C, Vec<u8>> { meta: meta.clone(), snapshot });
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 use std::time::{Duration, SystemTime};
 
 use rustbalance_types::clock::rfc3339;
-use rustbalance_vault::{KeysKind, ServiceKeys};
+use rustbalance_vault::KeysKind;
 
 use super::{ClusterVault, LocalService, VaultPeer, VaultState};
 use crate::command::Name32;
@@ -13,10 +13,6 @@ use crate::limits::{VAULT_START_KEYS_SECONDS_MAX, VAULT_START_REPORTS_SECONDS_MA
 use crate::protocol::vault::HeldKeys;
 
 const UNLOCK: &str = "run `rustbalance vault unlock` on a node that has the sealed key";
-
-fn is_locked(service: &LocalService) -> bool {
-    matches!(*service.keys, ServiceKeys::Locked(_))
-}
 
 impl ClusterVault {
     /// Whether this process has just started, and another node may be about to send it keys for a
@@ -38,7 +34,7 @@ impl ClusterVault {
             is_wanted && report.refusal.is_none()
         };
         let expects = |service: &LocalService| {
-            is_locked(service)
+            service.is_locked()
                 && service.needs_keys
                 && !state.record.is_locked_by_command(&service.onion)
                 && state.record.known.iter().any(|other| *other != me && may_send(other, service))
@@ -75,7 +71,7 @@ impl ClusterVault {
         });
         let services = self.keys.local_services();
         let state = self.state();
-        if services.iter().any(|service| service.onion == onion && is_locked(service))
+        if services.iter().any(|service| service.onion == onion && service.is_locked())
             && state.record.is_locked_by_command(onion)
         {
             return Some(format!("a command has locked the keys; {UNLOCK}"));

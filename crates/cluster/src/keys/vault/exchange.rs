@@ -21,9 +21,9 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustbalance_types::clock::{self, rfc3339};
+use rustbalance_vault::KeysKind;
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::seal;
-use rustbalance_vault::{KeysKind, ServiceKeys};
 
 use super::record::Applicant;
 use super::{ClusterVault, LocalService, VaultState};
@@ -69,10 +69,9 @@ impl ClusterVault {
             name: self.host.name.clone(),
             address: self.host.address,
             is_strict,
-            is_locked: services.iter().any(|service| {
-                matches!(*service.keys, ServiceKeys::Locked(_))
-                    && !service.keys.has_borrowed_credentials(now)
-            }),
+            is_locked: services
+                .iter()
+                .any(|service| service.is_locked() && !service.keys.has_borrowed_credentials(now)),
             has_plain_keys: services.iter().any(|service| !service.is_sealed),
             has_files_left: state.has_files_left,
             latest_ms: record.latest_ms(),
