@@ -124,15 +124,6 @@ enum DaemonError {
     },
     #[error(transparent)]
     Torrc(#[from] TorrcError),
-    /// The program could not be started.
-    #[error("cannot start {binary}: {source}", binary = .binary.display())]
-    Start {
-        /// The tor executable.
-        binary: PathBuf,
-        /// The system's error.
-        #[source]
-        source: io::Error,
-    },
     /// The daemon has ended.
     #[error("the daemon ended ({exit_status}){last_warning}")]
     Ended {
@@ -265,8 +256,10 @@ async fn run_once(
 ) -> Result<(), DaemonError> {
     let services = service_updates.borrow_and_update().clone();
     let torrc = write_files(settings, &services)?;
-    let mut process = Process::start(settings.number, &settings.binary, &torrc, settings.cpu)
-        .map_err(|source| DaemonError::Start { binary: settings.binary.clone(), source })?;
+    let failed =
+        |source| DaemonError::File { action: "start", path: settings.binary.clone(), source };
+    let mut process =
+        Process::start(settings.number, &settings.binary, &torrc, settings.cpu).map_err(failed)?;
     // Drop the queued requests: their circuits ended with the previous tor process.
     while close_requests.try_recv().is_ok() {}
     let is_up = Arc::clone(&process.is_up);

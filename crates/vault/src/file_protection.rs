@@ -189,10 +189,7 @@ pub(crate) fn inspect(
     let real = path.canonicalize()?;
     let directory = parent(&real);
     let volume = kubernetes_volume(&path, &real)?;
-    let secret_root = match &volume {
-        Some((root, _)) => root.clone(),
-        None => directory.clone(),
-    };
+    let secret_root = volume.as_ref().map_or(&directory, |(root, _)| root).clone();
     let our_user = nix::unistd::geteuid().as_raw();
     let credentials_dir = credentials_dir.and_then(|dir| dir.canonicalize().ok());
     let run_device = if directory == Path::new(DOCKER_SECRETS) {

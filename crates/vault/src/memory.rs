@@ -39,7 +39,7 @@ pub use rustbalance_types::service_status::Protection;
 use zeroize::Zeroize as _;
 
 pub(crate) use self::boxed::{SecretBox, SecretSlice};
-pub(crate) use self::shared_file::{LockedMapping, read_shared, share};
+pub(crate) use self::shared_file::{Mapping, read_shared, share};
 
 /// Returns the protection that a newly allocated secret, such as a master key, would get now.
 pub fn protection() -> Protection {

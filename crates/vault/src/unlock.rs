@@ -23,6 +23,7 @@
 #[cfg(feature = "cluster")]
 pub mod cluster_keys;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
@@ -47,7 +48,7 @@ use crate::key::MasterKey;
 use crate::limits::{
     CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, PASSPHRASE_TRIES_MAX, SHARED_SECONDS_MAX,
 };
-use crate::memory::{LockedMapping, SecretSlice};
+use crate::memory::{Mapping, SecretSlice};
 use crate::sealed::{Opener, Passphrase};
 use crate::service::ServiceKeys;
 use crate::{file, memory};
@@ -86,10 +87,10 @@ pub struct Unlocker {
     /// Keys that are in use, by the digest of their sealed file.
     opened: Mutex<Vec<(SealedDigest, Weak<ServiceKeys>)>>,
     /// Decrypted contents from another process, by the digest of the sealed file.
-    inherited: Mutex<Vec<(SealedDigest, SecretSlice)>>,
+    inherited: Mutex<BTreeMap<SealedDigest, SecretSlice>>,
     /// Mappings that keep the in-memory files of [`Unlocker::hand_over`] out of swap, each with the
     /// time at which it may be dropped.
-    handed_over: Mutex<Vec<(Instant, LockedMapping)>>,
+    handed_over: Mutex<Vec<(Instant, Mapping)>>,
     /// Whether the operator has locked the sealed keys.
     is_locked: AtomicBool,
 }
@@ -185,7 +186,8 @@ impl Unlocker {
                 Some((*digest, contents, after))
             });
             let (digest, contents, after) = entry.ok_or(std::io::ErrorKind::InvalidData)?;
-            self.inherited.lock().push((digest, SecretSlice::copied_from(contents)));
+            // If a digest occurs twice, its first entry is the newer one.
+            self.inherited.lock().entry(digest).or_insert(SecretSlice::copied_from(contents));
             rest = after;
         }
         Ok(self)
@@ -250,10 +252,9 @@ impl Unlocker {
     /// The error of the system call that has failed.
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
         let entries = self.opened.lock().clone();
-        let open: Vec<(SealedDigest, Arc<ServiceKeys>)> =
-            entries.iter().filter_map(|(digest, keys)| Some((*digest, keys.upgrade()?))).collect();
+        let open = entries.iter().filter_map(|(digest, keys)| Some((digest, keys.upgrade()?)));
         let contents: Vec<_> =
-            open.iter().filter_map(|(digest, keys)| Some((digest, keys.contents()?))).collect();
+            open.filter_map(|(digest, keys)| Some((digest, keys.contents()?))).collect();
         if contents.is_empty() {
             return Ok(None);
         }
@@ -301,15 +302,11 @@ impl Unlocker {
         let open_keys = entry.and_then(|(_, keys)| keys.upgrade());
         // Once the operator has locked the keys, do not reuse them: another component may still
         // hold them, but is about to drop them.
-        if let Some(keys) = open_keys.filter(|_| !self.is_locked.load(Ordering::Relaxed)) {
+        if let Some(keys) = open_keys.filter(|_| !self.is_locked()) {
             return Ok(Found::Keys(keys));
         }
-        let inherited = self
-            .inherited
-            .lock()
-            .iter()
-            .find(|(stored, _)| *stored == digest)
-            .map(|(_, contents)| Zeroizing::new(contents.to_vec()));
+        let inherited =
+            self.inherited.lock().get(&digest).map(|contents| Zeroizing::new(contents.to_vec()));
         let bytes = match inherited {
             Some(contents) => contents,
             None => match self.open(path, &bytes)? {
@@ -358,7 +355,7 @@ impl Unlocker {
             KeyError::io("read", path, error, "run that RustBalance, or seal the key with this one")
         })?;
         let Some(unlock) = self.unlock.lock().clone() else { return Ok(None) };
-        if self.is_locked.load(Ordering::Relaxed) || sealed.starts_with(PLACEHOLDER_HEADER) {
+        if self.is_locked() || sealed.starts_with(PLACEHOLDER_HEADER) {
             return Ok(None);
         }
         let remembered = self.passphrase.lock().clone();

@@ -3,7 +3,7 @@
 //!
 //! The file comes from memfd_secret(2). If the kernel refuses, it is an ordinary memfd_create(2)
 //! file, whose pages can be swapped unless some process has them mapped and locked. So the parent
-//! keeps a [`LockedMapping`] until the child has read them.
+//! keeps a locked [`Mapping`] until the child has read them.
 
 use std::ffi::c_void;
 use std::io;
@@ -18,13 +18,9 @@ use nix::sys::stat::fstat;
 use super::{SecretSlice, map_file, map_new, secret_file};
 use crate::limits::SHARED_BYTES_MAX;
 
-/// Keeps the pages of a memfd_create(2) file out of swap until it is dropped.
-pub(crate) struct LockedMapping {
-    _mapping: Mapping,
-}
-
-/// A whole file, mapped by this value alone.
-struct Mapping {
+/// A whole file, mapped by this value alone. If its pages were locked (mlock(2)), they stay out of
+/// swap until the value is dropped.
+pub(crate) struct Mapping {
     start: NonNull<c_void>,
     length: usize,
 }
@@ -61,7 +57,7 @@ impl Drop for Mapping {
 ///
 /// # Errors
 /// The error of the system call that has failed.
-pub(crate) fn share(bytes: &[u8]) -> io::Result<(OwnedFd, Option<LockedMapping>)> {
+pub(crate) fn share(bytes: &[u8]) -> io::Result<(OwnedFd, Option<Mapping>)> {
     let secret = secret_file().and_then(|file| {
         Mapping::resize_and_map(&file, bytes.len())?.fill(bytes);
         Ok((file, None))
@@ -70,9 +66,7 @@ pub(crate) fn share(bytes: &[u8]) -> io::Result<(OwnedFd, Option<LockedMapping>)
 }
 
 /// Like [`share`], but with memfd_create(2). Logs a warning if the pages cannot be locked.
-pub(super) fn share_in_plain_memfd(
-    bytes: &[u8],
-) -> Result<(OwnedFd, Option<LockedMapping>), Errno> {
+pub(super) fn share_in_plain_memfd(bytes: &[u8]) -> Result<(OwnedFd, Option<Mapping>), Errno> {
     let file = memfd_create("keys", MFdFlags::MFD_CLOEXEC)?;
     let mut mapping = Mapping::resize_and_map(&file, bytes.len())?;
     // SAFETY: the range is that of the mapping, and none of the calls changes its contents.
@@ -88,7 +82,7 @@ pub(super) fn share_in_plain_memfd(
         );
     }
     mapping.fill(bytes);
-    Ok((file, locked.is_ok().then_some(LockedMapping { _mapping: mapping })))
+    Ok((file, locked.is_ok().then_some(mapping)))
 }
 
 /// Read a file that [`share`] has created. A file larger than [`SHARED_BYTES_MAX`] is refused.
