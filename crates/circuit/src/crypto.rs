@@ -6,7 +6,7 @@
 //! are computed again for each batch, on the stack. Nothing here locks, or lets a branch or a
 //! memory address depend on a key.
 //!
-//! The vector code also serves the handshakes, with X25519 and hashes for several at once.
+//! The handshakes use the vector code too, to compute several X25519 agreements or hashes at once.
 
 mod backend;
 mod cgo;

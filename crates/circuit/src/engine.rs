@@ -86,7 +86,8 @@ struct Link {
     /// Cells that build or end a circuit, ready to send; at most two for each circuit. They are
     /// sent before all other cells.
     control_cells: VecDeque<Cell>,
-    /// The link's entries in the engine's `queued_handshakes`. Each becomes a control cell.
+    /// The number of this link's entries in the engine's `queued_handshakes`. Each becomes a
+    /// control cell.
     queued_handshakes: usize,
     /// Circuits that have cells for their clients, in round-robin order.
     ready: VecDeque<CircuitKey>,

@@ -202,7 +202,8 @@ impl Handshake {
         exchange.pair_with(reply.first_chunk().unwrap_or(&[0; 32]))
     }
 
-    /// [`Self::finish`], with the result of the agreement of [`Self::pair_for`].
+    /// Like [`Self::finish`], but the caller has computed the key agreement. `shared` is its result
+    /// for the keys from [`Self::pair_for`].
     fn finish_with(
         &self,
         backend: Backend,

@@ -1,6 +1,6 @@
 //! Access control for requests between the nodes of a cluster. Every request passes [`access`]
-//! before it is handled. `docs/cluster.md` has the same rules as a table, and the tests check that
-//! table row by row.
+//! before it is handled. `docs/reference/cluster.md` has the same rules as a table, and the tests
+//! check that table row by row.
 //!
 //! A *member* is one process of a machine that the cluster has admitted. A restarted process is not
 //! a member until it has rejoined. The rules also apply to the requests that it receives meanwhile.
@@ -58,9 +58,8 @@ pub(crate) fn access(request: &Request, caller: Caller) -> Access {
         Request::Moved(_) => [Refused, Answered, Answered],
         // The receiver connects to the sender's stored address, and gets the report again there.
         Request::Vault(VaultCall::Report(_)) => [Refused, Answered, Answered],
-        // The handler checks further. The keys must come with a new permission for the receiver to
-        // have them, and the service's master key must have signed that permission. Credentials
-        // may come without one, if the master key has certified them.
+        // The handler checks further. Keys must come with a new grant for the receiver, signed by
+        // the service's master key. Credentials need no grant if the master key has certified them.
         Request::Vault(VaultCall::Keys(_)) => [Refused, Granted, Granted],
         // These ask whether the receiver still runs, and for its token.
         Request::Lives | Request::Token => [Refused, Refused, Answered],

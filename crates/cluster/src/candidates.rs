@@ -1,9 +1,11 @@
-//! Derives from the members' reports which of them the leader may choose: as the *publisher*, which
-//! uploads the descriptors, and as machines whose introduction points are published.
+//! Finds the candidates for the two choices that the Raft leader makes. The leader chooses the
+//! *publisher*, the one member with the *permit* to upload descriptors. It also chooses the
+//! machines whose introduction points these descriptors list.
 //!
-//! A member that has lost Tor reports [`Unable::Offline`] and no points. A member that can serve no
-//! client for another reason offers its points with a `percent` of 0. This module does no I/O, so
-//! `node` and the simulations share it.
+//! The input is the members' status reports. A member without a connection to Tor reports
+//! [`Unable::Offline`] and no points. A member that cannot serve clients for another reason reports
+//! its points, with [`Served::percent`] set to 0. This module does no I/O, so `node` and the
+//! simulations share it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +27,7 @@ pub(crate) fn publishers(
         reports.keys().partition(|id| reports[id].cannot_publish.is_none());
     able.retain(&is_reachable);
     if able.is_empty() {
-        // A slow clock disqualifies a member only if another member can publish.
+        // Fall back to the members whose only problem is a slow clock.
         let is_behind = |id: &MemberId| reports[id].cannot_publish == Some(Unable::Behind);
         able = unable.extract_if(.., |id| is_reachable(id) && is_behind(id)).collect();
     }
@@ -47,9 +49,11 @@ pub(crate) fn publishers(
     (able, unable)
 }
 
-/// Removes from the candidates for the permit those that take no clients, unless none would remain.
-/// Such a member keeps a permit that it already has, because it can still upload. Otherwise clients
-/// could move the permit by filling the member's memory.
+/// Removes the members that accept no clients from the `candidates` for the permit, unless no
+/// candidate would remain.
+///
+/// A publisher that accepts no clients still keeps its permit, because it can upload. Otherwise an
+/// attacker could force a change of publisher by filling the publisher's memory.
 pub(crate) fn prefer_serving(
     candidates: &mut BTreeSet<MemberId>,
     services: &BTreeMap<MemberId, Serves>,

@@ -112,8 +112,8 @@ pub const CLUSTER_LEAVE_SECONDS_MAX: u64 = 5;
 pub const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;
 /// How often a machine that searches for its former cluster polls that cluster's machines.
 pub const CLUSTER_GATHER_MS: u64 = 500;
-/// How long more than half of a cluster's machines wait for the absent voters, before they found
-/// the cluster anew without those.
+/// If more than half of a cluster's machines are searching for their cluster, they wait this long
+/// for the absent voters. Then they found a new cluster without those voters.
 pub(crate) const CLUSTER_MOST_WAITING_MS: u64 = 15_000;
 /// How often a member checks whether machines that are absent from its cluster have formed a second
 /// cluster.
@@ -129,9 +129,10 @@ pub(crate) const VAULT_POLL_MS: u64 = 1000;
 pub(crate) const VAULT_REPORT_SECONDS: u64 = 5;
 /// How long a call between two vaults may take.
 pub(crate) const VAULT_CALL_SECONDS_MAX: u64 = 10;
-/// How long a start with locked keys waits for the first report of every other node.
+/// How long a process that starts with locked keys waits for the first report of every other node.
 pub(crate) const VAULT_START_REPORTS_SECONDS_MAX: u64 = 15;
-/// How long a start with locked keys waits for a node that has the keys and does not refuse them.
+/// How long a process that starts with locked keys waits for them, if another node has the keys and
+/// has not refused to send them.
 pub(crate) const VAULT_START_KEYS_SECONDS_MAX: u64 = 60;
 /// A process that was suspended for longer than this assumes that it may have missed the eviction
 /// of a machine.
@@ -161,7 +162,8 @@ const _: () = assert!(
 const _: () = assert!(CLUSTER_DOCUMENTS_KNOWN_MAX * 42 + 1024 < CLUSTER_COMMAND_BYTES_MAX);
 const _: () = assert!(CLUSTER_SERVES_BYTES_MAX < CLUSTER_FRAME_BYTES_MAX as usize);
 const _: () = assert!(CLUSTER_MACHINES_MAX >= CLUSTER_MEMBERS_MAX);
-// A start outlasts one call that times out, and the pause before lost keys are sent again.
+// A starting process must wait longer than one call that times out. It must also wait longer than
+// the pause after which a node sends lost keys again.
 const _: () = assert!(VAULT_START_REPORTS_SECONDS_MAX > VAULT_CALL_SECONDS_MAX);
 const _: () = assert!(
     VAULT_START_KEYS_SECONDS_MAX > VAULT_START_REPORTS_SECONDS_MAX + VAULT_PAUSE_SECONDS_MAX

@@ -129,7 +129,8 @@ pub struct Host {
     pub pace: Pace,
     /// Access to the machine's services and their keys.
     pub keeper: Arc<dyn HostServices>,
-    /// Counts the invalid or misaddressed messages received. Each has closed its connection.
+    /// Counts the invalid or misaddressed messages received. Each such message closes its
+    /// connection.
     pub wrong_frames: Arc<AtomicU64>,
 }
 
@@ -152,7 +153,7 @@ impl Host {
     }
 
     /// Undoes this machine's admission after its member has failed to start. Only the leader can
-    /// commit the removal, so this tries each of the members, which `welcome.told` lists.
+    /// commit the removal, so this tries each of the members.
     async fn undo_admission(&self, endpoints: &[PeerEndpoint], welcome: &Welcome) {
         let cluster = welcome.cluster;
         let member = welcome.id;
@@ -163,7 +164,7 @@ impl Host {
         };
         let Ok(request) = Written::new(&command).map(Request::Propose) else { return };
         let asker = Arc::new(Asker { identity: self.identity.clone(), cluster, id: member });
-        for (id, machine) in welcome.told.members.iter().filter(|(id, _)| **id != member) {
+        for (id, machine) in welcome.list.members.iter().filter(|(id, _)| **id != member) {
             let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.machine == *machine)
             else {
                 continue;
@@ -202,7 +203,8 @@ pub struct Member {
     /// This member's key, cluster ID and member ID, with which it sends requests.
     asker: Arc<Asker>,
     pace: Pace,
-    keeper: Arc<dyn HostServices>,
+    /// Access to this machine's services and their keys.
+    host_services: Arc<dyn HostServices>,
     /// The list of members that another member has sent, and the sender's ID (`None` for the list
     /// with which this member started). The list is used while it is newer than the local log.
     peer_list: Arc<Mutex<(MemberList, Option<MemberId>)>>,
@@ -243,7 +245,7 @@ impl Member {
             log: RaftLog::start(&asker, host.pace).await?,
             asker,
             pace: host.pace,
-            keeper: Arc::clone(&host.keeper),
+            host_services: Arc::clone(&host.keeper),
             wrong_frames: Arc::clone(&host.wrong_frames),
             peer_list: Arc::new(Mutex::new((members, None))),
             last_reports: Arc::default(),
@@ -338,7 +340,7 @@ impl Member {
         welcome: &Welcome,
         listener: TcpListener,
     ) -> Result<Member, MemberError> {
-        let Welcome { id, cluster, told: list } = welcome.clone();
+        let Welcome { id, cluster, list } = welcome.clone();
         let is_endpoint = |(_, machine): &(&MemberId, &Name32)| **machine == endpoint.machine;
         let admitter_id = list.members.iter().find(is_endpoint).map_or(0, |(id, _)| *id);
         let asker = Asker { identity: host.identity.clone(), cluster, id };
@@ -365,7 +367,7 @@ impl Member {
         mut client: MemberClient,
         own_peer: Peer,
     ) -> Result<(), MemberError> {
-        let ready = Request::Ready { id: self.asker.id, peer: own_peer, passed_on: false };
+        let ready = Request::Ready { id: self.id(), peer: own_peer, passed_on: false };
         let begun = clock::boot_time();
         // The log may be long, and the leader far away.
         let timeout = self.pace.ms(CLUSTER_SNAPSHOT_MS_MAX) * 3;

@@ -169,7 +169,7 @@ impl Membership {
         self.stage.subscribe()
     }
 
-    /// Returns how often this machine was an "island": cut off from the majority of the voters.
+    /// Returns how often this machine was cut off from the majority of the voters.
     pub fn islands_total(&self) -> u64 {
         self.isolations.load(Ordering::Relaxed)
     }
@@ -457,8 +457,8 @@ impl Membership {
         Ok(self.new_node().await?.member().ask_for_keys(ticket, services).await?)
     }
 
-    /// Like [`Self::node`], but first waits briefly for the node to start, as is necessary just
-    /// after a join. Creates nothing.
+    /// Waits briefly for the node to start, and then returns it like [`Self::node`]. Call this
+    /// directly after a join.
     pub async fn new_node(&self) -> Result<Arc<Node>, CommandError> {
         let mut stage = self.stage.subscribe();
         let member = stage.wait_for(|stage| matches!(stage, MembershipStage::Member(_)));

@@ -220,6 +220,7 @@ impl Node {
     pub fn hears_all(&self) -> bool {
         let reports = self.member.live_reports();
         let state = self.member.current();
+        // `hands_in` is set while a member is still adding its earlier descriptors to the log.
         let is_up_to_date = |id: &MemberId| {
             if *id == self.member.id() {
                 !self.report.borrow().hands_in
@@ -415,8 +416,8 @@ impl Node {
         let reports = self.member.fresh_reports();
         let state = self.member.current();
         silent.retain(|id, _| state.members().contains_key(id) && !reports.contains_key(id));
-        let unheard = state.members().keys().filter(|id| **id != me && !reports.contains_key(id));
-        for id in unheard {
+        let missing = state.members().keys().filter(|id| **id != me && !reports.contains_key(id));
+        for id in missing {
             silent.entry(*id).or_insert(now);
         }
         let is_overdue = |since: &Duration| now.saturating_sub(*since) >= self.waits.evict;
@@ -454,7 +455,9 @@ impl Node {
         let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
         let (mut able, mut unable) = candidates::publishers(reports, is_reachable);
         unable.extend(self.extract_lacking_protections(&mut able, state));
-        // A member that lacks a protection takes no clients either, and is no worse a publisher.
+        // Prefer members that accept clients, but only if all members have the same protections.
+        // Otherwise a member may refuse clients merely because it lacks a protection, which does
+        // not make it a worse publisher.
         if self.have_all_same_protections(state) {
             candidates::prefer_serving(&mut able, &self.services_by_member());
         }
@@ -465,7 +468,7 @@ impl Node {
     /// Renew the publish permit three times per lease, while this member holds it.
     async fn hold_permit(&self) {
         let mut state = self.member.state();
-        let holder = |current: &State| current.publisher().map(|grant| (grant.token, grant.holder));
+        let holder = |current: &State| current.publisher().map(|lease| (lease.token, lease.holder));
         loop {
             let seen = holder(&state.borrow_and_update());
             if let Some((token, _)) = seen {
@@ -511,19 +514,19 @@ impl Node {
         let renew = Command::Renew { token };
         let renewed = self.member.propose(&renew);
         // A refusal needs no handling: `hold_permit` sees in the state if the permit has moved.
-        let done = tokio::time::timeout(self.times.lease / 3, renewed).await;
-        let is_done = done.is_ok_and(|done| done.is_ok());
+        let result = tokio::time::timeout(self.times.lease / 3, renewed).await;
+        let is_renewed = matches!(result, Ok(Ok(_)));
         let is_new = self.lease.send_if_modified(|lease| {
             let was_held = lease.token(asked_at) == Some(token);
-            if is_done {
+            if is_renewed {
                 lease.renewed(token, asked_at, self.times.lease);
             }
-            is_done && !was_held
+            is_renewed && !was_held
         });
         if is_new {
             tracing::info!("this node publishes from now on");
         }
-        is_done
+        is_renewed
     }
 
     /// Ask other members to serve `clients`, whose introductions for `onion` this member has
@@ -557,7 +560,7 @@ impl Node {
             if may_rejoin { Command::Remove { member: me } } else { Command::Evict { member: me } };
         let mut state = self.member.state();
         let publishes =
-            |state: &Arc<State>| state.publisher().is_some_and(|grant| grant.holder == me);
+            |state: &Arc<State>| state.publisher().is_some_and(|lease| lease.holder == me);
         let handed_over = state.wait_for(|state| !publishes(state));
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, handed_over).await;
         let other_voter = self.member.fresh_reports().into_keys().find(|id| log.votes(*id));

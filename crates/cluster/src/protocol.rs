@@ -111,7 +111,7 @@ impl Served {
 /// For each onion address, the introduction points in the descriptors that HSDirs have accepted
 /// from one member. A point's name is the first four bytes of its key.
 #[doc(hidden)]
-pub type AcceptedPointNames = std::collections::BTreeMap<String, Vec<u32>>;
+pub type AcceptedPointNames = BTreeMap<String, Vec<u32>>;
 
 /// [`Served`] as it is sent. Earlier releases neither send nor read the additional fields.
 #[derive(Serialize, Deserialize)]
@@ -196,7 +196,8 @@ impl Request {
 pub(crate) enum ReportAnswer {
     Member,
     Removed,
-    /// The reporting machine is a member, but its list of members is outdated. Has the newer list.
+    /// The reporting machine is a member, but its list of members is outdated. The value is the
+    /// current list.
     Behind(MemberList),
 }
 
@@ -239,7 +240,8 @@ pub(crate) struct Welcome {
     pub(crate) id: MemberId,
     pub(crate) cluster: ClusterId,
     /// The current members. The new member accepts requests from no other machine.
-    pub(crate) told: MemberList,
+    #[serde(rename = "told")]
+    pub(crate) list: MemberList,
 }
 
 /// The answer to [`Request::Join`].

@@ -17,10 +17,11 @@
 //! cluster.
 //!
 //! After a timeout the waiting machines refound the cluster without a majority, and record the
-//! absent machines as *lost* ([`Founding::lost`]). Those may still run a cluster of their own, so
-//! the new cluster publishes only if the HSDirs have no usable descriptor. That also holds if most
-//! machines are waiting: a machine that stops gives up its vote, so one absent machine can be a
-//! majority of the voters.
+//! absent machines as *lost* ([`Founding::lost`]). The lost machines may still run a cluster of
+//! their own, so the new cluster publishes only if the HSDirs have no usable descriptor.
+//!
+//! This restriction applies even if most machines are waiting. A machine gives up its vote when it
+//! stops, so the last running machine can be the only voter, and can run the old cluster alone.
 //!
 //! Machines that remember different voters may found two clusters. So members keep searching for
 //! another cluster (`find_better_cluster`), and the members of the smaller one join the larger.
@@ -89,8 +90,8 @@ impl MostWaiting {
         now: Duration,
     ) -> Duration {
         let all_wait = answers.iter().all(|(_, answer)| matches!(answer, MeetAnswer::Waits { .. }));
-        let are_most = (answers.len() + 1) * 2 > known_and_lost(membership).count();
-        self.since = (all_wait && are_most).then_some(self.since.unwrap_or(now));
+        let is_majority = (answers.len() + 1) * 2 > known_and_lost(membership).count();
+        self.since = (all_wait && is_majority).then_some(self.since.unwrap_or(now));
         self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 }
@@ -101,8 +102,8 @@ enum Step {
     Join(PeerEndpoint),
     /// Refound the cluster.
     Found(Founding),
-    /// Stay outside the cluster: this machine was evicted, and needs a ticket.
-    Stay,
+    /// StayOutside outside the cluster: this machine was evicted, and needs a ticket.
+    StayOutside,
 }
 
 /// Runs rediscovery until this machine has rejoined or refounded the cluster of `membership`, and
@@ -149,7 +150,7 @@ pub async fn rediscover(
             Step::Found(founding) => {
                 return Member::found(host.clone(), founding, clone_listener(listener)?).await;
             }
-            Step::Stay => return Err(Rejection::Stranger.into()),
+            Step::StayOutside => return Err(Rejection::Stranger.into()),
         }
     }
 }
@@ -219,7 +220,7 @@ fn decide(
     let is_evicted =
         answers.iter().any(|(_, answer)| *answer == MeetAnswer::Stranger(membership.cluster));
     if is_evicted || answers.iter().filter(refuses).count() > other_voters / 2 {
-        return Some(Step::Stay);
+        return Some(Step::StayOutside);
     }
     let waiting = answers.iter().filter_map(|(endpoint, answer)| match answer {
         MeetAnswer::Waits { cluster, changed } if *cluster == membership.cluster => {

@@ -15,8 +15,8 @@ pub struct Configured {
     pub name: String,
     /// The service's address, with `.onion`; `None` until the node has received the service's keys.
     pub onion: Option<String>,
-    /// The settings of the `[[service]]` table that must be equal on all nodes, by name. Also has
-    /// `key`, but only if its value is `cluster`.
+    /// The settings of the `[[service]]` table that must be equal on all nodes, by name. The map
+    /// also contains the setting `key` if the service has `key = "cluster"`.
     pub settings: BTreeMap<String, String>,
 }
 

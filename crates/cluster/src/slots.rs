@@ -1,5 +1,6 @@
-//! Accepts the TCP connections of other machines, and limits how many are open at one time. A
-//! member and a machine in rediscovery both listen through [`accept_links`].
+//! Accepts the *links* (connections) of other machines, and limits how many are open at one time. A
+//! machine listens through [`accept_links`] both while it is a member of its cluster, and while it
+//! searches for that cluster.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -31,7 +31,8 @@ use crate::limits::{
     CLUSTER_TEXT_BYTES_MAX, CLUSTER_TICKETS_MAX,
 };
 
-/// The replicated state. The names of its fields are part of the snapshots that members exchange.
+/// The replicated state. The serialized names of its fields are part of the snapshots that members
+/// exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The log index of the last applied command.
@@ -58,14 +59,15 @@ pub struct State {
     /// The lease of the member that may publish.
     publisher: Option<Lease>,
     /// The machine to which the publish permit was last assigned.
-    before: Option<Name32>,
+    #[serde(rename = "before")]
+    last_publisher: Option<Name32>,
     /// The nonce of each used ticket, and the Unix time until which it has to be remembered.
     tickets: Vec<(Name32, u64)>,
     /// The ledger of published descriptors.
     published: Ledger,
     /// The selection: the machines whose introduction points are published.
-    #[serde(default)]
-    naming: Selection,
+    #[serde(default, rename = "naming")]
+    selection: Selection,
 }
 
 /// A member: one process of a machine.
@@ -222,12 +224,12 @@ impl State {
 
     /// The machine to which the publish permit was last assigned.
     pub fn published_before(&self) -> Option<Name32> {
-        self.before
+        self.last_publisher
     }
 
     /// Returns the selection: the machines whose introduction points are published.
     pub fn selection(&self) -> &Selection {
-        &self.naming
+        &self.selection
     }
 
     /// Returns the ledger of the descriptors that the cluster has published.
@@ -423,7 +425,7 @@ impl State {
             return Err(Rejection::TooFew);
         }
         self.members_min = 0;
-        self.before = Some(machine);
+        self.last_publisher = Some(machine);
         self.publisher = Some(Lease { token: index, holder: to, renewed: index });
         Ok(Outcome::Assigned(index))
     }
@@ -434,16 +436,16 @@ impl State {
         // versions ignore this command, and this member may have got its state from a member that
         // runs such a version. Missing a change does no harm, because each command carries the
         // whole selection.
-        if expect < self.naming.changed {
+        if expect < self.selection.changed {
             return Err(Rejection::Changed);
         }
         if !new.is_bounded() {
             return Err(Rejection::TooLong);
         }
         // `named` lists the selected machines; `named_since` is when that list last changed.
-        let is_same = new.named == self.naming.named;
-        let named_since = if is_same { self.naming.named_since } else { index };
-        self.naming = Selection { changed: index, named_since, ..new };
+        let is_same = new.named == self.selection.named;
+        let named_since = if is_same { self.selection.named_since } else { index };
+        self.selection = Selection { changed: index, named_since, ..new };
         Ok(Outcome::Done)
     }
 }

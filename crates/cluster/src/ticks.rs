@@ -1,4 +1,4 @@
-//! The pace of a node's polling loops, and the poll that detects jumps of the wall clock.
+//! Aligns the wake-ups of a node's polling loops, and detects jumps of the wall clock.
 
 use std::time::Duration;
 

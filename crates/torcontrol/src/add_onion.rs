@@ -219,7 +219,7 @@ fn parse_port(value: &str) -> Option<(u16, OnionTarget)> {
     Some((virtual_port, OnionTarget::Tcp(address)))
 }
 
-/// Whether the text can be a host name, and is no mistyped IP address.
+/// Whether the text can be a host name, rather than a mistyped IP address.
 fn is_host_name(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_alphabetic())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))

@@ -52,10 +52,10 @@ pub trait Controlled: Send + Sync {
     /// Read and apply the configuration file.
     fn reload(&self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// How far the start has come, and whether the network is reachable.
+    /// The bootstrap progress, and whether the network is reachable.
     fn network(&self) -> NetworkState;
 
-    /// The SOCKS port of a tor beside this process, if the operator has named one.
+    /// The SOCKS port of a separate tor daemon, if the operator has configured one.
     fn socks_address(&self) -> Option<SocketAddr>;
 
     /// Subscribe to all events.

@@ -13,12 +13,12 @@ use tracing::Level;
 use crate::network::bootstrap_phase;
 use crate::reply::ControlReply;
 
-/// The events that are sent.
+/// The events that this control port sends.
 const SENT_EVENTS: [&str; 6] =
     ["HS_DESC", "STATUS_CLIENT", "NETWORK_LIVENESS", "NOTICE", "WARN", "ERR"];
 
-/// Events that controllers subscribe to at their start, and that are never sent. Most are about
-/// circuits, streams and relays, which a controller is not told of.
+/// Events that this control port accepts in `SETEVENTS` but never sends. Controllers subscribe to
+/// them when they start. Most are about circuits, streams and relays, which we do not reveal.
 const SILENT_EVENTS: [&str; 17] = [
     "ADDRMAP",
     "BW",

@@ -43,7 +43,7 @@ pub(crate) fn get_info(
     let network = process.network();
     let values = |key: &str| {
         Some(match key {
-            // OnionShare cannot parse a version with a suffix, unless a space sets the suffix off.
+            // OnionShare cannot parse a version with a suffix, unless a space precedes the suffix.
             "version" => vec![format!("{TOR_VERSION} (rustbalance)")],
             "process/pid" => vec![std::process::id().to_string()],
             "status/bootstrap-phase" => vec![bootstrap_phase(network.bootstrap_percent)],
@@ -77,8 +77,9 @@ pub(crate) fn get_info(
     if unknown.is_empty() { reply.end(250, "OK") } else { ControlReply::lines(552, &unknown) }
 }
 
-/// Answer `GETCONF`. The options that the vanguards add-on reads, such as `DataDirectory`, have to
-/// stay unknown: the add-on stops there, and would protect nothing if it went on.
+/// Answer `GETCONF`. The options that the vanguards add-on reads, such as `DataDirectory`, must
+/// stay unknown, so that the add-on exits with an error. Otherwise it would appear to run, but
+/// would protect nothing.
 pub(crate) fn get_conf(process: &impl Controlled, keys: &[&str]) -> ControlReply {
     let mode = Some(u8::from(process.is_single_onion()).to_string());
     let socks = process.socks_address().map_or("0".to_owned(), |address| address.to_string());

@@ -29,9 +29,11 @@ pub(crate) const CONTROL_FAILED_LOGIN_MS: u64 = 1_000;
 /// events are dropped, and a warning is logged.
 pub const CONTROL_EVENTS_MAX: usize = 1024;
 
-/// Pause between attempts to carry out a command that waits while the services are frozen, or to
-/// remove a closed connection's services.
+/// The services cannot be changed while another process takes them over. A command that would
+/// change them is retried at this interval, and so is the removal of a closed connection's
+/// services.
 pub(crate) const CONTROL_RETRY_MS: u64 = 250;
 
-/// A connection pauses only while at most this many bytes wait for its controller.
+/// A connection can be paused, for another process to continue it, only while it has at most this
+/// many unsent bytes.
 pub(crate) const CONTROL_UNSENT_BYTES_MAX: usize = 256 * 1024;

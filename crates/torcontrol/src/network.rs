@@ -1,12 +1,12 @@
-//! The state of the process's start and of its network, in the words of control-spec, section 5.5.
-//! `info` answers questions with it, and its changes are events.
+//! The process's bootstrap progress and network liveness, as control-spec, section 5.5, defines
+//! them. `info` answers `GETINFO` from this state, and each change of the state causes an event.
 
 use crate::event::ControlEvent;
 
 /// The state of the process's connection to the Tor network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NetworkState {
-    /// How far the start has come; 100 once services can be published.
+    /// The bootstrap progress in percent. It is 100 once services can be published.
     pub bootstrap_percent: u8,
     /// Whether there is a Tor directory, and a guard that builds circuits.
     pub is_live: bool,
@@ -37,7 +37,7 @@ impl NetworkState {
     }
 }
 
-/// Returns tor's text for this progress of the start.
+/// Returns tor's text for this bootstrap progress.
 pub(crate) fn bootstrap_phase(percent: u8) -> String {
     let (tag, summary) = match percent {
         0 => ("starting", "Starting"),

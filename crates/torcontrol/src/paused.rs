@@ -7,14 +7,15 @@
 //!   the unanswered bytes from the controller | the unsent bytes for the controller
 //! ```
 //!
-//! The bytes after the first line can hold keys, so they are never copied by a parser.
+//! The bytes after the first line can contain secret keys. They are kept out of the JSON, because
+//! the JSON parser would make copies that are not wiped.
 
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::login::LoginMethod;
 
-/// A logged-in connection between two commands.
+/// The state of a logged-in connection that is not carrying out a command.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PausedSession {
     pub(crate) method: LoginMethod,
@@ -24,7 +25,7 @@ pub(crate) struct PausedSession {
     pub(crate) services: Vec<String>,
 }
 
-/// The first line.
+/// The first line of the encoded state.
 #[derive(Serialize, Deserialize)]
 struct Head {
     #[serde(flatten)]

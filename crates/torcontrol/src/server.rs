@@ -29,8 +29,8 @@ use crate::paused::PausedSession;
 use crate::reply::ControlReply;
 use crate::session::{ControlSession, OnionOwners, Subscription};
 
-/// Stands for the owner of a service from another process, until the connection that owns the
-/// service is adopted.
+/// The placeholder owner of a service that was inherited from another process. The real owner
+/// replaces it when that connection is adopted.
 const UNCLAIMED: u64 = u64::MAX;
 
 /// The state that the connections of a control port share.
@@ -39,7 +39,7 @@ pub struct ControlServer<P> {
     /// Records which connection owns each added service.
     owners: OnionOwners,
     slots: Arc<Semaphore>,
-    /// Connections so far; gives each connection its number.
+    /// The number of connections so far, which is also the next connection's ID.
     connections_total: AtomicU64,
     is_paused: watch::Sender<bool>,
     /// Rate limits for three warnings in the log; `say` returns `None` while one is suppressed.
@@ -87,9 +87,9 @@ impl ConnectionBuffers {
 }
 
 impl<P: Controlled> ControlServer<P> {
-    /// Creates a server without connections. If `process` already has services that end with a
-    /// connection, they come from another process. They wait for [`ControlServer::adopt`] to bring
-    /// that connection.
+    /// Creates a server without connections. `process` may have inherited services that belong to
+    /// connections of another process. These services have no owner until [`ControlServer::adopt`]
+    /// takes over their connections.
     pub fn new(process: P) -> ControlServer<P> {
         let owners = OnionOwners::default();
         let inherited = process.added().into_iter().filter(|service| !service.is_detached);
@@ -227,7 +227,7 @@ impl<P: Controlled> ControlServer<P> {
     ) -> ConnectionEnd {
         let login_deadline =
             Instant::from_std(clock::now()) + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
-        // `Some` while the last reply is being sent.
+        // Set by a reply that closes the connection. The loop ends once that reply is sent.
         let mut ending = None;
         loop {
             let is_logged_in = session.is_logged_in();
@@ -247,8 +247,8 @@ impl<P: Controlled> ControlServer<P> {
                     sent = stream.write(buffers.unsent()) => sent.ok().filter(|count| *count > 0),
                     ending = interrupted => return ending,
                 };
-                // A script may send its commands and close without reading. The commands are still
-                // carried out.
+                // If the write has failed, discard the reply and go on. A script may send its
+                // commands and close without reading, and its commands must still be carried out.
                 buffers.sent_bytes += sent.unwrap_or(buffers.unsent().len());
                 continue;
             }
@@ -286,11 +286,8 @@ impl<P: Controlled> ControlServer<P> {
             };
             // 515 is the code of a failed login.
             ending = reply.closes_connection.then(|| {
-                if reply.text.starts_with("515") {
-                    ConnectionEnd::FailedLogin
-                } else {
-                    ConnectionEnd::Closed
-                }
+                let has_failed = reply.text.starts_with("515");
+                if has_failed { ConnectionEnd::FailedLogin } else { ConnectionEnd::Closed }
             });
             buffers.reply = Zeroizing::new(std::mem::take(&mut *reply.text).into_bytes());
         }

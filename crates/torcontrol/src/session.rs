@@ -21,8 +21,8 @@ use crate::reply::ControlReply;
 /// name is shorter.
 const NAME_BYTES_MAX: usize = 32;
 
-/// The commands that wait while the services are frozen, since few controllers repeat a refused
-/// command.
+/// The commands that change services. While the services are frozen ([`Controlled::is_frozen`]),
+/// these commands wait instead of failing, because few controllers retry a refused command.
 const CHANGING_COMMANDS: [&str; 3] = ["ADD_ONION", "DEL_ONION", "SIGNAL"];
 
 /// Maps each service to the ID of the connection that owns it; the service ends with that

@@ -54,7 +54,8 @@ pub fn print(key: &MasterKey) -> SecretText {
 }
 
 /// Parse the key in a text, which may be a whole reply (`250-PrivateKey=ED25519-V3:...`) or
-/// command. As in tor, the scalar may be any number: Core Lightning takes a hash for it.
+/// command. As in tor, the scalar may be any number: Core Lightning, for example, uses a hash as
+/// the scalar.
 pub fn parse(text: &[u8]) -> Result<MasterKey, ControlKeyError> {
     let mut found = after_labels(text);
     let rest = found.next().ok_or(ControlKeyError::Damaged)?;

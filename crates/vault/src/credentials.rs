@@ -143,7 +143,8 @@ impl Window {
         Window::checked(current.ok()?.prev()?, periods.checked_add(1)?)
     }
 
-    /// A window, if its numbers are in range.
+    /// Returns the window of `periods` periods from `first` on, or `None` if a number is out of
+    /// range.
     fn checked(first: TimePeriod, periods: u32) -> Option<Window> {
         let window = Window { first, periods };
         let minutes = first.length().as_minutes();
@@ -218,9 +219,9 @@ impl Window {
             return Err(NoCredentials::Length { ours, theirs });
         }
         let begin = || self.first.range().map_or(SystemTime::UNIX_EPOCH, |range| range.start);
-        let after = period.interval_num().checked_sub(self.first_number());
-        let after = after.ok_or_else(|| NoCredentials::NotYet { from: begin() })?;
-        let index = u32::try_from(after).ok().filter(|index| *index < self.periods);
+        let position = period.interval_num().checked_sub(self.first_number());
+        let position = position.ok_or_else(|| NoCredentials::NotYet { from: begin() })?;
+        let index = u32::try_from(position).ok().filter(|index| *index < self.periods);
         index.ok_or_else(|| NoCredentials::Ended { until: self.until() })
     }
 
@@ -261,8 +262,8 @@ impl Credentials {
         Credentials::collect(master.onion_address(), window, |public| master.period(public))
     }
 
-    /// Returns a copy with only the periods that are also in `window`; `None` if fewer than two
-    /// are.
+    /// Returns a copy with only the periods that are also in `window`. Returns `None` if the copy
+    /// would have fewer than two periods.
     ///
     /// # Errors
     /// [`NoCredentials`], if the file is damaged.

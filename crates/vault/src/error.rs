@@ -281,8 +281,8 @@ impl KeyError {
         source: fs_mistrust::Error,
         platform_rule: Option<&str>,
     ) -> KeyError {
-        let us = nix::unistd::geteuid().as_raw();
-        let mut fix = advice(&source, us);
+        let uid = nix::unistd::geteuid().as_raw();
+        let mut fix = advice(&source, uid);
         if let Some(rule) = platform_rule {
             fix = format!("{rule}; {fix}");
         }

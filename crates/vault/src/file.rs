@@ -63,7 +63,7 @@ pub(crate) fn read_with_credentials_dir(
     }
     let protection = check_protection(path, &file, &metadata, credentials_dir)?;
 
-    // One byte more than there should be, to notice longer files.
+    // Read one byte more than expected, to detect a longer file.
     let expected = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
     let read_limit = expected.min(bytes_max) + 1;
     let bytes = secret::read(&file, read_limit)
@@ -170,8 +170,8 @@ fn overwrite(path: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Whether only this user and root can change the contents of `directory`. If it does not exist:
-/// whether only they can create it.
+/// Whether only this user and root can change the contents of `directory`. For a directory that
+/// does not exist, returns whether only this user and root can create it.
 pub fn is_protected(directory: &Path) -> bool {
     let checked = mistrust().and_then(|mistrust| check_directory(&mistrust, directory));
     matches!(checked, Ok(()) | Err(fs_mistrust::Error::NotFound(_)))
@@ -209,9 +209,9 @@ fn parent(path: &Path) -> PathBuf {
 /// Returns the rules for the path to a file: every directory belongs to this user or root, and
 /// others cannot write to it. No environment variable switches the rules off.
 fn mistrust() -> Result<Mistrust, fs_mistrust::Error> {
-    let us = nix::unistd::geteuid().as_raw();
+    let uid = nix::unistd::geteuid().as_raw();
     let group = trusted_group::get().map_or(TrustedGroup::None, TrustedGroup::Id);
-    Mistrust::builder().ignore_environment().trust_user(us).trust_group(group).build()
+    Mistrust::builder().ignore_environment().trust_user(uid).trust_group(group).build()
 }
 
 /// Returns what protects the file at `path`, which is open as `file`, or an error if nothing does.

@@ -192,8 +192,8 @@ pub(crate) fn reduce_scalar(expanded: &mut [u8; 64]) {
 /// Refuse an expanded key that is damaged, or that would leak when it signs.
 ///
 /// A scalar is either clamped (as tor and vanity generators write it) or reduced by the group's
-/// order (as other tools write it); any other is damaged. With a constant prefix the nonce of every
-/// signature is public, and so is the key.
+/// order (as other tools write it); any other scalar is damaged. With a constant prefix, anyone can
+/// compute the nonce of a signature, and from that nonce the secret key.
 fn check_expanded_key(expanded: &[u8; 64]) -> Result<(), KeyFormatError> {
     let (scalar, prefix) = expanded.split_at(32);
     let reduced = scalar.iter().rev().lt(GROUP_ORDER.iter().rev());

@@ -93,23 +93,23 @@ fn sections(bytes: &[u8]) -> Result<Vec<Section<'_>>, KeyFormatError> {
     let damaged = || KeyFormatError::Pem { reason: "the PEM lines are damaged".to_owned() };
     let mut complete = Vec::new();
     // The section whose END line has not been read yet.
-    let mut open = None::<Section<'_>>;
+    let mut current = None::<Section<'_>>;
     for line in lines(bytes) {
-        match &mut open {
-            Some((open_label, _)) if line.starts_with(END) => {
-                if label(line, END) != Some(*open_label) {
+        match &mut current {
+            Some((current_label, _)) if line.starts_with(END) => {
+                if label(line, END) != Some(*current_label) {
                     return Err(damaged());
                 }
-                complete.extend(open.take());
+                complete.extend(current.take());
             }
             Some(_) if line.starts_with(BEGIN) => return Err(damaged()),
             Some((_, body)) if !line.is_empty() => body.push(line),
             Some(_) => {}
             None if line.starts_with(BEGIN) => {
-                open = Some((label(line, BEGIN).ok_or_else(damaged)?, Vec::new()));
+                current = Some((label(line, BEGIN).ok_or_else(damaged)?, Vec::new()));
             }
             None => {}
         }
     }
-    if open.is_some() || complete.is_empty() { Err(damaged()) } else { Ok(complete) }
+    if current.is_some() || complete.is_empty() { Err(damaged()) } else { Ok(complete) }
 }

@@ -167,7 +167,8 @@ impl PeriodCredentials {
     }
 
     /// The secret key with which the service reads its own descriptors under client authorization.
-    /// It is the same on every node, and also seeds their `auth-client` lines and order of points.
+    /// Every node derives the same key. The key also seeds the descriptors' `auth-client` lines,
+    /// and the order of their introduction points.
     pub fn reader_key(&self) -> [u8; 32] {
         let digest = Sha3_256::new().chain_update("rustbalance descriptor reader 1\n");
         stack::wiped(|| digest.chain_update(self.counter_key.expose()).finalize().into())

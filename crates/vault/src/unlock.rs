@@ -206,8 +206,8 @@ impl Unlocker {
         self.inherited.lock().clear();
     }
 
-    /// Open no sealed file until [`Unlocker::unlock`] succeeds. The caller must drop the keys that
-    /// are already open.
+    /// Lock the keys: refuse to open any sealed file until [`Unlocker::unlock`] succeeds. The
+    /// caller must drop the keys that are already open.
     pub fn lock(&self) {
         self.forget();
         self.handed_over.lock().clear();

@@ -1,5 +1,7 @@
-//! SHA3-256 and SHAKE-256 of several short messages at once, for the handshakes. Four
-//! messages share each permutation; the module `keccak` explains *slot* and *step*.
+//! Computes SHA3-256 or SHAKE-256 of several short messages at once, for the handshakes.
+//!
+//! The vector code permutes four Keccak states in parallel. One such permutation is a *step*, and
+//! the position of a message's state among the four is its *slot*.
 
 use zeroize::Zeroizing;
 
@@ -7,10 +9,11 @@ use super::Backend;
 use super::keccak::{Absorb as _, RATE_BYTES, States, Step};
 use crate::buffer::wipe;
 
-/// Messages that share a step.
+/// The number of messages that are hashed in parallel.
 const SLOTS: usize = 4;
 
-/// A function of FIPS 202 whose blocks have [`RATE_BYTES`]. The value is its first byte of padding.
+/// A hash function of FIPS 202 with blocks of [`RATE_BYTES`] bytes. The discriminant is the first
+/// byte of the function's padding.
 #[derive(Clone, Copy)]
 pub(crate) enum HashFunction {
     Sha3 = 0x06,
@@ -22,7 +25,7 @@ pub(crate) struct HashBatch {
     function: HashFunction,
     /// The padded messages, one after another.
     blocks: Vec<u8>,
-    /// The first block of each message, and its number of blocks.
+    /// For each message, the index of its first block and the number of its blocks.
     messages: Vec<(usize, usize)>,
 }
 
@@ -33,8 +36,8 @@ impl Drop for HashBatch {
 }
 
 impl HashFunction {
-    /// Returns the first `BYTES` of the output for each message, which consists of two lists of
-    /// parts.
+    /// Returns the first `BYTES` of the output for each message. A message is given as two lists of
+    /// byte slices, and is the concatenation of all these slices.
     pub(crate) fn hash<const BYTES: usize>(
         self,
         backend: Backend,
@@ -96,6 +99,7 @@ impl HashBatch {
                 }
                 backend.absorb(&mut states, &step);
                 for (slot, ((_, count), output)) in messages.iter().zip(&mut *outputs).enumerate() {
+                    // The step that absorbs a message's last block yields block 0 of its output.
                     let block = (index + 1).checked_sub(*count);
                     let Some(block) =
                         block.and_then(|block| output.chunks_mut(RATE_BYTES).nth(block))

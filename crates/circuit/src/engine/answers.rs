@@ -33,8 +33,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Handle the cells of an established introduction point. In a flood these are many, so each
-    /// layer before the last is removed from all cells at once.
+    /// Handle the cells of an established introduction point. A flood brings many such cells, so
+    /// the layers of all relays but the last are removed from the whole batch at once.
     fn receive_introductions(
         &mut self,
         key: CircuitKey,

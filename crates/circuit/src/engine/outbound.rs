@@ -205,8 +205,8 @@ impl Engine {
         let half = room / 2;
         while room > 0 {
             let has_bulk = *takes_bulk && !link.ready.is_empty();
-            let is_bulks_turn = has_bulk && (room <= half || link.sparse.is_empty());
-            let queue = if is_bulks_turn { &mut link.ready } else { &mut link.sparse };
+            let serves_bulk = has_bulk && (room <= half || link.sparse.is_empty());
+            let queue = if serves_bulk { &mut link.ready } else { &mut link.sparse };
             let Some(key) = queue.pop_front() else { return };
             let Some(client) = client(&mut self.circuits, key) else { continue };
             let Some(hop) = client.hop.take() else { continue };

@@ -1,9 +1,9 @@
 //! The service's side of the handshake with a client (rend-spec-v3, "Introduction handshake
 //! encryption requirements").
 //!
-//! The handshake has two steps. [`Introduced::decrypt_all`] costs one key agreement a client.
-//! [`Introduced::answer`] costs a second key agreement and a new key pair. The caller skips that
-//! second step for a client that it does not serve.
+//! The handshake has two steps. [`Introduced::decrypt_all`] costs one key agreement for each
+//! client. [`Introduced::answer`] costs a second key agreement and a new key pair. The caller skips
+//! that second step for a client that it does not serve.
 
 use subtle::{Choice, ConditionallySelectable};
 use zeroize::Zeroizing;
@@ -18,7 +18,7 @@ const T_HSVERIFY: &[u8] = b":hs_verify";
 const T_HSMAC: &[u8] = b":hs_mac";
 const M_HSEXPAND: &[u8] = b":hs_key_expand";
 
-/// The most key material that the layer between service and client takes.
+/// The largest size of the keys for the layer between service and client.
 const HOP_KEY_BYTES_MAX: usize = 152;
 
 /// The number of bytes that follow the cookie when C tor sends a RENDEZVOUS1. It pads the message
@@ -71,8 +71,8 @@ pub struct Introduced {
 }
 
 impl<'a> EncryptedIntroduction<'a> {
-    /// Returns `X`, the ciphertext and the MAC. A message that is too short for them gets an `X` of
-    /// small order, which is refused later.
+    /// Returns `X`, the ciphertext and the MAC. If the message is too short, returns an all-zero
+    /// `X`, with which the key agreement fails later.
     fn parts(&self) -> (&'a [u8; 32], &'a [u8], &'a [u8; 32]) {
         let parts = self.encrypted.split_first_chunk().and_then(|(x, rest)| {
             let (ciphertext, mac) = rest.split_last_chunk()?;
@@ -91,8 +91,9 @@ impl Introduced {
         subcredentials: &[&[u8; 32]],
         messages: &[EncryptedIntroduction<'_>],
     ) -> Vec<Option<(Box<Introduced>, Vec<u8>)>> {
-        let pairs =
-            messages.iter().map(|one| KeyPair { secret: one.point.secret, public: one.parts().0 });
+        let pairs = messages
+            .iter()
+            .map(|intro| KeyPair { secret: intro.point.secret, public: intro.parts().0 });
         let shared = x25519::agree_all(backend, &Vec::from_iter(pairs));
         // Each message has one entry in `keys` and `macs` for each subcredential.
         let keys = derive_keys(backend, subcredentials, messages, &shared);
@@ -193,7 +194,8 @@ fn derive_keys(
     batch.finish(backend)
 }
 
-/// Returns the MAC that each message has under each of its `count` entries of `keys`.
+/// Returns one MAC for each entry of `keys`. That list has `count` consecutive entries for each
+/// message, one for each subcredential.
 fn compute_macs(
     backend: Backend,
     count: usize,
@@ -201,7 +203,7 @@ fn compute_macs(
     keys: &[[u8; 64]],
 ) -> Zeroizing<Vec<[u8; 32]>> {
     let key_bytes = 32_u64.to_be_bytes();
-    let lengths = messages.iter().map(|one| one.header.len() + one.parts().1.len());
+    let lengths = messages.iter().map(|intro| intro.header.len() + intro.parts().1.len());
     let bytes_max = key_bytes.len() + 2 * 32 + lengths.max().unwrap_or(0);
     let mut batch = HashBatch::new(HashFunction::Sha3, keys.len(), bytes_max);
     for (entry, keys) in keys.iter().enumerate() {

@@ -14,7 +14,8 @@ use crate::crypto::{Backend, HashFunction, are_equal, bytes_at};
 
 const PROTOID: &[u8] = b"ntor3-curve25519-sha3_256-1";
 
-/// The most key material that a hop takes, and the key of the relay's message before it.
+/// The size of the final key derivation's output. It has room for the 32-byte key that decrypts the
+/// relay's message, followed by the largest key material of a hop.
 const KEY_BYTES_MAX: usize = 216;
 
 /// The client's state while it waits for the reply.

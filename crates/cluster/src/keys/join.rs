@@ -126,7 +126,8 @@ impl PendingKeyRequest {
         let nonce = Name32(rand::random());
         let to = Name32(*key.public());
         let sender = ticket.signer;
-        let request = KeyRequest { ticket: text.to_owned(), to, nonce, services, asker: None };
+        let request =
+            KeyRequest { ticket: text.to_owned(), to, nonce, services, grant_details: None };
         (PendingKeyRequest { cluster, sender, receiver: machine, nonce, key }, request)
     }
 
@@ -149,7 +150,7 @@ impl PendingKeyRequest {
 /// # Errors
 /// [`HandOutError`] if the whole request is refused.
 pub(crate) fn hand_out(
-    keeper: &dyn HostServices,
+    host: &dyn HostServices,
     cluster: ClusterId,
     me: Name32,
     machine: Name32,
@@ -169,11 +170,12 @@ pub(crate) fn hand_out(
         return Err(HandOutError::TooMany);
     }
     let seal_keys = |service: &String| {
-        let keys = keeper.give(service, ticket.grant)?;
+        let keys = host.give(service, ticket.grant)?;
         let purpose = purpose(&cluster, &me, &machine, service, &request.nonce);
         let sealed = seal(&request.to.0, &purpose, &keys.contents);
         let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
-        let terms = keeper.vault().map(|vault| vault.grant_terms(&keys, machine, request.asker));
+        let terms =
+            host.vault().map(|vault| vault.grant_terms(&keys, machine, request.grant_details));
         Ok(Sealed { service: service.clone(), kind: keys.kind, sealed, terms: terms.transpose()? })
     };
     Ok(request.services.iter().map(seal_keys).collect())

@@ -18,7 +18,7 @@
 //! 3. If the open node's [`record`] of grants and evictions allows it, that node sends the keys on
 //!    the same connection, encrypted to the public key in the request.
 //!
-//! A node without the master key hands on its credentials in the same way.
+//! A node without the master key sends its credentials in the same way.
 //!
 //! A report is trusted only if it answers a call to the admitted address. So a copy of the
 //! machine's disk can call other nodes from elsewhere, but gets no keys. This module does not use
@@ -102,9 +102,9 @@ pub trait LocalKeys: Send + Sync {
     /// Whether the configuration has `[vault] rejoin = "approve"`.
     fn is_strict(&self) -> bool;
 
-    /// Returns a service's keys for another node. `grant` is not a signed statement here: it only
-    /// chooses between the master key and credentials. Locked keys give the credentials that they
-    /// have beside the sealed file.
+    /// Returns a service's keys for another node. The argument `grant` chooses between the master
+    /// key and credentials. If the service's keys are locked, this returns the credentials that the
+    /// node holds outside the sealed file.
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
     /// Returns the contents of the sealed file that holds a service's master key.
@@ -147,7 +147,7 @@ pub struct ClusterVault {
     state: Mutex<VaultState>,
     /// The record as it is on the disk. The mutex stays locked while the file is written.
     stored: Mutex<VaultRecord>,
-    /// Limits the warnings of writes that fail, which are repeated at every poll.
+    /// Rate-limits the warning about a failed write, because each poll tries the write again.
     store_failures: Repeats,
     /// Wakes [`ClusterVault::run`] when the keys or the record may have changed.
     poll_again: Notify,
@@ -198,16 +198,18 @@ struct VaultPeer {
     call_now: Arc<Notify>,
 }
 
-/// For each onion address, the expiry of the credentials that this node got from an informed node
-/// without the master key.
+/// The *vouched* credentials: those that this node has received from a node that was informed, but
+/// did not have the master key. The map holds their expiry, by onion address.
 ///
-/// This node counts as informed when it hands on these credentials, but not for other keys. So a
-/// sender that falsely claims to be informed can release only keys that it already has.
+/// This node may send vouched credentials to a third node as if it were informed itself. That
+/// exception covers no other keys. So if the first sender has lied about being informed, the lie
+/// exposes only credentials that the liar already had.
 #[derive(Default)]
 struct VouchedCredentials(BTreeMap<String, SystemTime>);
 
 impl VouchedCredentials {
-    /// Whether a service has only credentials, and they end no later than the vouched ones.
+    /// Whether the service's keys are credentials that expire no later than the vouched
+    /// credentials.
     fn covers(&self, service: &LocalService) -> bool {
         let vouched = self.0.get(&service.onion);
         service.keys.until().zip(vouched).is_some_and(|(until, vouched)| until <= *vouched)
@@ -287,9 +289,9 @@ impl ClusterVault {
 
     /// Exchanges reports with the other machines, for as long as the future is polled.
     ///
-    /// `follows_process` is set if another process on this machine has been the node until now,
-    /// without a gap. If that process was informed, this process is too, without waiting for every
-    /// machine's report.
+    /// `follows_process` is true if this process takes over directly from another process on this
+    /// machine. If that process was informed, this process starts as informed. Otherwise this
+    /// process first needs a report from every machine.
     pub async fn run(self: &Arc<Self>, follows_process: bool) {
         self.reload_record(follows_process);
         self.state().started_at = clock::boot_time();
@@ -432,7 +434,9 @@ impl ClusterVault {
             (VaultKeyRequest { to: Name32(*key.public()), wanted, takes_credentials }, key)
         });
         let advice = self.refusal_advice(state);
-        if let Some(advice) = advice.as_ref().filter(|_| advice != state.logged_advice) {
+        if advice != state.logged_advice
+            && let Some(advice) = &advice
+        {
             tracing::warn!("this node gets no keys: {advice}");
         }
         state.logged_advice = advice;
@@ -479,8 +483,8 @@ impl ClusterVault {
     /// Returns the data that accompanies keys for a joining `machine`: its grant, and how it must
     /// store the keys. Also records the hand-over. Blocks.
     ///
-    /// `asker` has the machine's address, and whether the machine is strict. `asker` is `None` if
-    /// the machine runs an earlier release.
+    /// `details` has the machine's address, and whether the machine is strict. A machine that runs
+    /// an earlier release sends no details.
     ///
     /// # Errors
     /// [`NotGiven`]: the keys must not be sent.
@@ -488,7 +492,7 @@ impl ClusterVault {
         &self,
         handed: &Handed,
         machine: Name32,
-        asker: Option<(SocketAddr, bool)>,
+        details: Option<(SocketAddr, bool)>,
     ) -> Result<GrantTerms, NotGiven> {
         let name = &handed.service;
         let kind = handed.kind;
@@ -500,7 +504,7 @@ impl ClusterVault {
                 "service {name:?} has just been locked on the other node"
             )));
         }
-        if service.is_sealed && asker.is_none() {
+        if service.is_sealed && details.is_none() {
             return Err(NotGiven(format!(
                 "service {name:?} has a sealed key, which this version of RustBalance would store \
                  unsealed; upgrade this node"
@@ -510,7 +514,7 @@ impl ClusterVault {
         let sealed_file = has_file.then(|| self.keys.sealed_file(name)).transpose()?;
         self.reload_membership();
         let mut state = self.state();
-        let grant = service.master().zip(asker).map(|(master, (address, is_strict))| {
+        let grant = service.master().zip(details).map(|(master, (address, is_strict))| {
             let at_ms = state.timestamp();
             let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
             MasterSigned::new(master, grant)

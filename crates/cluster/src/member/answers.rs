@@ -45,8 +45,8 @@ use crate::ticket::Ticket;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
 
 /// Returns the size limit for messages from `machine`. The limit is low for unknown machines.
-pub(crate) fn frame_bytes_max(keeper: &dyn HostServices, machine: Name32, is_member: bool) -> u32 {
-    if is_member || keeper.vault().is_some_and(|vault| vault.is_peer(machine)) {
+pub(crate) fn frame_bytes_max(host: &dyn HostServices, machine: Name32, is_member: bool) -> u32 {
+    if is_member || host.vault().is_some_and(|vault| vault.is_peer(machine)) {
         CLUSTER_FRAME_BYTES_MAX
     } else {
         NON_MEMBER_BYTES_MAX
@@ -55,12 +55,12 @@ pub(crate) fn frame_bytes_max(keeper: &dyn HostServices, machine: Name32, is_mem
 
 /// Passes a request to the vault, which holds the service keys, and writes the answer to `link`.
 pub(crate) async fn answer_vault(
-    keeper: &dyn HostServices,
+    host: &dyn HostServices,
     call: VaultCall,
     link: &mut Link,
     reply: Route,
 ) -> Result<(), LinkError> {
-    let vault = keeper.vault().ok_or(LinkError::Astray)?;
+    let vault = host.vault().ok_or(LinkError::Astray)?;
     link.write(reply, &vault.answer(link.peer(), call).await?).await
 }
 
@@ -95,20 +95,18 @@ impl Member {
             let peer = link.peer();
             let is_member_key = self.has_member(|_, machine| machine == peer);
             slot = slot.authenticated(is_member_key)?;
-            let bytes_max = frame_bytes_max(&*self.keeper, peer, is_member_key);
+            let bytes_max = frame_bytes_max(&*self.host_services, peer, is_member_key);
             let read = tokio::time::timeout(IDLE_TIMEOUT, link.read_up_to(bytes_max)).await;
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
             let reply = Route { from: route.to, to: route.from, ..route };
-            let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
+            let is_for_us = route.cluster == self.cluster_id() && route.to == self.id();
             // Some requests, such as `Join`, are addressed to the machine and not to its member.
-            if !is_ours && request.is_for_a_member() {
+            if !is_for_us && request.is_for_a_member() {
                 // A member may still use the ID from before this machine's restart.
-                let is_outdated = is_member_key && route.cluster == self.asker.cluster;
-                return Err(if is_outdated {
-                    LinkError::not_connected()
-                } else {
-                    LinkError::Astray
-                });
+                let is_outdated = is_member_key && route.cluster == self.cluster_id();
+                let error =
+                    if is_outdated { LinkError::not_connected() } else { LinkError::Astray };
+                return Err(error);
             }
             let caller = self.caller(route, &link);
             let is_granted = match access(&request, caller) {
@@ -132,7 +130,9 @@ impl Member {
                 }
                 // Ignore the new addresses: the peer sends them again when it joins.
                 Request::Moved(_) => return link.write(reply, &()).await,
-                Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, reply).await?,
+                Request::Vault(call) => {
+                    answer_vault(&*self.host_services, call, &mut link, reply).await?
+                }
                 Request::Report { report, last, clock_ms, clients, traffic } => {
                     if is_granted {
                         let skew_ms = skew_ms(clock_ms, clock::unix_ms());
@@ -200,7 +200,7 @@ impl Member {
     /// whether it is served.
     fn serve_clients(&self, onion: &str, clients: &[String]) -> Vec<bool> {
         let served = clients.iter().take(REFERRALS_AT_ONCE);
-        served.map(|client| self.keeper.serve(onion, client)).collect()
+        served.map(|client| self.host_services.serve(onion, client)).collect()
     }
 
     /// Returns the keys that a machine's ticket grants, or the reason for refusing them.
@@ -209,13 +209,13 @@ impl Member {
         machine: Name32,
         key_request: KeyRequest,
     ) -> Result<Vec<Result<Sealed, NotGiven>>, NotGiven> {
-        let keeper = Arc::clone(&self.keeper);
+        let host = Arc::clone(&self.host_services);
         let cluster = self.cluster_id();
         let me = self.machine();
         let state = self.log.current();
         // Deriving the keys is slow, and would delay the Raft heartbeats on this thread.
         let handed = tokio::task::spawn_blocking(move || {
-            hand_out(&*keeper, cluster, me, machine, &state, &key_request, clock::wall())
+            hand_out(&*host, cluster, me, machine, &state, &key_request, clock::wall())
         });
         let handed = handed.await.map_err(|error| NotGiven(error.to_string()))?;
         match &handed {
@@ -237,9 +237,9 @@ impl Member {
         let state = self.log.current();
         if state.is_known(machine) {
             let members = state.members().len() as u64;
-            MeetAnswer::Member { cluster: self.asker.cluster, members }
+            MeetAnswer::Member { cluster: self.cluster_id(), members }
         } else {
-            MeetAnswer::Stranger(self.asker.cluster)
+            MeetAnswer::Stranger(self.cluster_id())
         }
     }
 
@@ -289,7 +289,8 @@ impl Member {
 
     /// Whether this member's log is older than the member list that another member has sent.
     fn is_log_behind(&self) -> bool {
-        self.peer_list.lock().0.at > self.log.current().last()
+        let (peer_list, _) = &*self.peer_list.lock();
+        peer_list.at > self.log.current().last()
     }
 
     /// Answers the status report of member `id`, whose log is at index `last`: tells it whether it
@@ -310,7 +311,7 @@ impl Member {
     /// Admits a machine to the cluster. Retries for some seconds if there is no leader.
     async fn admit_node(&self, machine: Name32, arrival: Arrival) -> Result<Welcome, MemberError> {
         let Arrival { ticket, name, addresses, weight, services } = arrival;
-        let cluster = self.asker.cluster;
+        let cluster = self.cluster_id();
         if self.is_log_behind() {
             return Err(MemberError::Later(
                 "the contacted node is still joining the cluster".to_owned(),
@@ -354,7 +355,7 @@ impl Member {
         let mut state = self.state();
         let wait = tokio::time::timeout(REQUEST_TIMEOUT, state.wait_for(|new| new.last() >= id));
         let current = wait.await.ok().and_then(Result::ok).ok_or(MemberError::NoLeader)?;
-        Ok(Welcome { id, cluster, told: MemberList::of(&current) })
+        Ok(Welcome { id, cluster, list: MemberList::of(&current) })
     }
 
     /// Checks that a machine may join. `replaces` are its earlier member IDs, whose processes must
@@ -369,7 +370,7 @@ impl Member {
     ) -> Result<(), MemberError> {
         if with_ticket
             && !services.is_empty()
-            && let Some(why) = difference(services, &self.keeper.services())
+            && let Some(why) = difference(services, &self.host_services.services())
         {
             return Err(MemberError::OtherServices(why));
         }
@@ -379,7 +380,7 @@ impl Member {
         for id in replaces {
             let Some(member) = state.members().get(id) else { continue };
             let mut client = self.client_for(*id, super::peer(member.machine, &member.addresses));
-            let is_alive = *id == self.asker.id
+            let is_alive = *id == self.id()
                 || reports.contains_key(id)
                     && client.ask::<()>(&Request::Lives, timeout).await.is_ok();
             if is_alive {
@@ -399,10 +400,10 @@ impl Member {
         addresses: &[String],
     ) -> Result<(), MemberError> {
         let members = state.members().values().filter(|member| member.machine == machine);
-        let stored = self.keeper.vault().and_then(|vault| vault.address_of(machine));
-        let mut old: BTreeSet<String> = stored.iter().map(ToString::to_string).collect();
-        old.extend(members.clone().flat_map(|member| member.addresses.clone()));
-        for old in old.into_iter().filter(|old| !addresses.contains(old)) {
+        let stored = self.host_services.vault().and_then(|vault| vault.address_of(machine));
+        let mut old_addresses: BTreeSet<String> = stored.iter().map(ToString::to_string).collect();
+        old_addresses.extend(members.clone().flat_map(|member| member.addresses.clone()));
+        for old in old_addresses.into_iter().filter(|old| !addresses.contains(old)) {
             if Link::connect(&old, &self.asker.identity, machine).await.is_ok() {
                 let name = members.map(|member| member.name.clone()).next();
                 return Err(MemberError::Cloned(name.unwrap_or(old)));
@@ -416,7 +417,7 @@ impl Member {
     /// request was already forwarded (`passed_on`). Returns whether the request succeeded.
     async fn answer_ready(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
         let Some(leader) = self.log.leader().await else { return false };
-        if leader == self.asker.id {
+        if leader == self.id() {
             self.log.take_in(id, peer, REQUEST_TIMEOUT).await
         } else if !passed_on && let Some(mut client) = self.client_for_member(leader) {
             let ready = Request::Ready { id, peer, passed_on: true };

@@ -40,7 +40,7 @@ impl Member {
         ticket_text: &str,
         services: Vec<String>,
     ) -> Result<Vec<Granted>, MemberError> {
-        let grant_details = self.keeper.vault().map(|vault| vault.grant_details());
+        let grant_details = self.host_services.vault().map(|vault| vault.grant_details());
         self.request_keys(ticket_text, services, grant_details).await
     }
 
@@ -70,7 +70,7 @@ impl Member {
         let cluster = self.cluster_id();
         let (pending, mut request) =
             PendingKeyRequest::new(cluster, self.machine(), ticket_text, &ticket, services);
-        request.asker = grant_details;
+        request.grant_details = grant_details;
         let request = Request::Keys(request);
         let mut client = self.client_for(id, peer);
         let begun = clock::boot_time();

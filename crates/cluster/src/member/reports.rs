@@ -92,14 +92,14 @@ impl Member {
     /// Records the outcome of a request to a member. A refused connection means that the member's
     /// process has ended.
     fn note_request_result(&self, id: MemberId, error: Option<&LinkError>) {
-        let mut gone = self.ended_members.lock();
+        let mut ended = self.ended_members.lock();
         match error {
             None => {
                 self.answered_at.lock().insert(id, clock::boot_time());
-                gone.remove(&id);
+                ended.remove(&id);
             }
             Some(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                gone.insert(id);
+                ended.insert(id);
                 self.last_reports.lock().remove(&id);
             }
             Some(_) => {}

@@ -26,8 +26,7 @@ impl Member {
     /// the cluster, sender and receiver that the frame claims.
     pub(super) fn caller(&self, route: Route, link: &Link) -> Caller {
         let peer_key = link.peer();
-        // `asker` has this member's own cluster, ID and identity.
-        let is_for_us = route.cluster == self.asker.cluster && route.to == self.asker.id;
+        let is_for_us = route.cluster == self.cluster_id() && route.to == self.id();
         let has_member_key = self.has_member(|id, machine| (id, machine) == (route.from, peer_key));
         if is_for_us && has_member_key && self.accepts_token(route.from, link.token()) {
             return Caller::Member;
@@ -41,7 +40,7 @@ impl Member {
     /// token is confirmed, every link is accepted. The first link that presents a token marks the
     /// member as [`MemberToken::Unconfirmed`], so that [`Self::confirm_token`] asks the member.
     fn accepts_token(&self, id: MemberId, presented: Option<&str>) -> bool {
-        if id == self.asker.id {
+        if id == self.id() {
             return presented == Some(self.asker.identity.token());
         }
         let mut tokens = self.tokens.lock();

@@ -8,7 +8,8 @@
 //! * A standby also replaces a published machine that has died or cannot serve.
 //! * A selection *names* the machines that it publishes. Its field `named` lists them.
 //!
-//! The leader polls the [`Scheduler`], which decides on all these, and commits its decisions.
+//! The leader polls the [`Scheduler`], which decides on all these changes, and commits its
+//! decisions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -68,7 +69,7 @@ impl Node {
         services
     }
 
-    /// Returns the machines, sorted by their recent reports.
+    /// Returns the machines, grouped by the state that they have recently reported.
     fn machine_sets(&self, state: &State) -> MachineSets {
         let mut reports = self.member.fresh_reports();
         reports.insert(self.member.id(), self.report.borrow().clone());
@@ -221,7 +222,8 @@ impl Node {
         selection: Selection,
     ) -> Result<u64, MemberError> {
         let expect = state.selection().changed;
-        // The list of replaced machines keeps only the members that are not published again.
+        // Drop from the selection's list of replaced machines each one that is no longer a member,
+        // or that is published again.
         let selection = selection.among(&state.machines());
         let (index, _) = self.member.propose(&Command::Name { expect, naming: selection }).await?;
         Ok(index)

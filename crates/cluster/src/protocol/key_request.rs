@@ -21,6 +21,6 @@ pub(crate) struct KeyRequest {
     /// The joining machine's address, and whether it has `[vault] rejoin = "approve"`. The
     /// answering node writes both into the machine's grant, the signed statement that it may have
     /// the keys. `None` if the machine runs a version that ignores the answer's `GrantTerms`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) asker: Option<(SocketAddr, bool)>,
+    #[serde(default, rename = "asker", skip_serializing_if = "Option::is_none")]
+    pub(crate) grant_details: Option<(SocketAddr, bool)>,
 }

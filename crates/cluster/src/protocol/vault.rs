@@ -37,7 +37,7 @@ pub(crate) struct VaultReport {
     /// Whether the node has `[vault] rejoin = "approve"`. With that setting, the operator must
     /// approve a request for keys with `cluster approve`.
     pub(crate) is_strict: bool,
-    /// Whether the node has a service whose keys are locked, and that has borrowed no credentials.
+    /// Whether any service of the node has locked keys, and no valid credentials from another node.
     pub(crate) is_locked: bool,
     /// Whether the node stores the keys of a service unencrypted, so that they cannot be locked.
     pub(crate) has_plain_keys: bool,
@@ -70,18 +70,19 @@ impl VaultReport {
     /// Returns the keys of an onion address that the node can hand on. A node of an earlier release
     /// hands keys on only while its master key is open.
     pub(crate) fn held_keys(&self, onion: &str) -> HeldKeys {
-        let is_of_master = |grant: &MasterSigned<NodeGrant>| {
+        let is_master_grant = |grant: &MasterSigned<NodeGrant>| {
             grant.onion == onion && grant.says.kind == KeysKind::Master
         };
         match &self.held {
             Some(held) => held.get(onion).copied().unwrap_or(HeldKeys::Nothing),
-            None if !self.is_locked && self.grants.iter().any(is_of_master) => HeldKeys::Master,
+            None if !self.is_locked && self.grants.iter().any(is_master_grant) => HeldKeys::Master,
             None => HeldKeys::Nothing,
         }
     }
 }
 
-/// The keys of one onion address that a node can hand on. A greater value is worth more.
+/// The keys of one onion address that a node can hand on. The variants are ordered from least to
+/// most useful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum HeldKeys {
     Nothing,
@@ -174,7 +175,7 @@ impl KeysRefusal {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HandOver {
     pub(crate) keys: Vec<SealedKeys>,
-    /// The keys of the onion addresses whose master key is not open on the sender.
+    /// Credentials for the onion addresses whose master key the sender does not have unlocked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) credentials: Vec<SealedCredentials>,
     /// Whether the sender knows of all evictions.

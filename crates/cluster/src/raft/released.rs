@@ -331,7 +331,7 @@ fn answers_are_those_of_the_release() {
     stored.check("answer/member", &ReportAnswer::Member);
     stored.check("answer/removed", &ReportAnswer::Removed);
     stored.check("answer/behind", &ReportAnswer::Behind(list()));
-    stored.check("answer/welcome", &JoinAnswer::Welcome(Welcome { id: 2, cluster, told: list() }));
+    stored.check("answer/welcome", &JoinAnswer::Welcome(Welcome { id: 2, cluster, list: list() }));
     stored.check("answer/refused", &JoinAnswer::Refused(why()));
     stored.check("answer/stranger", &JoinAnswer::Stranger);
     stored.check("answer/later", &JoinAnswer::Later(why()));

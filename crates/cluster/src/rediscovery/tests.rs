@@ -205,7 +205,7 @@ impl World {
             None => {
                 self.machines.get_mut(&machine).expect("it is there").most_waiting = most_waiting;
             }
-            Some(Step::Stay) => panic!("none was evicted: {met:?}"),
+            Some(Step::StayOutside) => panic!("none was evicted: {met:?}"),
             Some(Step::Join(endpoint)) => {
                 let Stage::Member(cluster, _) = self.machines[&endpoint.machine].stage else {
                     panic!("a member has answered");

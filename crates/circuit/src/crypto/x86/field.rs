@@ -4,16 +4,19 @@
 //! 32 bits by 32. One vector holds the same limb of all elements, and a *slot* is the position of
 //! one element in the vectors. No branch and no address depends on an element.
 //!
-//! An element is *carried* if no limb exceeds its width by more than 2^18. Products are carried. A
-//! sum or difference of carried elements has limbs below three times their width, and may only be
-//! multiplied: 19 times such a limb fits into 32 bits, and a column of the product into 63.
+//! An element is *carried* if each limb is at most 2^width + 2^18, where the width is 26 or 25.
+//! Every product is carried.
+//!
+//! The sum or difference of two carried elements is not carried: its limbs go up to about 3 *
+//! 2^width. It may be used only as a factor in a multiplication. That cannot overflow: 19 times
+//! such a limb fits into 32 bits, and each column of the product fits into 63 bits.
 
 use super::words::{
     SLOTS, Words, add, and, load, multiply_halves, multiply_opaquely, shift_left, shift_right,
     splat, store, sub, xor,
 };
 
-/// The limbs of an element.
+/// The number of limbs in an element.
 const LIMBS: usize = 10;
 
 /// An element for each slot, indexed by limb and then by slot.
@@ -34,7 +37,7 @@ macro_rules! each_limb {
     };
 }
 
-/// Returns the bits of a limb.
+/// Returns the width of a limb, in bits.
 const fn width(limb: usize) -> u32 {
     26 - (limb % 2) as u32
 }
@@ -142,8 +145,10 @@ pub(super) fn scale_and_add(out: &mut Elements, a: &Elements, factor: u64, b: &E
 
 /// Sets `out` to `a * b`.
 ///
-/// The product of limbs `i` and `j` belongs to column `i + j`. It counts twice if both are odd,
-/// because their widths then add up to one bit less. From column 10 on it wraps, times 19.
+/// The product of limbs `i` and `j` belongs to column `i + j`. It is doubled if `i` and `j` are
+/// both odd, because its bit position is then one above that of the column. A product for column 10
+/// or higher is multiplied by 19 and added ten columns lower, because 2^255 equals 19 modulo the
+/// prime.
 ///
 /// Neither this nor [`square`] is inlined, so that a step of the ladder fits into the processor's
 /// cache of decoded instructions.
@@ -211,7 +216,7 @@ fn carry(out: &mut Elements, mut columns: [Words; LIMBS]) {
         let mut excess = shift_right(columns[limb], width(limb));
         columns[limb] = and(columns[limb], splat(mask(limb)));
         if limb == LIMBS - 1 {
-            // Times 19. The excess is too long for `multiply_halves`.
+            // Multiply by 19 with shifts: `multiply_halves` takes only 32 bits.
             excess = add(add(excess, shift_left(excess, 1)), shift_left(excess, 4));
         }
         let next = &mut columns[(limb + 1) % LIMBS];

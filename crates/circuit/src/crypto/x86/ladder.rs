@@ -62,9 +62,9 @@ pub(super) fn agree(pairs: &[KeyPair<'_>], shared: &mut [[u8; 32]]) {
 }
 
 impl Ladder {
-    /// Doubles one point and adds both. `swap` has all bits set in the slots in which the second
-    /// point is the one to double. The sum does not depend on the points' order, so only the
-    /// doubling has to choose.
+    /// One step of the ladder: computes the sum of the two points, and doubles one of them. `swap`
+    /// has all bits set in the slots in which the second point is the one to double. The sum does
+    /// not depend on the points' order, so only the doubling has to choose.
     #[target_feature(enable = "avx512f")]
     fn step(&mut self, x_1: &Elements, swap: Words) {
         let [x_2, z_2, x_3, z_3] = &mut self.points;
@@ -90,7 +90,8 @@ impl Ladder {
     }
 }
 
-/// Sets `out` to `z^(p - 2)`: the inverse of `z`, or zero. The exponent is 250 ones and `01011`.
+/// Sets `out` to `z^(p - 2)`: the inverse of `z`, or zero. In binary, the exponent is 250 ones
+/// followed by `01011`.
 #[target_feature(enable = "avx512f")]
 fn invert(
     out: &mut Elements,

@@ -7,7 +7,7 @@ pub(super) use std::arch::x86_64::{
     _mm512_mul_epu32 as multiply_halves, _mm512_sub_epi64 as sub, _mm512_xor_si512 as xor,
 };
 
-/// The words of a vector.
+/// The number of words in a vector.
 pub(super) const SLOTS: usize = 8;
 
 #[inline]
@@ -42,8 +42,9 @@ pub(super) fn shift_right(vector: Words, bits: u32) -> Words {
     _mm512_srlv_epi64(vector, splat(bits.into()))
 }
 
-/// [`multiply_halves`], for a product that is multiplied again. The compiler would see that only
-/// its lower half is used, and replace the one instruction by five.
+/// Like [`multiply_halves`], but hides the product from the optimizer. Use it for a product that is
+/// multiplied again. Otherwise the compiler would see that only the product's lower half is used,
+/// and would emit five instructions instead of one.
 #[inline]
 #[target_feature(enable = "avx512f")]
 pub(super) fn multiply_opaquely(a: Words, b: Words) -> Words {

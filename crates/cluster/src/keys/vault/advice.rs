@@ -1,6 +1,7 @@
 //! Reports whether keys are about to arrive from the other nodes' vaults, and otherwise what the
 //! operator has to do. The status and the readiness notification for systemd call these functions,
-//! which change no state.
+//! which change no state. The [parent module](super) defines *sealed*, *open*, *report* and
+//! *grant*.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,8 +17,8 @@ const UNLOCK: &str = "run `rustbalance vault unlock` on a node that has the seal
 
 impl ClusterVault {
     /// Whether this process has just started, and another node may be about to send it keys for a
-    /// locked service. If that node were restarted meanwhile, the cluster could lose those keys.
-    /// `now` is the time of [`rustbalance_types::clock::boot_time`].
+    /// locked service. That node should not be restarted meanwhile, because it may have the only
+    /// decrypted copy of the keys. `now` is the time of [`rustbalance_types::clock::boot_time`].
     pub fn expects_keys(&self, now: Duration) -> bool {
         let services = self.keys.local_services();
         let me = self.me();
@@ -28,9 +29,9 @@ impl ClusterVault {
             let Some(report) = report else {
                 return waited_seconds < VAULT_START_REPORTS_SECONDS_MAX;
             };
-            let theirs = report.held_keys(&service.onion);
-            let is_wanted = theirs == HeldKeys::Master
-                || service.takes_credentials && theirs > state.held_keys(service);
+            let their_keys = report.held_keys(&service.onion);
+            let is_wanted = their_keys == HeldKeys::Master
+                || service.takes_credentials && their_keys > state.held_keys(service);
             is_wanted && report.refusal.is_none()
         };
         let expects = |service: &LocalService| {
@@ -42,8 +43,9 @@ impl ClusterVault {
         waited_seconds < VAULT_START_KEYS_SECONDS_MAX && services.iter().any(expects)
     }
 
-    /// Returns the end of this node's credentials for an onion address, if only `vault unlock` can
-    /// renew them: the cluster has a sealed master key, and it is open on no node that answers.
+    /// Returns when this node's credentials for an onion address expire, if renewing them needs the
+    /// operator's `vault unlock`. That is the case if the cluster has a sealed master key, but no
+    /// reachable node has unlocked that key.
     pub fn unlock_deadline(&self, onion: &str) -> Option<SystemTime> {
         let services = self.keys.local_services();
         let service =
@@ -53,13 +55,13 @@ impl ClusterVault {
         let has_master_grant = |machine: &Name32| {
             state.record.grant(*machine, onion).is_some_and(|grant| grant.kind == KeysKind::Master)
         };
-        let may_have_it_open = |peer: &VaultPeer| {
+        let may_have_open_key = |peer: &VaultPeer| {
             let report = peer.report.as_ref();
             !peer.is_unreachable
                 && report.is_none_or(|report| report.held_keys(onion) == HeldKeys::Master)
         };
         let needs_unlock = state.record.known.iter().any(has_master_grant)
-            && !state.peers.values().any(may_have_it_open);
+            && !state.peers.values().any(may_have_open_key);
         needs_unlock.then_some(until)
     }
 

@@ -142,15 +142,15 @@ impl ClusterVault {
     }
 
     /// Carries out the locks and wipes in a machine's report that are new to this node. A command
-    /// that a later unlock has overridden is only recorded. `answered_at` is the sender's address.
+    /// that a later unlock has overridden is only recorded.
     pub(super) async fn obey_commands(
         self: &Arc<Self>,
         machine: Name32,
         their_commands: &Commands,
-        answered_at: SocketAddr,
+        sender_address: SocketAddr,
     ) {
         let services = self.keys.local_services();
-        let may_wipe = self.state().may_wipe(machine, answered_at, &services);
+        let may_wipe = self.state().may_wipe(machine, sender_address, &services);
         let locks = [LockOrWipe::Lock(true), LockOrWipe::Lock(false)];
         for command in may_wipe.then_some(LockOrWipe::Wipe).into_iter().chain(locks) {
             let Some(at_ms) = their_commands.last_ms(command) else { continue };
@@ -234,7 +234,7 @@ impl ClusterVault {
         self.obey(command, at_ms).await?;
         // A node has obeyed if it reports both this command and a lock that is at least as new.
         let has_obeyed = |report: &VaultReport| {
-            report.commands.last_ms(command).min(report.locked_ms) >= Some(at_ms)
+            report.commands.last_ms(command) >= Some(at_ms) && report.locked_ms >= Some(at_ms)
         };
         let is_done = |peer: &VaultPeer| peer.report.as_ref().is_some_and(has_obeyed);
         self.wait_until(VAULT_REPORT_SECONDS, |state| state.peers.values().all(is_done)).await;
@@ -282,9 +282,8 @@ impl ClusterVault {
             peer.call_now.notify_one();
             (machine, peer.name.clone())
         };
-        let final_refusal = |peer: &VaultPeer| {
-            peer.refusal.filter(|reason| !KeysRefusal::is_lifted_by_approval(*reason))
-        };
+        let final_refusal =
+            |peer: &VaultPeer| peer.refusal.filter(|reason| !reason.is_lifted_by_approval());
         // The wait ends when the peer no longer reports the request. It also ends when the approval
         // was used, but the request is refused for a reason that no approval overrides.
         let is_decided = |state: &VaultState| {

@@ -1,12 +1,14 @@
-//! Hands credentials on from a node that does not have the master key open. The calls between the
-//! vaults use this module, and apply the same checks to the receiver as for the master key.
+//! Transfers *credentials*, the keys for publishing in some time periods, when the sending node has
+//! no unlocked master key. The receiver has to pass the same checks as for the master key.
+//! `exchange` calls this module, and the [parent module](super) defines *grant* and *informed*.
 //!
-//! | | sender with the master key | sender with credentials |
-//! |---|---|---|
-//! | the receiver gets | the keys that it asks for | credentials, if they end later than its own |
-//! | the receiver's grant | is signed anew | stays as it is |
-//! | the receiver verifies | the new grant | the certificates in the credentials |
-//! | an informed sender makes it informed | for all keys | for those credentials only |
+//! Such a transfer differs in three ways from a transfer by a node with the master key:
+//!
+//! * The receiver gets the credentials only if they expire later than its own.
+//! * The sender cannot sign a new grant, so the receiver keeps its old grant. The receiver verifies
+//!   the certificates in the credentials instead.
+//! * If the sender is informed, the receiver counts as informed only for these credentials, and not
+//!   for other keys.
 //!
 //! A node whose own sealed master key is locked *borrows* such credentials: it keeps them in
 //! memory, and goes on asking for the master key.
@@ -28,8 +30,8 @@ use crate::protocol::vault::{
 };
 
 impl VaultState {
-    /// Returns the keys of a service that this node can hand on. A node that a command has locked
-    /// hands on no credentials.
+    /// Returns the keys of a service that this node could send. After the operator's `vault lock`,
+    /// the node sends no credentials.
     pub(super) fn held_keys(&self, service: &LocalService) -> HeldKeys {
         if service.master().is_some() {
             return HeldKeys::Master;
@@ -56,12 +58,12 @@ impl VaultState {
 }
 
 impl ClusterVault {
-    /// Encrypts this node's credentials for a service to the request's public key. `theirs` is the
-    /// report of `machine` that has the request. Blocks.
+    /// Encrypts this node's credentials for a service to the request's public key. `report` comes
+    /// from `machine`, and contains `request`. Blocks.
     pub(super) fn seal_credentials(
         &self,
         machine: Name32,
-        theirs: &VaultReport,
+        report: &VaultReport,
         request: &VaultKeyRequest,
         service: &LocalService,
     ) -> Result<SealedCredentials, NotGiven> {
@@ -69,7 +71,7 @@ impl ClusterVault {
         let kind = KeysKind::Credentials;
         let sealed = self.encrypt_keys(machine, request, service, kind)?;
         let state = self.state();
-        state.recheck_grant(Applicant { machine, address: theirs.address, onion, kind })?;
+        state.recheck_grant(Applicant { machine, address: report.address, onion, kind })?;
         Ok(SealedCredentials {
             onion: onion.clone(),
             is_from_sealed: service.is_sealed,
@@ -101,19 +103,20 @@ impl ClusterVault {
         if credentials.onion_address().to_string() != *onion || !credentials.is_authentic() {
             return false;
         }
-        // With credentials for later periods only, this node would neither publish nor ask again.
+        // Refuse credentials that cover only future periods. This node could not publish with them,
+        // and yet would stop asking for keys.
         let now = clock::wall();
         let mut ranges = credentials.window().periods().filter_map(|period| period.range().ok());
         if !ranges.any(|range| range.contains(&now)) {
             return false;
         }
         let until = credentials.window().until();
-        let has_as_good = |current: &LocalService| {
+        let has_equal_or_better_keys = |current: &LocalService| {
             current.onion == *onion
                 && (current.master().is_some() || current.keys.until() >= Some(until))
         };
         // Several nodes answer the same request, and another one may have been faster.
-        if self.keys.local_services().iter().any(has_as_good) {
+        if self.keys.local_services().iter().any(has_equal_or_better_keys) {
             return false;
         }
         let name = service.name.clone();

@@ -46,7 +46,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(VAULT_CALL_SECONDS_MAX);
 /// The pause between calls after a failed call, or while this node waits for keys.
 const SHORT_PAUSE: Duration = Duration::from_millis(VAULT_POLL_MS);
 /// The pause between calls to a node that keeps closing the connection, as releases without this
-/// protocol do. Also the time before keys are sent again for the same request.
+/// protocol do. This node also waits that long before it sends keys again for the same request.
 const LONG_PAUSE: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
 
 /// Whether a timestamp from another node is plausible: not too far ahead of our clock.
@@ -290,10 +290,10 @@ impl ClusterVault {
         request: &VaultKeyRequest,
         service: &LocalService,
     ) -> Result<SealedKeys, NotGiven> {
-        let closed = || NotGiven(format!("service {:?} is locked", service.name));
-        let master = service.master().ok_or_else(closed)?;
+        let locked = || NotGiven(format!("service {:?} is locked", service.name));
+        let master = service.master().ok_or_else(locked)?;
         let onion = &service.onion;
-        let kind = *request.wanted.get(onion).ok_or_else(closed)?;
+        let kind = *request.wanted.get(onion).ok_or_else(locked)?;
         let sealed = self.encrypt_keys(machine, request, service, kind)?;
         let mut state = self.state();
         // A new grant would override an eviction, so check the old grant under the same lock.
@@ -464,9 +464,10 @@ impl VaultState {
             }
         }
         for service in services {
-            let unlock =
-                report.commands.unlocks.iter().find(|unlock| unlock.onion == service.onion);
-            unlock.into_iter().for_each(|unlock| record.note_unlock(unlock));
+            let mut unlocks = report.commands.unlocks.iter();
+            if let Some(unlock) = unlocks.find(|unlock| unlock.onion == service.onion) {
+                record.note_unlock(unlock);
+            }
         }
         record.note_strict(machine, report.is_strict);
         // `logged` is the time of the machine's last hand-over that this node has logged.
@@ -520,7 +521,9 @@ impl VaultState {
                 _ => true,
             }
         });
-        if let Some(refusal) = refused.filter(|_| refused != peer.refusal) {
+        if refused != peer.refusal
+            && let Some(refusal) = refused
+        {
             let node = &peer.name;
             tracing::warn!("node {node:?} asks for keys, and gets none: {refusal}");
         }

@@ -54,8 +54,8 @@ pub struct VaultRecord {
     /// Machines report their hand-overs of keys, and this node logs each hand-over once. For each
     /// machine, this is the time of the last hand-over that was logged.
     pub(super) logged: BTreeMap<Name32, u64>,
-    /// Whether this process knows of all evictions. The stored value is used only by a process that
-    /// follows another one without a gap; any other process starts with `false`.
+    /// Whether this process knows of all evictions. A new process uses the stored value only if it
+    /// takes over directly from the previous process. Otherwise it starts with `false`.
     pub is_informed: bool,
 }
 
