@@ -12,9 +12,9 @@ use rustbalance_types::clock::unix_seconds;
 use rustbalance_types::histogram::Percentiles;
 
 use super::{
-    BackendState, BackendStatus, BackendStatusExtension, Engine, LinkStatusExtension,
-    ProcessStatus, RecentStatus, ServiceStatus, ServiceStatusExtension, ServingLevel,
-    ServingStatus, StatusExtension,
+    BackendState, BackendStatus, BackendStatusExtension, Engine, InstanceStatus,
+    LinkStatusExtension, ProcessStatus, RecentStatus, ServiceStatus, ServiceStatusExtension,
+    ServingLevel, ServingStatus, StatusExtension,
 };
 
 /// Failures are worth a warning from this share of all clients on. Some clients always fail, since
@@ -157,6 +157,13 @@ pub fn backends_of<'a>(
     static EMPTY: LazyLock<BackendStatusExtension> = LazyLock::new(BackendStatusExtension::default);
     let empty: &'a BackendStatusExtension = &EMPTY;
     service.backends.iter().zip(extension.backends.iter().chain(std::iter::repeat(empty)))
+}
+
+/// Returns the instances of all services, each with its service.
+pub fn instances_of(
+    status: &ProcessStatus,
+) -> impl Iterator<Item = (&ServiceStatus, &InstanceStatus)> {
+    status.services.iter().flat_map(|service| std::iter::repeat(service).zip(&service.instances))
 }
 
 /// Returns the links to guards.

@@ -4,7 +4,6 @@
 use rustbalance_types::clock::unix_seconds;
 
 use super::backends::{BACKEND_LABELS, visit_backends};
-use super::family::MetricUnit::{Bytes, Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram};
 use crate::status::questions::{backends_of, guard_links, services_of};
 use crate::status::{
@@ -14,7 +13,6 @@ use crate::status::{
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "service_serving",
-        Unitless,
         &["service", "level"],
         "Whether all, some or no new clients get through: 1 for the current level.",
         |status, out| {
@@ -27,7 +25,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "service_failing_step",
-        Unitless,
         &["service", "step"],
         "The first step that fails for a new client: 1 for that step, and 0 for all others.",
         |status, out| {
@@ -40,7 +37,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "clients_failed_ratio",
-        Unitless,
         &[],
         "The share of clients that failed in the last five minutes, refused streams included.",
         |status, out| {
@@ -50,8 +46,7 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     gauge(
-        "last_served_time",
-        Seconds,
+        "last_served_time_seconds",
         &["service"],
         "When a stream last got its first byte, in seconds since 1970.",
         |status, out| {
@@ -60,28 +55,24 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "streams_answered",
-        Unitless,
         &["service"],
         "Streams whose client has got a byte.",
         |status, out| add_answers(status, out, |answers| Some(answers.answered_total)),
     ),
     counter(
         "streams_unanswered",
-        Unitless,
         &["service"],
         "Streams that ended after the client had sent bytes, and before it had got one.",
         |status, out| add_answers(status, out, |answers| Some(answers.unanswered_total)),
     ),
     gauge(
         "guard_links",
-        Unitless,
         &[],
         "Open links to guards, without those that only fetch the directory.",
         |status, out| out.add(&[], guard_links(&status.extension.links).count() as u64),
     ),
     gauge(
         "guard_link_busiest_bytes_per_second",
-        Unitless,
         &["direction"],
         "The highest rate of any one link to a guard, in the last half minute.",
         |status, out| {
@@ -95,36 +86,31 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     histogram(
-        "backend_connect_duration",
-        Seconds,
+        "backend_connect_duration_seconds",
         BACKEND_LABELS,
         "How long streams took to connect to a backend.",
         |status, out| add_backends(status, out, |backend| backend.connect_times.clone()),
     ),
     histogram(
-        "backend_first_byte_duration",
-        Seconds,
+        "backend_first_byte_duration_seconds",
         BACKEND_LABELS,
         "Time from a client's first byte to the first byte of its backend.",
         |status, out| add_backends(status, out, |backend| backend.first_byte_times.clone()),
     ),
     gauge(
         "backend_silent",
-        Unitless,
         BACKEND_LABELS,
         "Whether a backend accepts connections and does not answer.",
         |status, out| add_backends(status, out, |backend| Some(backend.silent_since.is_some())),
     ),
     gauge(
         "backend_untried",
-        Unitless,
         BACKEND_LABELS,
         "Whether neither a stream nor a health check has tried a backend yet.",
         |status, out| add_backends(status, out, |backend| Some(backend.untried)),
     ),
     gauge(
-        "backend_state_change_time",
-        Seconds,
+        "backend_state_change_time_seconds",
         BACKEND_LABELS,
         "When a backend's state last changed, in seconds since 1970.",
         |status, out| {
@@ -133,21 +119,18 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "backend_unanswered_streams",
-        Unitless,
         BACKEND_LABELS,
         "Streams that ended without an answer of this backend.",
         |status, out| add_backends(status, out, |backend| backend.unanswered_total),
     ),
     counter(
-        "backend_request",
-        Bytes,
+        "backend_request_bytes",
         BACKEND_LABELS,
         "Payload from clients to a backend.",
         |status, out| add_backends(status, out, |backend| backend.bytes_in_total),
     ),
     counter(
-        "backend_response",
-        Bytes,
+        "backend_response_bytes",
         BACKEND_LABELS,
         "Payload from a backend to clients.",
         |status, out| add_backends(status, out, |backend| backend.bytes_out_total),
@@ -171,7 +154,7 @@ fn add_backends<V: Into<MetricValue>>(
     out: &mut Samples,
     value: impl Fn(&BackendStatusExtension) -> Option<V>,
 ) {
-    // In the order of `visit_backends`.
+    // This iterator and `visit_backends` go through the backends in the same order.
     let mut extensions = services_of(&status.process, &status.extension)
         .flat_map(|(service, extension)| backends_of(service, extension))
         .map(|(_, extension)| extension);

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 
 use rustbalance_proxy::status::{BackendState, BackendStatus, ListenStatus};
 
-use super::family::MetricUnit::{Bytes, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{ProcessStatus, ServiceStatus};
 
@@ -24,7 +23,6 @@ const STATES: &[(BackendState, &str)] = &[
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "backend_state",
-        Unitless,
         &["service", "port", "backend", "state"],
         "The state of a backend: 1 for the current one.",
         |status, out| {
@@ -36,7 +34,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "backend_check_ok",
-        Unitless,
         BACKEND_LABELS,
         "Whether the last health check of a backend was good.",
         |status, out| {
@@ -47,91 +44,78 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "backend_connections",
-        Unitless,
         BACKEND_LABELS,
         "Connections to a backend that are open or being made.",
         |status, out| add_per_backend(status, out, |backend| Some(backend.open)),
     ),
     counter(
         "backend_failures",
-        Unitless,
         BACKEND_LABELS,
         "Connections that a backend refused, or did not accept in time.",
         |status, out| add_per_backend(status, out, |backend| Some(backend.failed_total)),
     ),
     gauge(
         "port_waiting_streams",
-        Unitless,
         PORT_LABELS,
         "Streams that wait because every backend of a port has all the connections it may have.",
         |status, out| add_per_port(status, out, |backend| u64::from(backend.queued)),
     ),
     counter(
         "port_refused_streams",
-        Unitless,
         PORT_LABELS,
         "Streams that timed out in a port's queue, found the queue full, or were dropped from it.",
         |status, out| add_per_port(status, out, |backend| backend.queue_refused_total),
     ),
     counter(
         "listener_connections",
-        Unitless,
         LISTENER_LABELS,
         "Connections that a listener accepted.",
         |status, out| add_per_listener(status, out, |listener| listener.accepted_total),
     ),
     counter(
         "listener_refused_headers",
-        Unitless,
         LISTENER_LABELS,
         "Connections that were reset because their PROXY header was wrong, or late.",
         |status, out| add_per_listener(status, out, |listener| listener.headers_refused_total),
     ),
     counter(
         "listener_handed_off",
-        Unitless,
         LISTENER_LABELS,
         "Connections that were given to a core with fewer streams.",
         |status, out| add_per_listener(status, out, |listener| listener.handed_off_total),
     ),
     counter(
         "listener_hand_off_full",
-        Unitless,
         LISTENER_LABELS,
         "Connections that the accepting core kept because the queue of the other was full.",
         |status, out| add_per_listener(status, out, |listener| listener.handoff_full_total),
     ),
     gauge(
         "listener_streams_open",
-        Unitless,
         LISTENER_LABELS,
         "Streams of a listener that are open.",
         |status, out| add_per_listener(status, out, |listener| listener.streams_open),
     ),
     counter(
         "listener_streams",
-        Unitless,
         LISTENER_LABELS,
         "Streams of a listener for which there was a backend.",
         |status, out| add_per_listener(status, out, |listener| listener.streams_total),
     ),
     counter(
         "listener_streams_refused",
-        Unitless,
         LISTENER_LABELS,
         "Streams of a listener for a port that is not served, or for which there was no backend.",
         |status, out| add_per_listener(status, out, |listener| listener.streams_refused_total),
     ),
     counter(
-        "listener_received",
-        Bytes,
+        "listener_received_bytes",
         LISTENER_LABELS,
         "Payload from clients of a listener.",
         |status, out| add_per_listener(status, out, |listener| listener.bytes_in_total),
     ),
     counter(
-        "listener_sent",
-        Bytes,
+        "listener_sent_bytes",
         LISTENER_LABELS,
         "Payload to clients of a listener.",
         |status, out| add_per_listener(status, out, |listener| listener.bytes_out_total),

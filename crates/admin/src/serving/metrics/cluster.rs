@@ -1,37 +1,31 @@
 //! Metrics of the cluster, as this node knows it. A process that is not a node omits them.
 //!
-//! `cluster.member` is `None` while the node is not a member of a cluster. The *publisher* is the
-//! node that uploads the descriptors. A node's keys are *open* if the node can sign descriptors.
-//! *Hydra* is the defence that replaces a flooded node with an unpublished node, a standby.
+//! The *publisher* is the node that uploads the descriptors. A node's keys are *open* if the node
+//! can sign descriptors. *Hydra* is the defence that replaces a flooded node with an unpublished
+//! node, a standby.
 
-use super::family::MetricUnit::{Seconds, Unitless};
-use super::family::{Family, counter, gauge};
+use super::family::{Family, counter, gauge, seconds};
 use super::services::{HYDRA_STATES, coarse_timestamp};
-use crate::status::{ClusterStatus, HydraMode, KeysState, NodeState};
+use crate::status::{ClusterStatus, FullStatus, HydraMode, KeysState, NodeState};
 
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "cluster_quorum",
-        Unitless,
         &[],
         "Whether more than half of the cluster's nodes that vote answer this one.",
         |status, out| out.add_if_known(&[], status.cluster.as_ref().map(|cluster| cluster.quorum)),
     ),
     gauge(
         "cluster_publisher",
-        Unitless,
         &[],
         "Whether this node is the cluster's publisher.",
         |status, out| {
-            let publishes = status.cluster.as_ref().map(|cluster| {
-                cluster.publisher.as_ref().is_some_and(|publisher| *publisher == cluster.node)
-            });
-            out.add_if_known(&[], publishes);
+            let Some(cluster) = &status.cluster else { return };
+            out.add(&[], cluster.publisher.as_ref() == Some(&cluster.node));
         },
     ),
     gauge(
         "cluster_nodes",
-        Unitless,
         &["state"],
         "Nodes of the cluster by their state: a suspect one is not heard.",
         |status, out| {
@@ -49,7 +43,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_nodes_missing",
-        Unitless,
         &[],
         "Nodes of the cluster that do not answer, with those that are away and not evicted.",
         |status, out| {
@@ -59,21 +52,16 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_nodes_open",
-        Unitless,
         &[],
         "Nodes of the cluster that answer and whose keys are open.",
         |status, out| {
-            let joined = status.cluster.as_ref().filter(|cluster| cluster.member.is_some());
-            let count_open = |cluster: &ClusterStatus| {
-                let nodes = cluster.members.iter();
-                nodes.filter(|node| node.keys == Some(KeysState::Open)).count() as u64
-            };
-            out.add_if_known(&[], joined.map(count_open));
+            let Some(cluster) = joined_cluster(status) else { return };
+            let open = cluster.members.iter().filter(|node| node.keys == Some(KeysState::Open));
+            out.add(&[], open.count() as u64);
         },
     ),
     gauge(
         "cluster_services_without_keys",
-        Unitless,
         &[],
         "Services that this node does not serve, because their keys have not come.",
         |status, out| {
@@ -84,7 +72,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_needs_unlock",
-        Unitless,
         &["service"],
         "Whether a service runs on credentials while no node has its sealed master key open.",
         |status, out| {
@@ -97,7 +84,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_node_points",
-        Unitless,
         &["node"],
         "Introduction points of a node of the cluster, of all its services.",
         |status, out| {
@@ -107,50 +93,45 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     gauge(
-        "cluster_node_silence",
-        Seconds,
+        "cluster_node_silence_seconds",
         &["node"],
         "How long ago another node of the cluster was heard.",
         |status, out| {
             for node in status.cluster.iter().flat_map(|cluster| &cluster.members) {
-                out.add_if_known(&[&node.node], node.heard_ms.map(|ms| ms as f64 / 1000.0));
+                out.add_if_known(&[&node.node], node.heard_ms.map(seconds));
             }
         },
     ),
     gauge(
-        "cluster_clock_skew",
-        Seconds,
+        "cluster_clock_skew_seconds",
         &[],
         "How far the clock of another node is from this one's, at most.",
         |status, out| {
             let nodes = status.cluster.iter().flat_map(|cluster| &cluster.members);
             let max_ms = nodes.filter_map(|node| node.skew_ms).map(i64::unsigned_abs).max();
-            out.add_if_known(&[], max_ms.map(|ms| ms as f64 / 1000.0));
+            out.add_if_known(&[], max_ms.map(seconds));
         },
     ),
     gauge(
         "cluster_hydra_state",
-        Unitless,
         &["state"],
         "Whether nodes of the cluster are flooded, and Hydra's response: 1 for the current state.",
         |status, out| {
-            let joined = status.cluster.iter().filter(|cluster| cluster.member.is_some());
-            joined.for_each(|cluster| out.add_states(&[], HYDRA_STATES, &cluster.hydra.state));
+            let Some(cluster) = joined_cluster(status) else { return };
+            out.add_states(&[], HYDRA_STATES, &cluster.hydra.state);
         },
     ),
     gauge(
         "cluster_hydra_mode",
-        Unitless,
         &["mode"],
         "Whether a flooded node is replaced automatically: 1 for the current mode.",
         |status, out| {
-            let joined = status.cluster.iter().filter(|cluster| cluster.member.is_some());
-            joined.for_each(|cluster| out.add_states(&[], HydraMode::ALL, &cluster.hydra.mode));
+            let Some(cluster) = joined_cluster(status) else { return };
+            out.add_states(&[], HydraMode::ALL, &cluster.hydra.mode);
         },
     ),
     gauge(
-        "cluster_hydra_last_swap_timestamp",
-        Seconds,
+        "cluster_hydra_last_swap_timestamp_seconds",
         &[],
         "When this node last saw a node replaced, in seconds since 1970, to the minute.",
         |status, out| {
@@ -161,18 +142,15 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "cluster_hydra_swaps",
-        Unitless,
         &[],
         "How often a node took the place of another one in the descriptors.",
         |status, out| {
             // A node outside the cluster does not know the count.
-            let joined = status.cluster.as_ref().filter(|cluster| cluster.member.is_some());
-            out.add_if_known(&[], joined.map(|cluster| cluster.hydra.swaps_total));
+            out.add_if_known(&[], joined_cluster(status).map(|cluster| cluster.hydra.swaps_total));
         },
     ),
     counter(
         "cluster_takeovers",
-        Unitless,
         &[],
         "How often a node began to publish before the previous publisher's term was over.",
         |status, out| {
@@ -181,7 +159,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "cluster_islands",
-        Unitless,
         &[],
         "How often this node has lost contact with more than half of the other nodes.",
         |status, out| {
@@ -190,7 +167,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "cluster_wrong_frames",
-        Unitless,
         &[],
         "Frames from other machines that were not valid requests; each closed its link.",
         |status, out| {
@@ -199,3 +175,8 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
 ];
+
+/// Returns the cluster's status if this node is a member of the cluster.
+fn joined_cluster(status: &FullStatus) -> Option<&ClusterStatus> {
+    status.cluster.as_ref().filter(|cluster| cluster.member.is_some())
+}

@@ -4,52 +4,44 @@
 //! A *core* is a thread. The data cores carry the clients' traffic, and the control core does the
 //! other work. Every second each core gets an empty task, the *probe*, whose wait is measured.
 
-use super::family::MetricUnit::{Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram, info, seconds};
 use crate::status::{CoreStatus, ProcessStatus};
 
 pub(super) static FAMILIES: &[Family] = &[
     info(
         "core",
-        Unitless,
         &["core", "io"],
         "What drives the sockets of a core: uring, epoll, or tokio on the control core.",
         |status, out| {
             for core in &status.cores {
-                out.add_if_known(
-                    &[&core_label(core), &core.io.as_deref().unwrap_or_default()],
-                    core.io.as_ref().map(|_| true),
-                );
+                let Some(io) = &core.io else { continue };
+                out.add(&[&core_label(core), io], true);
             }
         },
     ),
-    gauge("core_tasks", Unitless, &["core"], "Tasks that live on a core.", |status, out| {
+    gauge("core_tasks", &["core"], "Tasks that live on a core.", |status, out| {
         add_per_core(status, out, |core| Some(core.tasks));
     }),
     counter(
-        "core_cpu",
-        Seconds,
+        "core_cpu_seconds",
         &["core"],
         "CPU time of a core's thread; at a rate of 1 the core is fully busy.",
         |status, out| add_per_core(status, out, |core| core.cpu_ms.map(seconds)),
     ),
     histogram(
-        "core_lag",
-        Seconds,
+        "core_lag_seconds",
         &["core"],
         "How long an empty task, which a core gets every second, waited until it ran.",
         |status, out| add_per_core(status, out, |core| Some(core.lag.clone())),
     ),
     gauge(
-        "core_waiting",
-        Seconds,
+        "core_waiting_seconds",
         &["core"],
         "How long a core's pending probe task has waited; the value grows while the core hangs.",
         |status, out| add_per_core(status, out, |core| Some(seconds(core.waiting_ms))),
     ),
     counter(
         "core_circuits_started",
-        Unitless,
         &["core"],
         "Circuits of every kind that were begun on a core.",
         |status, out| add_per_core(status, out, |core| Some(core.circuits_started_total)),

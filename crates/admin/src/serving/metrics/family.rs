@@ -9,16 +9,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 use rustbalance_types::histogram::Durations;
 
+use crate::status::questions::instances_of;
 use crate::status::{FullStatus, InstanceStatus, ProcessStatus, ServiceStatus};
-
-/// The unit of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum MetricUnit {
-    /// No unit: a count, or a flag that is 1 or 0.
-    Unitless,
-    Seconds,
-    Bytes,
-}
 
 /// The extra labels that `encode_info` takes: none, since `encode_family` has written all labels.
 const NO_LABELS: [(&str, &str); 0] = [];
@@ -28,10 +20,10 @@ type ReadSamples = fn(&FullStatus, &mut Samples);
 
 /// One metric. Made by [`counter`], [`gauge`], [`histogram`] and [`info`].
 pub(super) struct Family {
-    /// The name, without the common prefix, the unit and `_total`.
+    /// The name, without the common prefix and `_total`. If the metric has a unit, the name ends
+    /// with `_seconds` or `_bytes`.
     name: &'static str,
     kind: MetricType,
-    unit: MetricUnit,
     /// The label names.
     labels: &'static [&'static str],
     /// The help text, one sentence.
@@ -45,12 +37,11 @@ macro_rules! constructor {
         $(#[$doc])*
         pub(super) const fn $name(
             name: &'static str,
-            unit: MetricUnit,
             labels: &'static [&'static str],
             help: &'static str,
             read: ReadSamples,
         ) -> Family {
-            Family { name, kind: MetricType::$kind, unit, labels, help, read }
+            Family { name, kind: MetricType::$kind, labels, help, read }
         }
     };
 }
@@ -178,10 +169,8 @@ impl Samples {
         status: &ProcessStatus,
         value: impl Fn(&InstanceStatus) -> Option<V>,
     ) {
-        for service in &status.services {
-            for instance in &service.instances {
-                self.add_if_known(&[&service.name, &instance.id], value(instance));
-            }
+        for (service, instance) in instances_of(status) {
+            self.add_if_known(&[&service.name, &instance.id], value(instance));
         }
     }
 }
@@ -199,13 +188,13 @@ impl Family {
         if samples.0.is_empty() {
             return Ok(());
         }
-        let unit = match self.unit {
-            MetricUnit::Unitless => None,
-            MetricUnit::Seconds => Some(Unit::Seconds),
-            MetricUnit::Bytes => Some(Unit::Bytes),
+        // The encoder takes the unit separately, and appends it to the name again.
+        let (name, unit) = match self.name.rsplit_once('_') {
+            Some((name, "seconds")) => (name, Some(Unit::Seconds)),
+            Some((name, "bytes")) => (name, Some(Unit::Bytes)),
+            _ => (self.name, None),
         };
-        let mut metric =
-            encoder.encode_descriptor(self.name, self.help, unit.as_ref(), self.kind)?;
+        let mut metric = encoder.encode_descriptor(name, self.help, unit.as_ref(), self.kind)?;
         for (label_values, value) in &samples.0 {
             debug_assert_eq!(label_values.len(), self.labels.len(), "{}", self.name);
             let values = label_values.iter().map(String::as_str);
@@ -244,17 +233,12 @@ impl Family {
     /// Returns the metric's full name, as Prometheus shows it.
     #[cfg(test)]
     pub(super) fn full_name(&self) -> String {
-        let unit = match self.unit {
-            MetricUnit::Unitless => "",
-            MetricUnit::Seconds => "_seconds",
-            MetricUnit::Bytes => "_bytes",
-        };
         let suffix = match self.kind {
             MetricType::Counter => "_total",
             MetricType::Info => "_info",
             _ => "",
         };
-        format!("{}_{}{unit}{suffix}", super::PREFIX, self.name)
+        format!("{}_{}{suffix}", super::PREFIX, self.name)
     }
 
     /// Returns the metric's row in the table of `docs/reference/metrics.md`.

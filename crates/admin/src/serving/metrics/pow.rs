@@ -1,13 +1,11 @@
 //! Metrics of the proof-of-work defence. A service that has not enabled it has no samples.
 
-use super::family::MetricUnit::{Seconds, Unitless};
 use super::family::{Family, counter, gauge};
 use super::services::coarse_timestamp;
 
 pub(super) const FAMILIES: &[Family] = &[
     gauge(
         "pow_suggested_effort",
-        Unitless,
         &["service"],
         "The effort that descriptors suggest; above 0 during and after a flood.",
         |status, out| {
@@ -18,14 +16,12 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     gauge(
         "pow_queue",
-        Unitless,
         &["service"],
         "Introductions that wait in the queue by effort.",
         |status, out| out.add_per_service(status, |service| Some(service.pow.as_ref()?.queue)),
     ),
     counter(
         "pow_solutions",
-        Unitless,
         &["service", "result"],
         "Solutions of the puzzle: verified, invalid or replayed.",
         |status, out| {
@@ -39,7 +35,6 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     counter(
         "pow_unserved",
-        Unitless,
         &["service", "reason"],
         "Introductions that were queued and not served: trimmed, expired or dropped.",
         |status, out| {
@@ -54,8 +49,7 @@ pub(super) const FAMILIES: &[Family] = &[
         },
     ),
     gauge(
-        "pow_seed_end_time",
-        Seconds,
+        "pow_seed_end_time_seconds",
         &["service"],
         "When the first of the current seeds expires, to the minute.",
         |status, out| {

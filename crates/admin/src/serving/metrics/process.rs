@@ -8,41 +8,36 @@ use std::collections::BTreeSet;
 
 use rustbalance_types::clock::unix_seconds;
 
-use super::family::MetricUnit::{Bytes, Seconds, Unitless};
 use super::family::{Family, counter, gauge, info};
 use crate::status::TurboStatus;
 
 pub(super) static FAMILIES: &[Family] = &[
-    info("build", Unitless, &["version"], "Version of the running program.", |status, out| {
+    info("build", &["version"], "Version of the running program.", |status, out| {
         out.add(&[&status.version], true);
     }),
     gauge(
-        "start_time",
-        Seconds,
+        "start_time_seconds",
         &[],
         "When the process began, in seconds since 1970.",
         |status, out| out.add_if_known(&[], status.started_at.as_deref().and_then(unix_seconds)),
     ),
     gauge(
-        "clock_skew",
-        Seconds,
+        "clock_skew_seconds",
         &[],
         "How far relays say that the machine's clock is off; positive when it is slow.",
         |status, out| out.add_if_known(&[], status.clock_skew_ms.map(|ms| ms as f64 / 1000.0)),
     ),
     counter(
         "log_lines_lost",
-        Unitless,
         &[],
         "Lines of the log that were lost because no process read them.",
         |status, out| out.add(&[], status.log_lines_lost_total),
     ),
-    gauge("turbo_enabled", Unitless, &[], "Whether Turbo is on.", |status, out| {
+    gauge("turbo_enabled", &[], "Whether Turbo is on.", |status, out| {
         out.add_if_known(&[], turbo_if_present(&status.turbo_status).map(|turbo| turbo.enabled));
     }),
     gauge(
         "turbo_instances",
-        Unitless,
         &["state"],
         "Instances in this process: how many shall serve (wanted), serve and leave.",
         |status, out| {
@@ -55,14 +50,12 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "network_trouble",
-        Unitless,
         &[],
         "Whether something keeps the process from the Tor network.",
         |status, out| out.add(&[], status.network.trouble.is_some()),
     ),
     counter(
         "relay_connections",
-        Unitless,
         &["outcome"],
         "TCP connections to relays, by whether they were connected or failed.",
         |status, out| {
@@ -70,39 +63,30 @@ pub(super) static FAMILIES: &[Family] = &[
             out.add(&[&"failed"], status.network.failed_total);
         },
     ),
-    gauge("links", Unitless, &[], "Open links to relays.", |status, out| {
+    gauge("links", &[], "Open links to relays.", |status, out| {
         out.add(&[], status.links.len() as u64);
     }),
-    gauge("stacks", Unitless, &[], "Tor stacks that have an open link.", |status, out| {
+    gauge("stacks", &[], "Tor stacks that have an open link.", |status, out| {
         let stacks: BTreeSet<u16> = status.links.iter().map(|link| link.stack).collect();
         out.add(&[], stacks.len() as u64);
     }),
     gauge(
         "guards_last_day",
-        Unitless,
         &[],
         "Different relays that were dialled as guards in the last 24 hours.",
         |status, out| out.add(&[], status.network.guards_last_day),
     ),
-    gauge(
-        "link_circuits",
-        Unitless,
-        &[],
-        "Circuits in use on all links together.",
-        |status, out| {
-            out.add(&[], status.links.iter().filter_map(|link| link.circuits).sum::<u64>());
-        },
-    ),
+    gauge("link_circuits", &[], "Circuits in use on all links together.", |status, out| {
+        out.add(&[], status.links.iter().filter_map(|link| link.circuits).sum::<u64>());
+    }),
     counter(
         "link_circuits_refused",
-        Unitless,
         &[],
         "Circuits that were needed and that a guard refused.",
         |status, out| out.add(&[], status.network.creates_refused_total),
     ),
     counter(
         "native_circuits_closed",
-        Unitless,
         &["cause"],
         "Circuits of the native engine that have closed, by cause.",
         |status, out| {
@@ -113,7 +97,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "defence_findings",
-        Unitless,
         &["check"],
         "What the checks against guard discovery have found, by check.",
         |status, out| {
@@ -122,46 +105,41 @@ pub(super) static FAMILIES: &[Family] = &[
             }
         },
     ),
-    gauge("single_onion", Unitless, &[], "1 in single onion mode.", |status, out| {
+    gauge("single_onion", &[], "1 in single onion mode.", |status, out| {
         out.add(&[], status.single_onion);
     }),
-    gauge("direct_links", Unitless, &[], "Open links of single onion mode.", |status, out| {
+    gauge("direct_links", &[], "Open links of single onion mode.", |status, out| {
         out.add(&[], status.direct_links);
     }),
     counter(
         "native_begins_refused",
-        Unitless,
         &[],
         "Streams that the native engine has refused, because their circuit was at its limit.",
         |status, out| out.add(&[], status.network.begins_refused_total),
     ),
     counter(
-        "link_received",
-        Bytes,
+        "link_received_bytes",
         &[],
         "Bytes received on links to relays, with TLS and cell headers.",
         |status, out| out.add(&[], status.network.bytes_in_total),
     ),
     counter(
-        "link_sent",
-        Bytes,
+        "link_sent_bytes",
         &[],
         "Bytes sent on links to relays, with TLS and cell headers.",
         |status, out| out.add(&[], status.network.bytes_out_total),
     ),
-    gauge("daemons", Unitless, &[], "C tor daemons that the process runs.", |status, out| {
+    gauge("daemons", &[], "C tor daemons that the process runs.", |status, out| {
         out.add(&[], status.daemons.len() as u64);
     }),
     gauge(
         "look_ups_hanging",
-        Unitless,
         &[],
         "Look-ups of backends' names without an answer that still have a thread.",
         |status, out| out.add(&[], status.look_ups.hanging),
     ),
     counter(
         "look_ups_failed",
-        Unitless,
         &["reason"],
         "Look-ups of backends' names that got no answer in time (silent), or were refused because \
          others hang.",
@@ -171,33 +149,30 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     gauge(
-        "disk_free",
-        Bytes,
+        "disk_free_bytes",
         &[],
         "Free space on the disk of the state directory.",
         |status, out| {
             out.add_if_known(&[], status.extension.disk.as_ref().and_then(|disk| disk.free_bytes));
         },
     ),
-    gauge("disk_free_files", Unitless, &[], "Free inodes on that disk.", |status, out| {
+    gauge("disk_free_files", &[], "Free inodes on that disk.", |status, out| {
         out.add_if_known(&[], status.extension.disk.as_ref().and_then(|disk| disk.free_files));
     }),
-    gauge("disk_full", Unitless, &[], "Whether that disk is full.", |status, out| {
+    gauge("disk_full", &[], "Whether that disk is full.", |status, out| {
         out.add_if_known(&[], status.extension.disk.as_ref().map(|disk| disk.full));
     }),
-    gauge("memory_limit", Bytes, &[], "Memory that the process may hold.", |status, out| {
+    gauge("memory_limit_bytes", &[], "Memory that the process may hold.", |status, out| {
         out.add_if_known(&[], status.memory.max_bytes);
     }),
     gauge(
-        "memory_held",
-        Bytes,
+        "memory_held_bytes",
         &[],
         "Memory that the process holds, without pages of files.",
         |status, out| out.add_if_known(&[], status.memory.held_bytes),
     ),
     gauge(
-        "memory_resident",
-        Bytes,
+        "memory_resident_bytes",
         &["kind"],
         "Resident memory by kind: the process's own, shared, and pages of files.",
         |status, out| {
@@ -208,21 +183,18 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "memory_refusing",
-        Unitless,
         &[],
         "Whether new clients are refused because memory is short.",
         |status, out| out.add(&[], status.memory.refusing),
     ),
     counter(
         "memory_refused_introductions",
-        Unitless,
         &[],
         "Introductions that were dropped because memory was short.",
         |status, out| out.add(&[], status.memory.refused_total),
     ),
     counter(
         "memory_closed_circuits",
-        Unitless,
         &["reason"],
         "Client circuits that were closed to make room: they never had a stream (unused), had none \
          any more (idle), or held the most (bytes).",

@@ -6,7 +6,6 @@
 
 use rustbalance_types::clock::unix_seconds;
 
-use super::family::MetricUnit::{Bytes, Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{
     DescriptorStatus, HydraMode, HydraState, KeysState, ProcessStatus, RouletteLevel,
@@ -50,28 +49,24 @@ const DESCRIPTOR_LABELS: &[&str] = &["service", "period"];
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "service_state",
-        Unitless,
         &["service", "state"],
         "The state of a service: 1 for the current one.",
         |status, out| out.add_service_states(status, STATES, |service| &service.state),
     ),
     gauge(
         "descriptor_hsdirs",
-        Unitless,
         DESCRIPTOR_LABELS,
         "HSDirs that shall have a descriptor.",
         |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.hsdirs_total)),
     ),
     gauge(
         "descriptor_hsdirs_ok",
-        Unitless,
         DESCRIPTOR_LABELS,
         "HSDirs that have accepted the descriptor.",
         |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.hsdirs_ok)),
     ),
     gauge(
-        "descriptor_published_timestamp",
-        Seconds,
+        "descriptor_published_timestamp_seconds",
         DESCRIPTOR_LABELS,
         "When the uploads of a descriptor began, in seconds since 1970, to the minute.",
         |status, out| {
@@ -82,24 +77,21 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "descriptor_intro_points",
-        Unitless,
         DESCRIPTOR_LABELS,
         "Introduction points in a descriptor, of all instances together.",
         |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.intro_points)),
     ),
     gauge(
         "descriptor_variants",
-        Unitless,
         DESCRIPTOR_LABELS,
         "Different descriptors with the same revision counter.",
         |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.variants)),
     ),
-    gauge("descriptor_size", Bytes, DESCRIPTOR_LABELS, "Size of a descriptor.", |status, out| {
+    gauge("descriptor_size_bytes", DESCRIPTOR_LABELS, "Size of a descriptor.", |status, out| {
         add_per_descriptor(status, out, |descriptor| Some(descriptor.size_bytes));
     }),
     gauge(
-        "next_publication_timestamp",
-        Seconds,
+        "next_publication_timestamp_seconds",
         &["service"],
         "When the next descriptor is published at the latest, in seconds since 1970, to the \
          minute.",
@@ -110,8 +102,7 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     gauge(
-        "credentials_end_timestamp",
-        Seconds,
+        "credentials_end_timestamp_seconds",
         &["service"],
         "When the credentials of a service without a master key expire, in seconds since 1970.",
         |status, out| {
@@ -122,7 +113,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "keys_locked",
-        Unitless,
         &["service"],
         "Whether the sealed keys of a service are locked, so that new time periods wait.",
         |status, out| {
@@ -131,7 +121,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "uploads",
-        Unitless,
         &["service", "outcome"],
         "Uploads of descriptors to HSDirs: taken, refused, without a receipt, or failed before.",
         |status, out| {
@@ -145,7 +134,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "hydra_state",
-        Unitless,
         &["service", "state"],
         "Whether instances of a service are flooded, and Hydra's response: 1 for the current \
          state.",
@@ -153,21 +141,18 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "hydra_swaps",
-        Unitless,
         &["service"],
         "How often a standby took the place of another instance in the descriptors.",
         |status, out| out.add_per_service(status, |service| Some(service.hydra.swaps_total)),
     ),
     gauge(
         "hydra_mode",
-        Unitless,
         &["service", "mode"],
         "Whether a flooded instance is replaced automatically: 1 for the current mode.",
         |status, out| out.add_service_states(status, HydraMode::ALL, |service| &service.hydra.mode),
     ),
     gauge(
-        "hydra_last_swap_timestamp",
-        Seconds,
+        "hydra_last_swap_timestamp_seconds",
         &["service"],
         "When an instance was last replaced, in seconds since 1970, to the minute.",
         |status, out| {
@@ -177,8 +162,7 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     gauge(
-        "roulette_next_draw_timestamp",
-        Seconds,
+        "roulette_next_draw_timestamp_seconds",
         &["service"],
         "When other nodes are drawn at the latest, in seconds since 1970, to the minute.",
         |status, out| {
@@ -189,7 +173,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "roulette_state",
-        Unitless,
         &["service", "state"],
         "Whether other nodes are drawn every few minutes: 1 for the current state.",
         |status, out| {
@@ -198,7 +181,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "roulette_level",
-        Unitless,
         &["service", "level"],
         "How often nodes are drawn: 1 for the current level.",
         |status, out| {
@@ -207,14 +189,12 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "roulette_epochs",
-        Unitless,
         &["service"],
         "Draws of the published nodes so far.",
         |status, out| out.add_per_service(status, |service| Some(service.roulette.epoch)),
     ),
     gauge(
         "introduction_relays_today",
-        Unitless,
         &["service"],
         "Relays at which the service had introduction points since midnight (UTC), or the start of \
          the process.",
@@ -222,14 +202,12 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "key_alarm",
-        Unitless,
         &["service"],
         "Whether another publisher seems to have the service's key.",
         |status, out| out.add_per_service(status, |service| Some(service.verification.alarm)),
     ),
     counter(
         "foreign_descriptors",
-        Unitless,
         &["service"],
         "Descriptors on HSDirs that were signed with the service's key and not published here.",
         |status, out| {
@@ -238,7 +216,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "verified_hsdirs",
-        Unitless,
         &["service", "held"],
         "HSDirs by what they held when all were last asked.",
         |status, out| {
@@ -258,7 +235,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "verifications",
-        Unitless,
         &["service", "kind"],
         "Checks of what HSDirs hold: of all of them, or of some.",
         |status, out| {
@@ -271,7 +247,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "client_circuits",
-        Unitless,
         &["service", "verdict"],
         "Circuits of clients with a verdict now.",
         |status, out| {
@@ -283,7 +258,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "limited_streams",
-        Unitless,
         &["service", "reason"],
         "Streams that were refused because their circuit had too many (streams), began too many a \
          second (rate) or is banned, or that were ended for its bytes a second (bytes).",
@@ -298,7 +272,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "unknown_port_streams",
-        Unitless,
         &["service"],
         "Streams that asked for a port that is not served.",
         |status, out| {
@@ -307,7 +280,6 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "forgotten_circuits",
-        Unitless,
         &["service", "reason"],
         "Circuits whose limits were forgotten to remember others (replaced), and streams or \
          verdicts that could not be remembered because only bans are (full).",
