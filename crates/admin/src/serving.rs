@@ -47,6 +47,7 @@ const NOT_A_NODE: &str = "this process is not a cluster node";
 
 /// The running process, as the admin socket, the API, the dashboard and the metrics see it. A
 /// method named `order_*` or `command_*` applies an operator's command.
+#[expect(unused_variables, reason = "the default methods ignore their arguments")]
 pub trait StatusSource: Send + Sync + 'static {
     /// Returns the status of the whole process.
     fn status(&self) -> status::ProcessStatus;
@@ -81,7 +82,6 @@ pub trait StatusSource: Send + Sync + 'static {
     /// `update` is malformed.
     #[doc(hidden)]
     fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
-        let _ = (onion, update);
         Some(false)
     }
 
@@ -91,7 +91,6 @@ pub trait StatusSource: Send + Sync + 'static {
     /// # Errors
     /// [`TurboRefused`]; nothing has changed then.
     fn order_turbo(&self, command: TurboCommand) -> Result<status::TurboStatus, TurboRefused> {
-        let _ = command;
         Err(TurboRefused::Fixed)
     }
 
@@ -102,7 +101,6 @@ pub trait StatusSource: Send + Sync + 'static {
     /// # Errors
     /// [`SwapRefused`]; nothing has changed then.
     fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
-        let _ = request;
         Err(SwapRefused::Unknown)
     }
 
@@ -111,7 +109,6 @@ pub trait StatusSource: Send + Sync + 'static {
         &self,
         command: VaultCommand,
     ) -> BoxFuture<'static, Result<VaultAnswer, VaultRefused>> {
-        let _ = command;
         ready(Err(VaultRefused("no key is sealed".to_owned()))).boxed()
     }
 
@@ -120,7 +117,6 @@ pub trait StatusSource: Send + Sync + 'static {
         &self,
         command: ClusterCommand,
     ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
-        let _ = command;
         ready(Err(ClusterRefused(NOT_A_NODE.to_owned()))).boxed()
     }
 
@@ -130,7 +126,6 @@ pub trait StatusSource: Send + Sync + 'static {
         &self,
         command: ClusterVaultCommand,
     ) -> BoxFuture<'static, Result<ClusterVaultAnswer, ClusterRefused>> {
-        let _ = command;
         ready(Err(ClusterRefused(NOT_A_NODE.to_owned()))).boxed()
     }
 
@@ -139,14 +134,12 @@ pub trait StatusSource: Send + Sync + 'static {
         &self,
         command: ClientsCommand,
     ) -> BoxFuture<'static, Result<ClientsAnswer, ClientsRefused>> {
-        let _ = command;
         ready(Err(ClientsRefused("no service has client authorization".to_owned()))).boxed()
     }
 
     /// Returns the recent log events whose sequence number is above `after`, oldest first. By
     /// default there are none.
     fn events(&self, after: u64) -> Vec<status::EventStatus> {
-        let _ = after;
         Vec::new()
     }
 
@@ -162,27 +155,23 @@ pub trait StatusSource: Send + Sync + 'static {
     /// # Errors
     /// [`LevelRefused`]; nothing has changed then.
     fn set_log_level(&self, directives: &str) -> Result<(), LevelRefused> {
-        let _ = directives;
         Err(LevelRefused::NoLogBook)
     }
 
     /// Take backends out of service, or put them back. Returns the number of backends that match
     /// the request; by default 0.
     fn order_backend(&self, request: &BackendRequest) -> usize {
-        let _ = request;
         0
     }
 
     /// Set the verdict on a client's circuit: normal, preferred or banned. Returns the number of
     /// services that stored the verdict; by default 0.
     fn set_verdict(&self, request: &VerdictRequest) -> usize {
-        let _ = request;
         0
     }
 
     /// Close a client's circuit by its id; returns whether it was open, by default `false`.
     fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
-        let _ = circuit;
         ready(false).boxed()
     }
 
@@ -205,7 +194,6 @@ pub trait StatusSource: Send + Sync + 'static {
     /// Ask the HSDirs of the service named `service` which descriptors they hold; `None` means all
     /// services. By default the result is empty.
     fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
-        let _ = service;
         ready(Vec::new()).boxed()
     }
 
@@ -218,7 +206,6 @@ pub trait StatusSource: Send + Sync + 'static {
         target: serde_json::Value,
         client_key: Option<SecretBytes<32>>,
     ) -> BoxFuture<'static, Result<ProbeReport, probe::ProbeRefused>> {
-        let _ = (target, client_key);
         ready(Err(probe::ProbeRefused("this process makes no probes".to_owned()))).boxed()
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! `docs/reference/status.md` explains each field. An unknown value is `null`. The types here are
 //! part of the library's public API, so they never get new fields. A new field goes into
-//! [`StatusExtension`].
+//! [`StatusExtension`]. The status of an earlier release lacks some fields. These are an `Option`
+//! or have `#[serde(default)]`, so that such a status still parses.
 //!
 //! An *instance* is a set of introduction points and circuits that carries part of a service. It is
 //! *local* if it runs in this process, on one of the threads that carry clients (the *data cores*).
@@ -54,7 +55,6 @@ pub struct ProcessStatus {
     #[serde(default)]
     pub pid: u32,
     /// When the process started its cores (RFC 3339, UTC).
-    #[serde(default)]
     pub started_at: Option<String>,
     /// Log lines that were lost because no program read them.
     #[serde(default)]
@@ -108,7 +108,6 @@ pub struct ProcessStatus {
     #[serde(default)]
     pub listens: Vec<ListenStatus>,
     /// The cluster, as this node knows it; `None` if this process is not a cluster node.
-    #[serde(default)]
     pub cluster: Option<ClusterStatus>,
 }
 
@@ -201,14 +200,11 @@ pub struct MemoryStatus {
     /// Bytes that the process holds.
     pub held_bytes: Option<u64>,
     /// The part of `held_bytes` that is private to the process.
-    #[serde(default)]
     pub own_bytes: Option<u64>,
     /// The part of `held_bytes` that is shared memory.
-    #[serde(default)]
     pub shared_bytes: Option<u64>,
     /// Resident bytes of mapped files. They are not part of `held_bytes`, because the kernel can
     /// reclaim them.
-    #[serde(default)]
     pub files_bytes: Option<u64>,
     /// Whether new clients are refused because memory is short.
     pub refusing: bool,
@@ -269,7 +265,6 @@ pub struct ServiceStatus {
     #[serde(default)]
     pub uploads: UploadCounts,
     /// When the next descriptor is published at the latest (RFC 3339, UTC).
-    #[serde(default)]
     pub next_publication_at: Option<String>,
     /// The kind and state of the service's keys.
     #[serde(default)]
@@ -282,13 +277,10 @@ pub struct ServiceStatus {
     pub roulette: RouletteStatus,
     /// The name of the cluster node that publishes the descriptors, if that is another node.
     /// `descriptors` is then empty.
-    #[serde(default)]
     pub published_by: Option<String>,
     /// The state of proof of work, if it is enabled.
-    #[serde(default)]
     pub pow: Option<PowStatus>,
     /// The authorized clients; `None` for a public service.
-    #[serde(default)]
     pub clients: Option<ClientsStatus>,
 }
 
@@ -351,7 +343,6 @@ pub struct VerificationStatus {
     #[serde(default)]
     pub looks_total: u64,
     /// When the last check of a single HSDir ended (RFC 3339, UTC).
-    #[serde(default)]
     pub looked_at: Option<String>,
 }
 
@@ -457,31 +448,23 @@ pub struct InstanceStatus {
     pub intro_points: u64,
     /// Whether a local instance is published, is a standby with unpublished introduction points, or
     /// was replaced by a standby.
-    #[serde(default)]
     pub role: Option<InstanceRole>,
     /// The usual number of introductions a second: the baseline for the detection of floods.
-    #[serde(default)]
     pub baseline_per_second: Option<f64>,
     /// The name of an external instance.
-    #[serde(default)]
     pub name: Option<String>,
     /// The instance's own onion address, if it has one.
-    #[serde(default)]
     pub address: Option<String>,
     /// Why an external instance does not serve.
-    #[serde(default)]
     pub reason: Option<String>,
     /// When the introduction points of an external instance were last seen (RFC 3339, UTC).
-    #[serde(default)]
     pub received_at: Option<String>,
     /// When the introduction points of an external instance last changed (RFC 3339, UTC).
-    #[serde(default)]
     pub changed_at: Option<String>,
     /// Introductions (INTRODUCE2 cells) that arrived.
     pub introductions_total: Option<u64>,
     /// Introductions at introduction points that were never published. Such an introduction means
     /// that the point has leaked.
-    #[serde(default)]
     pub unnamed_introductions_total: Option<u64>,
     /// Rendezvous that are being built or open.
     pub rendezvous_open: Option<u64>,
@@ -498,54 +481,38 @@ pub struct InstanceStatus {
     /// Rendezvous that this instance gave to another core.
     pub handed_off_total: Option<u64>,
     /// Rendezvous that another node of the cluster was asked to serve.
-    #[serde(default)]
     pub handed_to_nodes_total: Option<u64>,
     /// Introductions that could not be decrypted or parsed.
-    #[serde(default)]
     pub introductions_invalid_total: Option<u64>,
     /// Introductions that were refused as replays.
-    #[serde(default)]
     pub replays_refused_total: Option<u64>,
     /// Introductions that were dropped because a queue was full.
-    #[serde(default)]
     pub queue_full_total: Option<u64>,
     /// Rendezvous that could not be built.
-    #[serde(default)]
     pub rendezvous_failed_total: Option<u64>,
     /// Failed rendezvous that were never begun, because circuit creation was throttled ("braked")
     /// and too many requests waited.
-    #[serde(default)]
     pub rendezvous_braked_total: Option<u64>,
     /// Failed rendezvous whose circuits were abandoned, unfinished, to make room for newer
     /// requests.
-    #[serde(default)]
     pub rendezvous_given_up_total: Option<u64>,
     /// Rendezvous that are being built.
-    #[serde(default)]
     pub rendezvous_building: Option<u64>,
     /// Introductions that could not be served because this process had no Tor directory.
-    #[serde(default)]
     pub introductions_no_directory_total: Option<u64>,
     /// Introductions on which this process's own code panicked.
-    #[serde(default)]
     pub introductions_panicked_total: Option<u64>,
     /// Streams that were refused.
-    #[serde(default)]
     pub streams_refused_total: Option<u64>,
     /// Circuits of every kind and of every service that were begun on this instance's core.
-    #[serde(default)]
     pub circuits_started_total: Option<u64>,
     /// The I/O back end of the instance's core: `uring` or `epoll`.
-    #[serde(default)]
     pub io: Option<String>,
     /// Introductions that wait for their decryption.
-    #[serde(default)]
     pub introductions_waiting: Option<u64>,
     /// Requests for a rendezvous that wait in the instance's queue.
-    #[serde(default)]
     pub rendezvous_waiting: Option<u64>,
     /// A histogram of the time from a client's request until its rendezvous is open.
-    #[serde(default)]
     pub rendezvous_times: Option<Durations>,
 }
 
@@ -570,6 +537,5 @@ pub struct DescriptorStatus {
     pub published_at: String,
     /// When the descriptor is replaced at the latest (RFC 3339, UTC); it is replaced earlier if the
     /// introduction points change.
-    #[serde(default)]
     pub replaced_at: Option<String>,
 }

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use rustbalance_admin::status::FullStatus;
-use rustbalance_admin::status::questions::services_of;
+use rustbalance_admin::status::questions::{effect_text, services_of};
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use serde_json::Value;
 
@@ -42,15 +42,6 @@ fn format_backends(status: &FullStatus) -> String {
         format!("{}\n{}", service.name, table(&backends(service, extension)))
     });
     tables.collect::<Vec<_>>().join("\n")
-}
-
-/// Describes a backend's state after `command`, as the rest of a sentence about the backend.
-pub(crate) fn effect_text(command: BackendCommand) -> &'static str {
-    match command {
-        BackendCommand::Ready => "gets streams",
-        BackendCommand::Drain => "gets no new stream",
-        BackendCommand::Maintenance => "gets no new stream and is not checked",
-    }
 }
 
 /// Sends `command` to the running process, and prints the backend's new state.

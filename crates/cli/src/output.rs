@@ -1,12 +1,13 @@
 //! The output that subcommands share: error messages with their exit codes, requests to the admin
 //! socket whose answer is printed, and the formats of tables and their cells.
 
-use std::fmt::{Debug, Display};
+use std::fmt::Display;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::AskError;
+pub(crate) use rustbalance_admin::status::questions::variant_name;
 use rustbalance_types::histogram::Percentiles;
 
 use crate::args::{EXIT_FAILED, Target};
@@ -70,11 +71,6 @@ pub(crate) fn show_and_judge<T>(
 /// Formats a value as indented JSON, with a final newline.
 pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> {
     serde_json::to_string_pretty(value).map(|text| text + "\n")
-}
-
-/// Returns the name of an enum's variant in lower case.
-pub(crate) fn variant_name(variant: impl Debug) -> String {
-    format!("{variant:?}").to_lowercase()
 }
 
 /// Formats a number, or `-` if it is unknown.

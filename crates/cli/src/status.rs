@@ -226,7 +226,7 @@ pub(crate) fn backends(service: &ServiceStatus, extension: &ServiceStatusExtensi
         vec![
             backend.virtual_port.to_string(),
             backend.address.clone(),
-            state.as_str().to_owned(),
+            variant_name(state),
             backend.open.to_string(),
             backend.failed_total.to_string(),
             text_or_dash(backend.check.as_deref()),

@@ -101,8 +101,7 @@ pub fn status(path: &Path) -> Result<FullStatus, AskError> {
 /// answers. [`status`] does not work with release 23b8155, which has no HTTP API on its socket.
 pub fn status_of_any_version(path: &Path) -> Result<Value, AskError> {
     let answer = exchange(path, [br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
-    serde_json::from_slice(&answer)
-        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+    serde_json::from_slice(&answer).map_err(unparsable(path))
 }
 
 /// Ask for the published descriptors.
@@ -126,8 +125,7 @@ pub fn verify(path: &Path, service: Option<&str>) -> Result<Vec<VerifiedStatus>,
 /// [`AskError::Refused`] when there is no such backend.
 pub fn order_backend(path: &Path, request: &BackendRequest) -> Result<u64, AskError> {
     let answer: Value = post(path, "/api/v1/backends/order", request)?;
-    serde_json::from_value(answer["changed"].clone())
-        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+    serde_json::from_value(answer["changed"].clone()).map_err(unparsable(path))
 }
 
 /// Close a client's circuit.
@@ -168,8 +166,7 @@ pub fn log_level(path: &Path, new_directives: Option<&str>) -> Result<String, As
         Some(_) => send_json(path, "PUT /api/v1/log", &body, limits::ADMIN_SECONDS_MAX)?,
         None => get(path, "/api/v1/log")?,
     };
-    serde_json::from_value(answer["level"].clone())
-        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+    serde_json::from_value(answer["level"].clone()).map_err(unparsable(path))
 }
 
 /// Change the number of in-process instances. Returns the status with the new target number,
@@ -253,7 +250,7 @@ fn send_json<T: DeserializeOwned>(
 ) -> Result<T, AskError> {
     // The body may hold a cluster ticket, which is secret.
     let body = serde_json::to_string(body).map(Zeroizing::new);
-    let body = body.map_err(|source| AskError::Answer { path: path.to_owned(), source })?;
+    let body = body.map_err(unparsable(path))?;
     send_http(path, request, &body, seconds)
 }
 
@@ -264,7 +261,7 @@ fn send_http<T: DeserializeOwned>(
     body: &str,
     seconds: u64,
 ) -> Result<T, AskError> {
-    let answer_error = |source| AskError::Answer { path: path.to_owned(), source };
+    let answer_error = unparsable(path);
     // An HTTP/1.0 answer is not chunked: it ends with the connection.
     let head = format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
     let answer = exchange(path, [head.as_bytes(), body.as_bytes()], seconds)?;
@@ -303,11 +300,10 @@ pub(super) fn send_line<T: DeserializeOwned>(
     seconds: u64,
 ) -> Result<T, AskError> {
     let answer = exchange(path, [line.as_bytes(), secret], seconds)?;
-    let answer_error = |source| AskError::Answer { path: path.to_owned(), source };
-    let answer: Value = serde_json::from_slice(&answer).map_err(answer_error)?;
+    let answer: Value = serde_json::from_slice(&answer).map_err(unparsable(path))?;
     match answer.get("error").and_then(Value::as_str) {
         Some(text) => Err(AskError::Refused { path: path.to_owned(), text: text.to_owned() }),
-        None => serde_json::from_value(answer).map_err(answer_error),
+        None => serde_json::from_value(answer).map_err(unparsable(path)),
     }
 }
 
@@ -320,9 +316,7 @@ pub(super) fn exchange(
 ) -> Result<Vec<u8>, AskError> {
     let timeout = Duration::from_secs(seconds + MARGIN_SECONDS);
     let send_and_read = || {
-        let mut stream = UnixStream::connect(path)?;
-        stream.set_read_timeout(Some(timeout))?;
-        stream.set_write_timeout(Some(timeout))?;
+        let mut stream = connect(path, timeout)?;
         // One write: the server may refuse the first part and close before it reads the rest.
         stream.write_all(&Zeroizing::new(request.concat()))?;
         let mut answer = Vec::new();
@@ -335,6 +329,19 @@ pub(super) fn exchange(
         if answer.is_empty() { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(answer) }
     };
     send_and_read().map_err(|source| explain(path, timeout, source))
+}
+
+/// Connect to the socket. `timeout` is the time limit of each later read and write.
+pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<UnixStream> {
+    let stream = UnixStream::connect(path)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    Ok(stream)
+}
+
+/// Returns a function that converts a JSON error to [`AskError::Answer`].
+pub(super) fn unparsable(path: &Path) -> impl Fn(serde_json::Error) -> AskError {
+    move |source| AskError::Answer { path: path.to_owned(), source }
 }
 
 /// Returns the [`AskError`] for an I/O error on the socket.

@@ -34,6 +34,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
+use super::client::connect;
 use super::requests::VerdictRequest;
 use super::upgrade::write_line;
 use super::{CircuitId, StatusSource};
@@ -130,10 +131,7 @@ impl OldProcess {
     /// returns the error. Blocks.
     pub fn connect(path: &Path) -> Arc<OldProcess> {
         let greet = || {
-            let stream = UnixStream::connect(path)?;
-            let timeout = Some(Duration::from_secs(limits::REVOCATION_SECONDS_MAX));
-            stream.set_read_timeout(timeout)?;
-            stream.set_write_timeout(timeout)?;
+            let stream = connect(path, Duration::from_secs(limits::REVOCATION_SECONDS_MAX))?;
             let greeting = exchange(&stream, &serde_json::json!({ "command": "revocations" }))?;
             Ok::<(_, Option<Greeting>), io::Error>((stream, greeting))
         };

@@ -424,9 +424,7 @@ async fn write_answer(mut write: OwnedWriteHalf, text: &[u8]) -> io::Result<()> 
 
 /// Run `work` within the time limit of the admin socket.
 async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-    let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
-    tokio::time::timeout(timeout, work).await.unwrap_or_else(timed_out)
+    tokio::time::timeout(Duration::from_secs(limits::ADMIN_SECONDS_MAX), work).await?
 }
 
 fn error_json(error: &str) -> serde_json::Result<Vec<u8>> {

@@ -11,8 +11,10 @@
 //! ```
 //!
 //! The new process of an upgrade sends `inherit_services` to the old process, to get the added
-//! services and their keys. The *bound* services, which end with a controller's connection, have a
-//! request of their own: an earlier release takes no connections, and would serve them for ever.
+//! services and their keys. A service is *bound* if a controller has added it on the control port,
+//! and it ends when that controller disconnects. Bound services have a separate request, which an
+//! earlier release never sends. Such a release does not take the controllers' connections over, so
+//! it would never end these services.
 //!
 //! These requests are not part of the HTTP API, because they carry master keys. An HTTP server
 //! would leave copies of the keys in its buffers, and the dashboard's token must give no access to
@@ -31,11 +33,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::client::{AskError, exchange, explain};
+use super::client::{AskError, exchange, explain, unparsable};
 use crate::{SecretText, limits};
 
 /// A service to add.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AddRequest {
     /// The settings, as in a `[[service]]` table of the configuration.
     pub service: Value,
@@ -97,12 +100,7 @@ pub trait ServiceCommands: Send + Sync {
 #[serde(tag = "command", deny_unknown_fields)]
 enum ServiceLine {
     #[serde(rename = "add_service")]
-    Add {
-        service: Value,
-        key: Option<SecretText>,
-        #[serde(default)]
-        clients: Vec<String>,
-    },
+    Add(AddRequest),
     #[serde(rename = "remove_service")]
     Remove { service: String },
     #[serde(rename = "list_services")]
@@ -140,9 +138,7 @@ pub(super) async fn answer(
         Zeroizing::new([head.as_bytes(), &body].concat())
     };
     let answer = match serde_json::from_slice(line) {
-        Ok(ServiceLine::Add { service, key, clients }) => {
-            commands.add(AddRequest { service, key, clients }).await.map(|added| encode(&added))
-        }
+        Ok(ServiceLine::Add(request)) => commands.add(request).await.map(|added| encode(&added)),
         Ok(ServiceLine::Remove { service }) => {
             commands.remove(service).await.map(|()| encode(&json!({})))
         }
@@ -176,8 +172,7 @@ fn encode(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
 
 /// Add a service to the process whose admin socket is at `path`. Blocks.
 pub fn add(path: &Path, request: AddRequest) -> Result<ListedService, AskError> {
-    let AddRequest { service, key, clients } = request;
-    ask(path, &ServiceLine::Add { service, key, clients })
+    ask(path, &ServiceLine::Add(request))
 }
 
 /// Remove an added service, by its name or address. Blocks.
@@ -240,6 +235,5 @@ fn ask<T: DeserializeOwned>(path: &Path, line: &ServiceLine) -> Result<T, AskErr
     {
         return Err(refused(text));
     }
-    serde_json::from_slice(&answer)
-        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+    serde_json::from_slice(&answer).map_err(unparsable(path))
 }

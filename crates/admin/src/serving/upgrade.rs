@@ -40,7 +40,7 @@ use tokio::io::{
     AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _,
 };
 
-use super::client::AskError;
+use super::client::{AskError, connect, explain};
 use crate::limits;
 
 /// Why the old process refuses a request of the new process, its successor. The message is sent to
@@ -341,16 +341,14 @@ impl Predecessor {
         let settings = settings.filter(|text| text.len() < limits::ADMIN_REQUEST_BYTES_MAX / 2);
         let request = serde_json::json!({ "command": "handover", "links": settings });
         let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-        let failed = |source| super::client::explain(path, timeout, source);
-        let mut stream = match UnixStream::connect(path).map_err(failed) {
+        let failed = |source| explain(path, timeout, source);
+        let mut stream = match connect(path, timeout).map_err(failed) {
             Ok(stream) => stream,
             Err(AskError::NotListening { .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
         let mut line = String::new();
         let mut exchange = || {
-            stream.set_read_timeout(Some(timeout))?;
-            stream.set_write_timeout(Some(timeout))?;
             stream.write_all(format!("{request}\n").as_bytes())?;
             // The old process sends one line and waits for ours: no byte is read ahead.
             io::BufReader::new(&stream).read_line(&mut line)?;
@@ -378,7 +376,7 @@ impl Predecessor {
     }
 
     /// Open a connection on which the old process sends its control port's connections, once the
-    /// upgrade has succeeded. An earlier release answers with a line of error instead.
+    /// upgrade has succeeded. An earlier release answers with an error instead.
     #[doc(hidden)]
     pub fn ask_for_controllers(&self) -> io::Result<UnixStream> {
         let mut stream = UnixStream::connect(&self.path)?;
@@ -456,15 +454,12 @@ impl Successor {
         let mut line = String::new();
         let exchange = async {
             write_line(&mut self.stream, &request).await?;
-            self.stream.read_line(&mut line).await?;
-            match line.is_empty() {
-                true => Err(io::ErrorKind::UnexpectedEof.into()),
-                false => Ok(()),
-            }
+            let length = self.stream.read_line(&mut line).await?;
+            if length == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
         };
         let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
         let exchanged = tokio::time::timeout(timeout, exchange).await.unwrap_or_else(timed_out);
-        exchanged.map_err(|source| super::client::explain(&self.path, timeout, source))?;
+        exchanged.map_err(|source| explain(&self.path, timeout, source))?;
         parse_reply(&self.path, &line)
     }
 }

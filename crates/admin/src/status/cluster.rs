@@ -53,7 +53,6 @@ pub struct ClusterStatus {
     #[serde(default)]
     pub hydra: NodesHydraStatus,
     /// The problem that keeps this node from taking part in the cluster, if there is one.
-    #[serde(default)]
     pub trouble: Option<String>,
     /// Services that are configured to get their keys from the cluster (`key = "cluster"`), and
     /// whose keys have not arrived. They are missing from the status document's `services`.
@@ -148,16 +147,12 @@ pub struct NodeStatus {
     #[serde(default)]
     pub flooded: bool,
     /// Whether the node can use the services' keys; `None` if that is not known.
-    #[serde(default)]
     pub keys: Option<KeysState>,
     /// The problem that keeps the node from publishing or from serving clients, if there is one.
-    #[serde(default)]
     pub reason: Option<String>,
     /// Bytes a second from the node's clients.
-    #[serde(default)]
     pub bytes_in_per_second: Option<u64>,
     /// Bytes a second to the node's clients.
-    #[serde(default)]
     pub bytes_out_per_second: Option<u64>,
 }
 

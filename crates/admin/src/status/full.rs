@@ -63,7 +63,7 @@ pub struct ServiceStatusExtension {
     /// Whether the service was added at run time.
     pub added: bool,
     /// Whether the service runs on credentials while no node of its cluster has the sealed master
-    /// key open. `vault unlock` is then due before `vault.until`.
+    /// key open. The operator then has to run `vault unlock` before the time in `vault.until`.
     pub needs_unlock: bool,
     /// The setting `hostname_file` names a file that should contain the onion address. If the file
     /// does not contain the address, this is the reason.
@@ -119,7 +119,7 @@ pub struct RecentStatus {
     pub creates_refused: u64,
 }
 
-/// The room on the disk of the state directory.
+/// The free space on the disk of the state directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -1,6 +1,6 @@
 //! Answers an operator's three questions from the status: is the service reachable, how fast is it,
 //! and what limits it? The dashboard, `rustbalance top` and `rustbalance status` show the same
-//! replies, and name backends' states and instances' engines with the same words.
+//! replies. This file also has the iterators over the status, and the words, that they share.
 //!
 //! The replies are for display only. No decision of the process depends on them, because a hostile
 //! client could influence most of the figures.
@@ -16,18 +16,19 @@ use super::{
     LinkStatusExtension, ProcessStatus, RecentStatus, ServiceStatus, ServiceStatusExtension,
     ServingLevel, ServingStatus, StatusExtension,
 };
+use crate::BackendCommand;
 
-/// Failures are worth a warning from this share of all clients on. Some clients always fail, since
-/// they choose the rendezvous point and may leave.
+/// The reply is a warning if at least this percentage of all clients fails. Some clients always
+/// fail, since they choose the rendezvous point and may leave.
 const FAILED_PERCENT_MIN: u64 = 10;
 
-/// While any client is served, fewer failures than this are no warning, whatever their share.
+/// The warning also needs at least this many failures, unless no client was served at all.
 const FAILED_MIN: u64 = 3;
 
-/// A core counts as a limit above this lag.
+/// A core counts as a bottleneck if its tasks wait longer than this before they run.
 const LAG_MS_MAX: u64 = 100;
 
-/// The queue of introductions counts as a limit from this length on. A core decrypts that many
+/// The introductions count as a bottleneck if at least this many wait. A core decrypts that many
 /// within a second.
 const INTRODUCTIONS_WAITING_MIN: u64 = 100;
 
@@ -102,18 +103,6 @@ impl ShownBackendState {
         }
     }
 
-    /// Returns the state's word.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Up => "up",
-            Self::Untried => "untried",
-            Self::Silent => "silent",
-            Self::Down => "down",
-            Self::Draining => "draining",
-            Self::Maintenance => "maintenance",
-        }
-    }
-
     /// Returns for how long the backend with these fields has been in this state.
     pub fn age(self, extension: &BackendStatusExtension, now: SystemTime) -> Option<String> {
         let since =
@@ -135,7 +124,7 @@ pub fn replies(
     vec![
         reachability(extension.serving.as_ref(), recent, &backends, now),
         speed(recent, &backends),
-        limit(status, &extension.links, recent, &backends),
+        bottleneck(status, &extension.links, recent, &backends),
     ]
 }
 
@@ -176,6 +165,20 @@ pub fn is_down(serving: Option<&ServingStatus>) -> bool {
     serving.is_some_and(|serving| !serving.serves())
 }
 
+/// Returns the name of an enum's variant in lower case, such as `draining`.
+pub fn variant_name(variant: impl std::fmt::Debug) -> String {
+    format!("{variant:?}").to_lowercase()
+}
+
+/// Describes a backend's state after `command`, as the rest of a sentence about the backend.
+pub fn effect_text(command: BackendCommand) -> &'static str {
+    match command {
+        BackendCommand::Ready => "gets streams",
+        BackendCommand::Drain => "gets no new stream",
+        BackendCommand::Maintenance => "gets no new stream and is not checked",
+    }
+}
+
 /// Returns the word for what runs an instance. [`Engine::Arti`] stands for any instance in this
 /// process, so the word is that of the process's circuit engine.
 pub fn engine_word(status: &ProcessStatus, engine: Engine) -> &str {
@@ -191,10 +194,10 @@ pub fn engine_word(status: &ProcessStatus, engine: Engine) -> &str {
 /// Formats the time since the RFC 3339 timestamp `at`, in its largest unit: `12 min`.
 pub fn age(at: &str, now: SystemTime) -> Option<String> {
     let now = now.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
-    Some(span(now.saturating_sub(unix_seconds(at)?)))
+    Some(format_seconds(now.saturating_sub(unix_seconds(at)?)))
 }
 
-fn span(seconds: u64) -> String {
+fn format_seconds(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),
@@ -239,7 +242,7 @@ fn reachability(
     }
     let last = recent.last_served_at.as_deref().and_then(|at| age(at, now));
     facts.push(fact("last served", last.map_or("not yet".to_owned(), |age| format!("{age} ago"))));
-    let label = format!("failed in {}", span(recent.seconds));
+    let label = format!("failed in {}", format_seconds(recent.seconds));
     facts.push((label, format!("{failed} of {total} ({percent}%)")));
     QuestionReply { question: "Reachable?", grade, headline: headline.to_owned(), facts }
 }
@@ -248,18 +251,19 @@ fn reachability(
 fn speed(recent: &RecentStatus, backends: &[FullBackend<'_>]) -> QuestionReply {
     let headline = match recent.rendezvous {
         Some(times) => format!("rendezvous {times}"),
-        None => format!("no rendezvous in {}", span(recent.seconds)),
+        None => format!("no rendezvous in {}", format_seconds(recent.seconds)),
     };
     let mut used = backends.to_vec();
     used.retain(|(_, extension)| {
         extension.recent_connect.is_some() || extension.recent_first_byte.is_some()
     });
-    // A backend without a first byte is the slowest.
+    // Sort the slowest backend first. A backend that has sent no byte counts as the slowest.
     used.sort_by_key(|(_, extension)| {
         let p99_ms = extension.recent_first_byte.and_then(|times| times.p99_ms);
         std::cmp::Reverse(p99_ms.unwrap_or(u64::MAX))
     });
-    let text = |times: Option<Percentiles>| times.map_or("none".to_owned(), |at| at.to_string());
+    let text =
+        |times: Option<Percentiles>| times.map_or("none".to_owned(), |times| times.to_string());
     let mut facts = Vec::new();
     for (backend, extension) in used.iter().take(BACKENDS_LISTED_MAX) {
         facts.push((format!("{} connect", backend.address), text(extension.recent_connect)));
@@ -271,8 +275,8 @@ fn speed(recent: &RecentStatus, backends: &[FullBackend<'_>]) -> QuestionReply {
     QuestionReply { question: "How fast?", grade: ReplyGrade::Plain, headline, facts }
 }
 
-/// Answers what holds clients back, with the figures of links, cores, introductions and backends.
-fn limit(
+/// Answers what slows clients down, with the figures of links, cores, introductions and backends.
+fn bottleneck(
     status: &ProcessStatus,
     links: &[LinkStatusExtension],
     recent: &RecentStatus,
@@ -281,8 +285,9 @@ fn limit(
     let instances = status.services.iter().flat_map(|service| &service.instances);
     let queues = instances
         .flat_map(|instance| [instance.introductions_waiting, instance.rendezvous_waiting]);
-    let puzzles = status.services.iter().map(|service| service.pow.as_ref().map(|pow| pow.queue));
-    let waiting: u64 = queues.chain(puzzles).flatten().sum();
+    let pow_queues =
+        status.services.iter().map(|service| service.pow.as_ref().map(|pow| pow.queue));
+    let waiting: u64 = queues.chain(pow_queues).flatten().sum();
     let is_stuck = status.cores.iter().any(|core| core.core.is_some() && core.waiting_ms > 1000);
     let lags = recent.lag.is_some_and(|lag| lag.p99_ms.is_none_or(|ms| ms > LAG_MS_MAX));
     let count = |state| count_in_state(backends, state);
@@ -295,7 +300,7 @@ fn limit(
         (recent.creates_refused > 0, "a guard refuses circuits"),
         (waiting >= INTRODUCTIONS_WAITING_MIN, "introductions wait"),
     ];
-    let (grade, headline) = match limits.iter().find(|(holds, _)| *holds) {
+    let (grade, headline) = match limits.iter().find(|(applies, _)| *applies) {
         Some((_, text)) => (ReplyGrade::Warn, *text),
         None => (ReplyGrade::Plain, "no queue or lag"),
     };
@@ -313,7 +318,7 @@ fn limit(
     QuestionReply { question: "What limits it?", grade, headline: headline.to_owned(), facts }
 }
 
-/// Formats the number of links to guards, and the rates of the one that carries most.
+/// Formats the number of links to guards, and the rates of the busiest link.
 fn links_text(links: &[LinkStatusExtension]) -> String {
     let rate = |bytes: u64| match bytes {
         0..1_000_000 => format!("{:.1} kB/s", bytes as f64 / 1e3),

@@ -12,7 +12,8 @@ pub fn instance_failures(instance: &InstanceStatus) -> u64 {
         instance.queue_full_total,
         instance.introductions_no_directory_total,
         instance.introductions_panicked_total,
-        // A managed daemon has the count of its listener, which `service_failures` includes.
+        // For a managed C tor daemon, this count is a copy of its listener's count. Leave the copy
+        // out, because `service_failures` counts the listeners.
         instance.streams_refused_total.filter(|_| instance.engine == Engine::Arti),
     ];
     failures.iter().flatten().sum()

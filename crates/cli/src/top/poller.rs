@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use rustbalance_admin::BackendRequest;
 use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::questions::effect_text;
 use rustbalance_admin::status::{EventStatus, FullStatus};
 use rustbalance_types::clock;
 
 use super::sample::StatusSample;
 use super::view::TopEvent;
-use crate::backend::effect_text;
 
 /// How many past log events a poll asks for: enough to fill a screen.
 const LOG_EVENTS_MAX: u64 = 50;

@@ -12,7 +12,7 @@ use rustbalance_types::clock;
 
 use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};
 use super::sample::StatusSamples;
-use crate::output::{bytes, text_or_dash, times};
+use crate::output::{bytes, text_or_dash, times, variant_name};
 use crate::status::last_error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,7 +207,7 @@ fn backend_row(service: &ServiceStatus, full: FullBackend<'_>, now: SystemTime) 
         Cell::text(&backend.address, Tone::Plain),
         Cell::text(&service.name, Tone::Plain),
         Cell::count(Some(backend.virtual_port.into())),
-        Cell::text(state.as_str(), tone),
+        Cell::text(&variant_name(state), tone),
         Cell::count(Some(backend.open)),
         Cell::count(Some(backend.queued.into())).with_tone_if(Tone::Busy, backend.queued > 0),
         Cell::count(Some(backend.failed_total)),

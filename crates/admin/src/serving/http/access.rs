@@ -63,11 +63,8 @@ impl FromRequestParts<Arc<Site>> for Operator {
             return Ok(Operator { login: None });
         }
         if let Some(presented) = bearer_token(&parts.headers) {
-            return if Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
-                Ok(Operator { login: None })
-            } else {
-                Err(site.guesses.refuse_after_delay().await)
-            };
+            site.check_admin_token(presented).await?;
+            return Ok(Operator { login: None });
         }
         let now = clock::now();
         let key = site.login_key(&parts.headers).ok_or_else(Refusal::unauthorized)?;
@@ -143,6 +140,12 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 }
 
 impl Site {
+    /// Check that `presented` is the admin token. The refusal of a wrong token may be delayed.
+    pub(super) async fn check_admin_token(&self, presented: &str) -> Result<(), Refusal> {
+        let is_right = Token::parse(presented).is_some_and(|token| token.is(&self.admin_token));
+        if is_right { Ok(()) } else { Err(self.guesses.refuse_after_delay().await) }
+    }
+
     /// Check that a request may read the metrics.
     ///
     /// # Errors

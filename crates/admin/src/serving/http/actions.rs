@@ -13,10 +13,9 @@ use rustbalance_types::clock;
 use super::access::FormFields;
 use super::pages::{self, ActionNotice, Confirmation};
 use super::site::Site;
+use crate::status::questions::effect_text;
 use crate::status::{RouletteLevel, TurboStatus};
-use crate::{
-    BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand, TurboRefused,
-};
+use crate::{BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand};
 
 /// `POST /actions/turbo` sets the number of in-process instances. The field `enabled` is `on` or
 /// missing.
@@ -36,12 +35,12 @@ pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> 
             return refuse(&site, &fields, "The number of instances is not valid.");
         }
     };
-    redirect(&site, &fields, turbo_notice(site.source.order_turbo(command)))
+    redirect(&site, &fields, apply_turbo(&site, command))
 }
 
 /// `POST /actions/turbo/reset` returns to the configured number of instances.
 pub(super) async fn turbo_reset(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
-    redirect(&site, &fields, turbo_notice(site.source.order_turbo(TurboCommand::Reset)))
+    redirect(&site, &fields, apply_turbo(&site, TurboCommand::Reset))
 }
 
 /// `POST /actions/backend` takes a backend out of service, or puts it back. The fields are
@@ -77,13 +76,9 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
         port,
         order: command,
     };
-    let notice = match (site.source.order_backend(&request), command) {
-        (0, _) => ActionNotice::Refused(format!("There is no such backend as {address}.")),
-        (_, BackendCommand::Ready) => ActionNotice::Done(format!("{address} gets streams.")),
-        (_, BackendCommand::Drain) => ActionNotice::Done(format!("{address} gets no new stream.")),
-        (_, BackendCommand::Maintenance) => {
-            ActionNotice::Done(format!("{address} gets no new stream and is not checked."))
-        }
+    let notice = match site.source.order_backend(&request) {
+        0 => ActionNotice::Refused(format!("There is no such backend as {address}.")),
+        _ => ActionNotice::Done(format!("{address} {}.", effect_text(command))),
     };
     redirect(&site, &fields, notice)
 }
@@ -117,9 +112,7 @@ pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) 
         Some("off") => RouletteLevel::Off,
         Some("calm") => RouletteLevel::Calm,
         Some("panic") => RouletteLevel::Panic,
-        _ => {
-            return refuse(&site, &fields, "There is no such level.");
-        }
+        _ => return refuse(&site, &fields, "There is no such level."),
     };
     if fields.get("confirmed") != Some("yes") {
         let text = match level {
@@ -148,20 +141,15 @@ fn confirm(fields: &FormFields, text: &str, action: &str, names: &[&str]) -> Res
     Html(pages::confirm(&question, &fields.browser.csrf).into_string()).into_response()
 }
 
-/// Returns the notice that reports the result of a [`TurboCommand`].
-fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
-    match answer {
-        Ok(TurboStatus { enabled: false, .. }) => {
-            ActionNotice::Done("Turbo is off: one instance serves.".to_owned())
-        }
-        Ok(TurboStatus { instances: 1, .. }) => {
-            ActionNotice::Done("Turbo is on, with one instance.".to_owned())
-        }
-        Ok(TurboStatus { instances, .. }) => {
-            ActionNotice::Done(format!("Turbo is on, with {instances} instances."))
-        }
-        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
-    }
+/// Applies a [`TurboCommand`], and returns the notice that reports its result.
+fn apply_turbo(site: &Site, command: TurboCommand) -> ActionNotice {
+    let text = match site.source.order_turbo(command) {
+        Ok(TurboStatus { enabled: false, .. }) => "Turbo is off: one instance serves.".to_owned(),
+        Ok(TurboStatus { instances: 1, .. }) => "Turbo is on, with one instance.".to_owned(),
+        Ok(TurboStatus { instances, .. }) => format!("Turbo is on, with {instances} instances."),
+        Err(refused) => return ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+    };
+    ActionNotice::Done(text)
 }
 
 /// Redirect to the dashboard, which shows `reason` as the cause of a refusal.

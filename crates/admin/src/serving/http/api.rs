@@ -334,9 +334,8 @@ async fn judge_circuit(
         return Err(bad_request(format!("{} seconds are too long: at most {max}", body.seconds)));
     }
     let circuit = parse_circuit(&body.circuit)?;
-    let verdict = body.verdict;
     let lifetime = Duration::from_secs(body.seconds);
-    let request = VerdictRequest { circuit, verdict, lifetime };
+    let request = VerdictRequest { circuit, verdict: body.verdict, lifetime };
     if revocations::set_verdict(&*site.source, &request).await.map_err(unreached_refusal)? {
         Ok(Json(Done { done: true }))
     } else {

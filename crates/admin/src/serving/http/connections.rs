@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -129,12 +129,11 @@ impl OpenConnections {
         now: Instant,
         close_all: &CancellationToken,
     ) -> Option<ConnectionGuard> {
-        let mut connections = self.connections();
+        let mut connections = self.0.lock();
         if connections.list.len() >= limits::HTTP_CONNECTIONS_MAX {
-            let idle = connections.list.iter().enumerate();
-            let idle =
-                idle.filter_map(|(index, open)| Some((open.idle_since?, open.number, index)));
-            let (_, _, index) = idle.min()?;
+            let numbered = connections.list.iter().enumerate();
+            let idle = numbered.filter(|(_, open)| open.idle_since.is_some());
+            let (index, _) = idle.min_by_key(|(_, open)| (open.idle_since, open.number))?;
             connections.list.swap_remove(index).close.cancel();
         }
         let number = connections.next_number;
@@ -142,12 +141,6 @@ impl OpenConnections {
         connections.next_number += 1;
         connections.list.push(Connection { number, idle_since: Some(now), close: close.clone() });
         Some(ConnectionGuard { number, close, open: Arc::clone(self) })
-    }
-
-    /// Locks the list. Poisoning is ignored: no code panics with the lock held, and the list is
-    /// consistent in any case.
-    fn connections(&self) -> MutexGuard<'_, Connections> {
-        self.0.lock()
     }
 }
 
@@ -162,7 +155,7 @@ struct ConnectionGuard {
 impl ConnectionGuard {
     /// Record when the connection became idle, or `None` while a request runs.
     fn set_idle_since(&self, idle_since: Option<Instant>) {
-        let mut connections = self.open.connections();
+        let mut connections = self.open.0.lock();
         let found = connections.list.iter_mut().find(|connection| connection.number == self.number);
         if let Some(connection) = found {
             connection.idle_since = idle_since;
@@ -172,7 +165,7 @@ impl ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.open.connections().list.retain(|connection| connection.number != self.number);
+        self.open.0.lock().list.retain(|connection| connection.number != self.number);
     }
 }
 
@@ -249,19 +242,11 @@ pub(super) fn with_write_timeout<S: AsyncRead + AsyncWrite>(
 /// Close a connection so that the client gets the last answer, even if it is still sending.
 async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     stream.shutdown().await?;
-    let mut buffer = vec![0; limits::HTTP_HEAD_BYTES_MAX];
-    let mut bytes_left = limits::HTTP_LINGER_BYTES_MAX;
-    let discard = async {
-        while bytes_left > 0 {
-            match stream.read(&mut buffer).await? {
-                0 => break,
-                length => bytes_left = bytes_left.saturating_sub(length as u64),
-            }
-        }
-        Ok(())
-    };
+    let mut unread = stream.take(limits::HTTP_LINGER_BYTES_MAX);
+    let mut sink = tokio::io::sink();
+    let discard = tokio::io::copy(&mut unread, &mut sink);
     let timeout = Duration::from_millis(limits::HTTP_LINGER_MS_MAX);
-    tokio::time::timeout(timeout, discard).await.unwrap_or(Ok(()))
+    tokio::time::timeout(timeout, discard).await.unwrap_or(Ok(0)).map(drop)
 }
 
 #[cfg(test)]
@@ -295,8 +280,8 @@ mod tests {
         let _last = enter(7000).expect("a connection has ended");
         connections[0].set_idle_since(None);
         let _in_its_place = enter(8000).expect("the last connection is idle");
-        assert_eq!(open.connections().list.len(), limits::HTTP_CONNECTIONS_MAX);
-        open.connections().list.iter_mut().for_each(|connection| connection.idle_since = None);
+        assert_eq!(open.0.lock().list.len(), limits::HTTP_CONNECTIONS_MAX);
+        open.0.lock().list.iter_mut().for_each(|connection| connection.idle_since = None);
         assert!(enter(9000).is_none(), "requests run on all of them");
     }
 }

@@ -6,7 +6,6 @@
 //! The table is bounded: if it is full, a new login replaces the least recently used login. The
 //! current time is an argument, so that tests need no clock.
 
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use rustbalance_types::sync::Mutex;
@@ -53,7 +52,7 @@ impl Logins {
             notice: None,
         };
         let key_text = login.key.text().to_string();
-        let mut logins = self.lock();
+        let mut logins = self.0.lock();
         logins.retain(|login| !login.has_expired(now));
         if logins.len() >= limits::HTTP_LOGINS_MAX {
             let least_recent = (0..logins.len()).min_by_key(|index| logins[*index].last_used_at);
@@ -93,7 +92,7 @@ impl Logins {
 
     /// End the login with this key.
     pub(super) fn end(&self, key: &Token) {
-        self.lock().retain(|login| !login.key.is(key));
+        self.0.lock().retain(|login| !login.key.is(key));
     }
 
     /// Call `act` on the login with this key; returns `None` if it is unknown or has expired.
@@ -103,14 +102,8 @@ impl Logins {
         now: Instant,
         act: impl FnOnce(&mut Login) -> T,
     ) -> Option<T> {
-        let mut logins = self.lock();
+        let mut logins = self.0.lock();
         logins.iter_mut().find(|login| login.key.is(key) && !login.has_expired(now)).map(act)
-    }
-
-    /// Lock the list. Poisoning is ignored: no code panics with the lock held, and the list is
-    /// consistent in any case.
-    fn lock(&self) -> MutexGuard<'_, Vec<Login>> {
-        self.0.lock()
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
@@ -18,7 +18,6 @@ use super::middleware::{self, ListenerKind};
 use super::pages::{self, PageView};
 use super::refusal::Refusal;
 use super::site::Site;
-use super::token::Token;
 use super::{actions, api, live};
 use crate::status::StatusExtension;
 use crate::{limits, metrics};
@@ -102,11 +101,10 @@ async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
         Err(refusal) => return refusal.into_response(),
     };
     let presented = fields.get("token").map_or("", |text| text.trim());
-    if Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
+    let Err(refusal) = site.check_admin_token(presented).await else {
         let cookie = site.set_cookie_value(&site.logins.begin(clock::now()));
         return ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response();
-    }
-    let refusal = site.guesses.refuse_after_delay().await;
+    };
     let (status, text) = match refusal.status {
         429 => {
             (StatusCode::TOO_MANY_REQUESTS, "Too many wrong tokens: try again in a few seconds.")
@@ -141,10 +139,8 @@ async fn scrape_metrics(
     let open_metrics =
         accepts.into_iter().any(|accept| accept.contains("application/openmetrics-text"));
     let (media_type, text) = metrics::render(&*site.source, open_metrics);
-    let media_type = HeaderValue::from_str(&media_type)
-        .unwrap_or_else(|_| HeaderValue::from_static("text/plain; charset=utf-8"));
-    let vary = HeaderValue::from_static("accept");
-    Ok(([(header::CONTENT_TYPE, media_type), (header::VARY, vary)], text).into_response())
+    let headers = [(header::CONTENT_TYPE, media_type.as_str()), (header::VARY, "accept")];
+    Ok((headers, text).into_response())
 }
 
 impl Site {

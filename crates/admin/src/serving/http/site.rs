@@ -29,7 +29,7 @@ pub(super) struct Site {
     pub(super) admin_token: Token,
     /// Grants access to the metrics only.
     pub(super) metrics_token: Token,
-    /// A second such token, which the nodes of a cluster can share.
+    /// A second token for the metrics, which the nodes of a cluster can share.
     pub(super) shared_metrics_token: Option<Arc<Token>>,
     /// The sessions of the browsers that are logged in.
     pub(super) logins: Logins,

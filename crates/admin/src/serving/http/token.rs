@@ -100,18 +100,18 @@ impl Token {
 
     /// Read a token from its file.
     pub fn load(path: &Path) -> Result<Token, TokenError> {
-        Token::load_unless(path, 0o077)
+        Token::load_checking_mode(path, 0o077)
     }
 
     /// Read the token of `[admin] metrics_token_file`. The file's group may read it, because
     /// systemd's credentials and Kubernetes' secrets have such a mode.
     #[doc(hidden)]
     pub fn load_shared(path: &Path) -> Result<Token, TokenError> {
-        Token::load_unless(path, 0o027)
+        Token::load_checking_mode(path, 0o027)
     }
 
     /// Read a token from its file, unless the file has one of the permission bits `refused_bits`.
-    fn load_unless(path: &Path, refused_bits: u32) -> Result<Token, TokenError> {
+    fn load_checking_mode(path: &Path, refused_bits: u32) -> Result<Token, TokenError> {
         let failed = |source| TokenError::Io { action: "read", path: path.to_owned(), source };
         let file = match rustbalance_types::bounded_file::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

@@ -5,8 +5,8 @@
 //! `instance` to every sample that it scrapes.
 
 use super::family::{Family, counter, gauge, histogram, info};
-use crate::status::questions::instances_of;
-use crate::status::{Engine, InstanceRole, InstanceState};
+use crate::status::questions::{instances_of, variant_name};
+use crate::status::{InstanceRole, InstanceState};
 
 const INSTANCE_LABELS: &[&str] = &["service", "instance_id"];
 
@@ -39,12 +39,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "What carries an instance: arti on a core of this process, ctor or remote.",
         |status, out| {
             for (service, instance) in instances_of(status) {
-                let engine = match instance.engine {
-                    Engine::Arti => "arti",
-                    Engine::Ctor => "ctor",
-                    Engine::Remote => "remote",
-                    Engine::Node => "node",
-                };
+                let engine = variant_name(instance.engine);
                 let core = instance.core.map(|core| core.to_string()).unwrap_or_default();
                 out.add(&[&service.name, &instance.id, &engine, &core], true);
             }

@@ -7,7 +7,7 @@ use rustbalance_types::histogram::Percentiles;
 
 use super::parts::{csrf_field, table_head};
 use super::words::{Tone, UNKNOWN, ago, bytes, count, count_or_unknown, state_label, truncate};
-use crate::status::questions::{FullBackend, ShownBackendState, backends_of};
+use crate::status::questions::{FullBackend, ShownBackendState, backends_of, variant_name};
 use crate::status::{BackendState, BackendStatus, ServiceStatus, ServiceStatusExtension};
 
 /// Renders the table: a row for each backend, with its command buttons.
@@ -44,7 +44,8 @@ pub(super) fn section(
 
 fn row(service: &ServiceStatus, full: FullBackend<'_>, csrf: &str, now: SystemTime) -> Markup {
     let (backend, extension) = full;
-    let times = |times: Option<Percentiles>| times.map_or(UNKNOWN.to_owned(), |at| at.to_string());
+    let times =
+        |times: Option<Percentiles>| times.map_or(UNKNOWN.to_owned(), |times| times.to_string());
     let size = |total: Option<u64>| total.map_or(UNKNOWN.to_owned(), bytes);
     html! {
         tr data-key={ (backend.virtual_port) " " (backend.address) } {
@@ -78,11 +79,12 @@ fn state(full: FullBackend<'_>, now: SystemTime) -> Markup {
         ShownBackendState::Draining | ShownBackendState::Maintenance => Tone::Inactive,
     };
     let is_silent = shown == ShownBackendState::Silent;
-    // `last_error` includes a failed check, but an earlier release has only `check`.
+    // `last_error` also covers failed health checks. The status of an earlier release lacks that
+    // field, so fall back on the result of the last check.
     let failed_check = backend.check.as_deref().filter(|check| *check != "ok");
     let error = extension.last_error.as_deref().or(failed_check);
     html! {
-        (state_label(tone, shown.as_str()))
+        (state_label(tone, &variant_name(shown)))
         @if let Some(age) = shown.age(extension, now) { " " span .age { "for " (age) } }
         @if is_silent { span .why { "accepts connections and does not answer" } }
         @if let Some(error) = error {

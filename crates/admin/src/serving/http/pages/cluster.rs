@@ -10,9 +10,7 @@ use maud::{Markup, html};
 
 use super::parts::{csrf_field, table_head};
 use super::service::swap_summary;
-use super::words::{
-    Tone, UNKNOWN, byte_rate, count, count_or_unknown, duration, state_label, time_until, truncate,
-};
+use super::words::{Tone, UNKNOWN, byte_rate, count, duration, state_label, time_until, truncate};
 use crate::status::{
     HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, RouletteLevel,
     RouletteState, RouletteStatus,
@@ -152,7 +150,7 @@ fn node_row(node: &NodeStatus) -> Markup {
                 @if node.flooded { span .why { "flooded" } }
                 @if let Some(reason) = &node.reason { span .why { (truncate(reason)) } }
             }
-            td .n { (count_or_unknown(Some(node.points))) }
+            td .n { (count(node.points)) }
             td .n { (byte_rate(node.bytes_out_per_second)) }
             td .n { (byte_rate(node.bytes_in_per_second)) }
             td .n { (last_heard) }

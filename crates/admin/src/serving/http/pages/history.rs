@@ -257,8 +257,8 @@ impl History {
 
 impl ServiceHistory {
     /// Record a sample of the service, taken `elapsed` after the previous sample. Returns the
-    /// increase of the counters of the service and its instances. `failures` counts those that
-    /// belong to no instance.
+    /// increase of the counters of the service and its instances. `failures` is the number of the
+    /// service's failures that belong to no instance.
     fn record(
         &mut self,
         service: &ServiceStatus,
@@ -284,8 +284,11 @@ impl ServiceHistory {
             let runs_instance =
                 |core: &&CoreStatus| core.core.is_some() && core.core == instance.core;
             let cpu_ms = cores.iter().find(runs_instance).and_then(|core| core.cpu_ms);
-            let sample =
-                InstanceSample::new(before.as_ref(), instance, cpu_ms, elapsed, &mut increase);
+            let sample = InstanceSample::new(before.as_ref(), instance, cpu_ms, elapsed);
+            // An instance's first sample adds nothing: it may have been counting for a long time.
+            if let Some(before) = before {
+                increase.add(&sample.counters.since(&before.counters));
+            }
             self.instances.insert(instance.id, sample);
         }
         increase
@@ -293,22 +296,18 @@ impl ServiceHistory {
 }
 
 impl InstanceSample {
-    /// Returns a sample of `instance`, taken `elapsed` after the sample `before`. Adds the increase
-    /// of the instance's counters to `increase`. The first sample of an instance adds nothing,
-    /// because the instance may have been counting since long before.
+    /// Returns a sample of `instance`, taken `elapsed` after the sample `before`.
     fn new(
         before: Option<&InstanceSample>,
         instance: &InstanceStatus,
         cpu_ms: Option<u64>,
         elapsed: Duration,
-        increase: &mut SeriesCounts,
     ) -> InstanceSample {
         let counters = instance_counters(instance);
         let Some(before) = before else {
             return InstanceSample { counters, cpu_ms, rates: InstanceRates::default() };
         };
         let delta = counters.since(&before.counters);
-        increase.add(&delta);
         let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         // Converts `number`, counted during `elapsed`, to a rate per `unit_ms` milliseconds.
         let rate = |unit_ms: u64, number: u64| {

@@ -16,7 +16,7 @@ use super::words::{
 };
 use super::{backends, charts, descriptor, turbo};
 use crate::limits;
-use crate::status::questions::{engine_word, is_down, services_of};
+use crate::status::questions::{engine_word, is_down, services_of, variant_name};
 use crate::status::{
     AnswersStatus, Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState,
     InstanceStatus, KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
@@ -76,7 +76,7 @@ fn section(
     }
 }
 
-/// Renders when one of several services has last served a client.
+/// Renders the time since the service last served a client.
 fn last_served(answers: &AnswersStatus, now: SystemTime) -> Markup {
     let when = answers.last_at.as_deref().map_or("not yet".to_owned(), |at| ago(at, now));
     html! { p .reason.quiet { "Last served: " (when) } }
@@ -212,10 +212,9 @@ pub(super) fn swap_summary(
     last: Option<&str>,
     now: SystemTime,
 ) -> Markup {
-    let mode = HydraMode::ALL.iter().find(|(value, _)| *value == mode).map_or("", |(_, word)| word);
     html! {
         p .quiet {
-            "Hydra: " (mode) ". Swaps: " (count(total))
+            "Hydra: " (variant_name(mode)) ". Swaps: " (count(total))
             @if let Some(at) = last { ", the last " (ago(at, now)) }
             "."
         }
@@ -271,12 +270,6 @@ fn instance_row(
         Engine::Ctor => "C tor",
         other => engine_word(view.status, other),
     };
-    let word = match instance.state {
-        InstanceState::Starting => "starting",
-        InstanceState::Serving => "serving",
-        InstanceState::Draining => "draining",
-        InstanceState::Failed => "failed",
-    };
     html! {
         tr data-key=(instance.id) {
             th scope="row" {
@@ -288,7 +281,7 @@ fn instance_row(
                 }
             }
             td {
-                (state_label(turbo::instance_tone(instance.state), word))
+                (state_label(turbo::instance_tone(instance.state), &variant_name(instance.state)))
                 @if let Some(reason) = &instance.reason { span .why { (truncate(reason)) } }
                 (role(service, instance, csrf))
             }

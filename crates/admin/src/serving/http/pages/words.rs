@@ -140,8 +140,11 @@ pub(super) fn state_label(tone: Tone, word: &str) -> Markup {
     html! { span class={ "state " (tone.class()) } { (word) } }
 }
 
-/// Takes the green mark from every good state in `markup` if `is_down`: a part that works must not
-/// suggest that clients are served. External text cannot match, since its quotes are escaped.
+/// If `is_down`, shows every good state in `markup` as a plain one. A green mark on a working part
+/// would suggest that clients are served.
+///
+/// This replaces a `class` attribute in the rendered HTML. Text from outside cannot contain such an
+/// attribute, because its quotes are escaped.
 pub(super) fn without_green_if(is_down: bool, markup: Markup) -> Markup {
     if !is_down {
         return markup;
