@@ -3,9 +3,7 @@
 
 use std::process::ExitCode;
 
-use rustbalance_admin::http::token::{
-    ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError, local_url, login_url,
-};
+use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, local_url, login_url};
 use rustbalance_config::{Config, DASHBOARD_SERVICE, Overrides};
 use rustbalance_vault::MasterKey;
 
@@ -43,9 +41,8 @@ fn load_config(args: &TokenArgs) -> Result<Config, TargetError> {
 
 /// Returns the text to print: a token, or a login URL that contains the admin token.
 fn token_or_url(args: &TokenArgs, config: &Config) -> Result<String, String> {
-    let load_token = |file| {
-        Token::load(&config.state_dir.join(file)).map_err(|error: TokenError| error.to_string())
-    };
+    let load_token =
+        |file| Token::load(&config.state_dir.join(file)).map_err(|error| error.to_string());
     if args.metrics {
         return Ok(load_token(METRICS_TOKEN)?.text().to_string());
     }

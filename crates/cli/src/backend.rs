@@ -1,6 +1,7 @@
 //! `rustbalance backend`: lists the backends (the servers behind the onion service) of the running
 //! process, and stops or resumes sending new streams to one of them.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::status::FullStatus;
@@ -9,15 +10,15 @@ use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use serde_json::Value;
 
 use crate::args::{BackendArgs, BackendCommandArgs, BackendSubcommand};
-use crate::output::{json, show, table};
-use crate::status::backends;
+use crate::output::{json, show};
+use crate::status::backend_table;
 
 /// Runs `rustbalance backend`.
 pub fn run(args: &BackendArgs) -> ExitCode {
     match &args.command {
         BackendSubcommand::List { json: as_json, target } => {
             show(target, client::status, |status| {
-                if *as_json { json(&backends_json(status)?) } else { Ok(format_backends(status)) }
+                if *as_json { json(&backends_json(status)) } else { format_backends(status) }
             })
         }
         BackendSubcommand::Drain(args) => send_command(args, BackendCommand::Drain),
@@ -27,19 +28,19 @@ pub fn run(args: &BackendArgs) -> ExitCode {
 }
 
 /// Returns each service's name and its backends, with the fields of the status document.
-fn backends_json(status: &FullStatus) -> serde_json::Result<Vec<Value>> {
-    let document = serde_json::to_value(status)?;
+fn backends_json(status: &FullStatus) -> Vec<Value> {
+    let document = serde_json::json!(status);
     let services = document["services"].as_array().into_iter().flatten();
     let entry = |service: &Value| {
         let name = &service["name"];
         serde_json::json!({ "service": name, "backends": service["backends"] })
     };
-    Ok(services.map(entry).collect())
+    services.map(entry).collect()
 }
 
 fn format_backends(status: &FullStatus) -> String {
     let tables = services_of(&status.process, &status.extension).map(|(service, extension)| {
-        format!("{}\n{}", service.name, table(&backends(service, extension)))
+        format!("{}\n{}", service.name, backend_table(service, extension))
     });
     tables.collect::<Vec<_>>().join("\n")
 }
@@ -53,14 +54,9 @@ fn send_command(args: &BackendCommandArgs, command: BackendCommand) -> ExitCode 
         order: command,
     };
     let state = effect_text(command);
-    show(
-        &args.target,
-        |socket| client::order_backend(socket, &request),
-        |ports_changed| {
-            Ok(match ports_changed {
-                1 => format!("{} {state}\n", args.address),
-                _ => format!("{} {state}, at {ports_changed} ports\n", args.address),
-            })
-        },
-    )
+    let ask = |socket: &Path| client::order_backend(socket, &request);
+    show(&args.target, ask, |ports_changed| match ports_changed {
+        1 => format!("{} {state}\n", args.address),
+        _ => format!("{} {state}, at {ports_changed} ports\n", args.address),
+    })
 }

@@ -15,40 +15,30 @@ use crate::output::show;
 pub fn run(args: &CircuitArgs) -> ExitCode {
     match &args.command {
         CircuitSubcommand::Ban(VerdictArgs { circuit, seconds, target }) => {
-            send_verdict(*circuit, Verdict::Banned, *seconds, target, "is banned")
+            send_verdict(*circuit, Verdict::Banned, *seconds, target)
         }
         CircuitSubcommand::Prefer(VerdictArgs { circuit, seconds, target }) => {
-            send_verdict(*circuit, Verdict::Preferred, *seconds, target, "is preferred")
+            send_verdict(*circuit, Verdict::Preferred, *seconds, target)
         }
         CircuitSubcommand::Forget { circuit, target } => {
-            send_verdict(*circuit, Verdict::Normal, 0, target, "is neither banned nor preferred")
+            send_verdict(*circuit, Verdict::Normal, 0, target)
         }
         CircuitSubcommand::Close { circuit, target } => show(
             target,
             |socket| client::close_circuit(socket, *circuit),
-            |()| Ok(format!("{circuit} is closed\n")),
+            |()| format!("{circuit} is closed\n"),
         ),
     }
 }
 
-/// Sets the circuit's verdict for `seconds`, and prints a confirmation that contains `outcome`.
-fn send_verdict(
-    circuit: CircuitId,
-    verdict: Verdict,
-    seconds: u64,
-    target: &Target,
-    outcome: &str,
-) -> ExitCode {
+/// Sets the circuit's verdict for `seconds`, and prints a confirmation.
+fn send_verdict(circuit: CircuitId, verdict: Verdict, seconds: u64, target: &Target) -> ExitCode {
     let lifetime = Duration::from_secs(seconds);
     let request = VerdictRequest { circuit, verdict, lifetime };
-    show(
-        target,
-        |socket| client::set_verdict(socket, &request),
-        |()| {
-            Ok(match verdict {
-                Verdict::Normal => format!("{circuit} {outcome}\n"),
-                _ => format!("{circuit} {outcome} for {seconds} s\n"),
-            })
-        },
-    )
+    let confirmation = match verdict {
+        Verdict::Normal => format!("{circuit} is neither banned nor preferred\n"),
+        Verdict::Preferred => format!("{circuit} is preferred for {seconds} s\n"),
+        Verdict::Banned => format!("{circuit} is banned for {seconds} s\n"),
+    };
+    show(target, |socket| client::set_verdict(socket, &request), |()| confirmation)
 }

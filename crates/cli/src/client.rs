@@ -7,7 +7,7 @@ use rustbalance_admin::{ClientsAnswer, ClientsCommand, client};
 use rustbalance_vault::client_keys::generate;
 
 use crate::args::{ClientArgs, ClientSubcommand, ClientTarget};
-use crate::output::{json, row, show, table};
+use crate::output::{TextTable, json, show};
 use crate::secret_output;
 
 pub(crate) fn run(args: ClientArgs) -> ExitCode {
@@ -23,14 +23,14 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
             let service = target.service.clone();
             let client_name = name.clone();
             send(&target, &ClientsCommand::Add { service, name, key }, |answer| match private_key {
-                None => Ok(format!("{client_name} is authorized\n")),
+                None => format!("{client_name} is authorized\n"),
                 Some(private_key) => {
                     secret_output::make_private();
                     eprintln!(
                         "{client_name} is authorized. This private key is printed once: save it on \
                          the client as {client_name}.auth_private in tor's ClientOnionAuthDir."
                     );
-                    Ok(format!("{}:{}\n", answer.onion.trim_end_matches(".onion"), *private_key))
+                    format!("{}:{}\n", answer.onion.trim_end_matches(".onion"), *private_key)
                 }
             })
         }
@@ -38,13 +38,14 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
             let service = target.service.clone();
             let confirmation = format!("{name:?} is removed\n");
             let command = ClientsCommand::Remove { service, name, disconnect };
-            send(&target, &command, |_| Ok(confirmation))
+            send(&target, &command, |_| confirmation)
         }
         ClientSubcommand::List { json: as_json, target } => {
             send(&target, &ClientsCommand::List { service: target.service.clone() }, |answer| {
-                let clients = answer.clients.iter().map(|client| row([&client.name, &client.key]));
-                let rows = [row(["NAME", "KEY"])].into_iter().chain(clients).collect();
-                if as_json { json(&answer.clients) } else { Ok(table(&rows)) }
+                let table = TextTable::new(&answer.clients)
+                    .column("NAME", |client| &client.name)
+                    .column("KEY", |client| &client.key);
+                if as_json { json(&answer.clients) } else { table.render() }
             })
         }
     }
@@ -55,7 +56,7 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
 fn send(
     target: &ClientTarget,
     command: &ClientsCommand,
-    render: impl FnOnce(&ClientsAnswer) -> serde_json::Result<String>,
+    render: impl FnOnce(&ClientsAnswer) -> String,
 ) -> ExitCode {
     let ask = |socket: &Path| client::command_clients(socket, command);
     show(&target.process, ask, |answer| {

@@ -23,7 +23,7 @@ use crate::args::{
 };
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
-use crate::output::{fail, json, row, show, show_and_judge, table};
+use crate::output::{TextTable, fail, json, show, show_and_judge};
 use crate::target::socket;
 use crate::vault;
 
@@ -105,7 +105,7 @@ fn run_roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
         RouletteSubcommand::Status => {
             return show(target, client::status, |status| {
                 let first = status.services.first();
-                Ok(first.map_or_else(String::new, |service| format_roulette(&service.roulette)))
+                first.map_or_else(String::new, |service| format_roulette(&service.roulette))
             });
         }
     };
@@ -141,7 +141,7 @@ fn format_roulette(roulette: &RouletteStatus) -> String {
 fn send(target: &Target, command: &ClusterCommand, confirmation: &str) -> ExitCode {
     let ask = |socket: &Path| client::order_cluster(socket, command);
     show(target, ask, |answer| {
-        Ok(answer.text.as_ref().map_or_else(|| confirmation.to_owned(), |text| format!("{text}\n")))
+        answer.text.as_ref().map_or_else(|| confirmation.to_owned(), |text| format!("{text}\n"))
     })
 }
 
@@ -160,16 +160,13 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
         status.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
     };
     let ask = |socket: &Path| client::status(socket).map(|status| status.process.cluster);
-    let render = |status: &Option<ClusterStatus>| match (as_json, status) {
-        (true, status) => json(status),
-        (false, Some(status)) => {
-            let problems: String =
-                status.problems().iter().map(|text| format!("{text}\n")).collect();
-            Ok(problems + &format_status(status))
+    let render = |status: &Option<ClusterStatus>| match status {
+        _ if as_json => json(status),
+        Some(status) => {
+            let problems = status.problems().into_iter().map(|text| text + "\n");
+            problems.collect::<String>() + &format_status(status)
         }
-        (false, None) => {
-            Ok("this process is not a cluster node: [cluster] is not enabled\n".to_owned())
-        }
+        None => "this process is not a cluster node: [cluster] is not enabled\n".to_owned(),
     };
     show_and_judge(target, ask, render, is_healthy)
 }
@@ -221,33 +218,31 @@ fn format_status(status: &ClusterStatus) -> String {
             away.join(", ")
         ),
     };
-    let mut rows = vec![row(["NODE", "MEMBER", "STATE", "POINTS", "HEARD", "CLOCK"])];
-    for peer in members {
-        let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = peer;
-        let heard = if Some(*member) == status.member {
-            "this node".to_owned()
-        } else {
-            heard_ms.map_or_else(|| "not yet".to_owned(), format_ago)
-        };
-        rows.push(vec![
-            name.clone(),
-            member.to_string(),
-            peer.word().to_owned()
-                + if peer.named { "" } else { ", stands by" }
-                + if peer.flooded { ", flooded" } else { "" },
-            points.to_string(),
-            heard,
-            skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")),
-        ]);
-    }
     let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
     let reason = |peer: &NodeStatus| Some(format!("{}: {}\n", peer.node, peer.reason.as_ref()?));
     let reasons: String = members.iter().filter_map(reason).collect();
-    state + &missing + &lost + &away + &table(&rows) + &reasons + &format_hydra(&status.hydra)
+    state + &missing + &lost + &away + &node_table(status) + &reasons + &format_hydra(&status.hydra)
 }
 
-fn format_ago(ms: u64) -> String {
-    if ms < 10_000 { format!("{ms} ms ago") } else { format!("{} s ago", ms / 1000) }
+/// Formats a table of the cluster's nodes.
+fn node_table(status: &ClusterStatus) -> String {
+    TextTable::new(&status.members)
+        .column("NODE", |node| &node.node)
+        .column("MEMBER", |node| node.member)
+        .column("STATE", |node| {
+            let standby = if node.named { "" } else { ", stands by" };
+            let flooded = if node.flooded { ", flooded" } else { "" };
+            format!("{}{standby}{flooded}", node.word())
+        })
+        .column("POINTS", |node| node.points)
+        .column("HEARD", |node| match node.heard_ms {
+            _ if Some(node.member) == status.member => "this node".to_owned(),
+            Some(ms @ 0..10_000) => format!("{ms} ms ago"),
+            Some(ms) => format!("{} s ago", ms / 1000),
+            None => "not yet".to_owned(),
+        })
+        .column("CLOCK", |node| node.skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")))
+        .render()
 }
 
 /// Formats the state of flood detection and the number of swaps. Returns an empty string if no node

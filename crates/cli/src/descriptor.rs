@@ -15,13 +15,13 @@ use rustbalance_admin::status::{
 };
 
 use crate::args::{DescriptorArgs, DescriptorSubcommand, EXIT_FAILED, Target, VerifyArgs};
-use crate::output::{Rows, bytes, json, number, row, show_and_judge, table, variant_name};
+use crate::output::{TextTable, bytes, json, or_dash, show, show_and_judge, variant_name};
 
 /// Runs `rustbalance descriptor`.
 pub fn run(args: &DescriptorArgs) -> ExitCode {
     match &args.command {
         DescriptorSubcommand::Show { service, json, target } => {
-            show(service.as_deref(), *json, target)
+            show_published(service.as_deref(), *json, target)
         }
         DescriptorSubcommand::Verify(args) if args.watch => watch(args),
         DescriptorSubcommand::Verify(args) => verify(args),
@@ -29,18 +29,17 @@ pub fn run(args: &DescriptorArgs) -> ExitCode {
 }
 
 /// Runs `descriptor show`, for one service or for all.
-fn show(service: Option<&str>, as_json: bool, target: &Target) -> ExitCode {
+fn show_published(service: Option<&str>, as_json: bool, target: &Target) -> ExitCode {
     let ask = |socket: &std::path::Path| {
         let mut services = client::descriptors(socket)?;
         services.retain(|status| service.is_none_or(|name| status.service == name));
-        match (service, services.is_empty()) {
-            (Some(name), true) => Err(AskError::Refused {
-                path: socket.to_owned(),
-                text: format!("there is no service {name}"),
-            }),
-            // Only the status says which node of a cluster publishes.
-            _ => Ok((services, if as_json { None } else { client::status(socket).ok() })),
+        if let Some(name) = service.filter(|_| services.is_empty()) {
+            let text = format!("there is no service {name}");
+            return Err(AskError::Refused { path: socket.to_owned(), text });
         }
+        // Only the status says which node of a cluster publishes.
+        let status = if as_json { None } else { client::status(socket).ok() };
+        Ok((services, status))
     };
     let render = |(services, status): &(Vec<PublishedStatus>, Option<FullStatus>)| {
         if as_json {
@@ -51,9 +50,9 @@ fn show(service: Option<&str>, as_json: bool, target: &Target) -> ExitCode {
             let service = all.find(|service| service.name == published.service);
             format_published(published, service.and_then(|service| service.published_by.as_deref()))
         };
-        Ok(services.iter().map(format).collect::<Vec<_>>().join("\n"))
+        services.iter().map(format).collect::<Vec<_>>().join("\n")
     };
-    show_and_judge(target, ask, render, |_| true)
+    show(target, ask, render)
 }
 
 /// Runs `descriptor verify` once. Exits with 1 unless every HSDir holds the newest descriptor.
@@ -62,7 +61,7 @@ fn verify(args: &VerifyArgs) -> ExitCode {
         if args.json {
             json(services)
         } else {
-            Ok(services.iter().map(format_verified).collect::<Vec<_>>().join("\n"))
+            services.iter().map(format_verified).collect::<Vec<_>>().join("\n")
         }
     };
     let ask = |socket: &std::path::Path| client::verify(socket, args.service.as_deref());
@@ -80,13 +79,14 @@ fn watch(args: &VerifyArgs) -> ExitCode {
             let alarmed = services.iter().filter(|service| service.alarm);
             alarms.extend(alarmed.filter_map(|service| service.reason.clone()));
             if args.json {
-                serde_json::to_string(services).map(|text| text + "\n")
+                serde_json::to_string(services)
+                    .map_or_else(|error| error.to_string(), |text| text + "\n")
             } else {
-                Ok(services.iter().map(format_summary).collect())
+                services.iter().map(format_summary).collect()
             }
         };
         let ask = |socket: &std::path::Path| client::verify(socket, args.service.as_deref());
-        let code = show_and_judge(&args.target, ask, render, |_| true);
+        let code = show(&args.target, ask, render);
         if !has_answered {
             return code;
         }
@@ -142,7 +142,7 @@ fn format_published(service: &PublishedStatus, published_by: Option<&str>) -> St
 /// uploads. The documents are variants of the descriptor; each HSDir gets one of them.
 fn format_descriptor(published: &PublishedDescriptor) -> String {
     let PublishedDescriptor { descriptor, documents, hsdirs } = published;
-    let mut text = format!(
+    let summary = format!(
         "\nperiod {}, revision {}, {} introduction points, on {}/{} HSDirs since {}\n",
         descriptor.period,
         descriptor.revision,
@@ -151,51 +151,34 @@ fn format_descriptor(published: &PublishedDescriptor) -> String {
         descriptor.hsdirs_total,
         descriptor.published_at
     );
-    let mut rows: Rows = vec![row(["document", "size", "points of each instance"])];
-    rows.extend(documents.iter().map(|document| {
-        vec![
-            document.variant.to_string(),
-            bytes(Some(document.size_bytes as u64)),
-            format_shares(&document.points),
-        ]
-    }));
-    text.push_str(&table(&rows));
-    let mut rows: Rows =
-        vec![row(["HSDir", "document", "state", "attempts", "uploaded", "last error"])];
-    rows.extend(hsdirs.iter().map(|upload| {
-        vec![
-            format_position(&upload.hsdir),
-            upload.variant.to_string(),
-            variant_name(upload.state),
-            upload.attempts.to_string(),
-            upload.uploaded_at.clone().unwrap_or_else(|| "-".to_owned()),
-            upload.error.clone().unwrap_or_else(|| "-".to_owned()),
-        ]
-    }));
-    text.push_str(&table(&rows));
-    text
+    let documents = TextTable::new(documents)
+        .column("document", |document| document.variant)
+        .column("size", |document| bytes(Some(document.size_bytes as u64)))
+        .column("points of each instance", |document| format_shares(&document.points));
+    let uploads = TextTable::new(hsdirs)
+        .column("HSDir", |upload| format_position(&upload.hsdir))
+        .column("document", |upload| upload.variant)
+        .column("state", |upload| variant_name(upload.state))
+        .column("attempts", |upload| upload.attempts)
+        .column("uploaded", |upload| or_dash(upload.uploaded_at.as_ref()))
+        .column("last error", |upload| or_dash(upload.error.as_ref()));
+    format!("{summary}{}{}", documents.render(), uploads.render())
 }
 
 /// Formats the result of a service's verification: a summary, and a table row for each HSDir.
 fn format_verified(service: &VerifiedStatus) -> String {
     let mut text = format_summary(service);
     let Some(verification) = &service.verification else { return text };
-    let head = ["period", "HSDir", "holds", "revision", "expected", "points", "of each instance"];
-    let mut rows: Rows = vec![row(head)];
-    rows.extend(verification.hsdirs.iter().map(|check| {
-        let mut cells = vec![
-            check.period.to_string(),
-            format_position(&check.hsdir),
-            variant_name(check.state),
-            number(check.revision),
-            check.expected_revision.to_string(),
-            check.intro_points.to_string(),
-            format_shares(&check.points),
-        ];
-        cells.extend(check.error.clone());
-        cells
-    }));
-    text.push_str(&table(&rows));
+    let table = TextTable::new(&verification.hsdirs)
+        .column("period", |check| check.period)
+        .column("HSDir", |check| format_position(&check.hsdir))
+        .column("holds", |check| variant_name(check.state))
+        .column("revision", |check| or_dash(check.revision))
+        .column("expected", |check| check.expected_revision)
+        .column("points", |check| check.intro_points)
+        .column("of each instance", |check| format_shares(&check.points))
+        .column("", |check| check.error.as_deref().unwrap_or_default());
+    text.push_str(&table.render());
     text.extend(service.nodes.iter().map(|(id, name)| format!("instance {id} is node {name}\n")));
     text
 }

@@ -29,7 +29,7 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let workload = valid_config.map(Config::workload);
     let tuning = machine::tuning(&tune::pending_changes(workload.as_ref()));
     let defaults = Config::from_backends(&[], true);
-    let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());
+    let config = if loaded.is_none() { Some(&defaults) } else { valid_config };
     let capacity = config.map(|config| {
         if config.single_onion().is_some() {
             return capacity::of_single_onion();

@@ -73,7 +73,7 @@ mod tests {
     fn an_event_is_a_sentence_with_its_service_apart_and_repeats_are_left_out_as_in_the_log() {
         let entries: &'static Entries = Box::leak(Box::default());
         let log =
-            tracing_subscriber::registry().with(RepeatLimiter::new()).with(EventLayer(entries));
+            tracing_subscriber::registry().with(RepeatLimiter::default()).with(EventLayer(entries));
         let address = format!("{}.onion", "b".repeat(56));
         tracing::subscriber::with_default(log, || {
             tracing::info!(service = "main", core = 3, "it {}", "serves");

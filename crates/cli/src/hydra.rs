@@ -19,13 +19,15 @@ use rustbalance_types::clock;
 
 use crate::args::{EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target};
 use crate::limits;
-use crate::output::{fail, json, row, show, table, with_socket};
+use crate::output::{TextTable, fail, json, or_dash, show, variant_name, with_socket};
 
 /// Runs `rustbalance hydra`.
 pub(crate) fn run(args: &HydraArgs) -> ExitCode {
     match &args.command {
         HydraSubcommand::Status { json, target } => show_status(target, *json),
-        HydraSubcommand::Swap(args) => swap(args),
+        HydraSubcommand::Swap(args) => with_socket(&args.target, |socket| {
+            swap_and_wait(socket, args).unwrap_or_else(|error| fail(EXIT_FAILED, error))
+        }),
     }
 }
 
@@ -34,7 +36,7 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
         if as_json {
             json(&hydra_by_service(status))
         } else {
-            Ok(status.services.iter().map(format_service).collect::<Vec<_>>().join("\n"))
+            status.services.iter().map(format_service).collect::<Vec<_>>().join("\n")
         }
     })
 }
@@ -57,23 +59,21 @@ fn format_service(service: &ServiceStatus) -> String {
         HydraState::Exhausted => "an instance is flooded, and there were too many swaps already",
     };
     let swaps = format_swaps(hydra.swaps_total, hydra.last_swap_at.as_deref());
-    let mut rows =
-        vec![row(["instance", "role", "points", "introductions", "baseline/s", "flooded"])];
     // Only an instance of this process has a role.
     let local = service.instances.iter().filter(|instance| instance.role.is_some());
-    rows.extend(local.map(|instance| {
-        vec![
-            instance.id.to_string(),
-            instance.role.map_or("-", role_name).to_owned(),
-            instance.intro_points.to_string(),
-            instance.introductions_total.unwrap_or(0).to_string(),
-            instance
-                .baseline_per_second
-                .map_or_else(|| "-".to_owned(), |rate| format!("{rate:.1}")),
-            if hydra.flooded.contains(&instance.id) { "yes" } else { "no" }.to_owned(),
-        ]
-    }));
-    format!("{}: {state}; {swaps}\n{}", service.name, table(&rows))
+    let table = TextTable::new(local)
+        .column("instance", |instance| instance.id)
+        .column("role", |instance| or_dash(instance.role.map(variant_name)))
+        .column("points", |instance| instance.intro_points)
+        .column("introductions", |instance| instance.introductions_total.unwrap_or(0))
+        .column("baseline/s", |instance| {
+            or_dash(instance.baseline_per_second.map(|rate| format!("{rate:.1}")))
+        })
+        .column(
+            "flooded",
+            |instance| if hydra.flooded.contains(&instance.id) { "yes" } else { "no" },
+        );
+    format!("{}: {state}; {swaps}\n{}", service.name, table.render())
 }
 
 /// Formats the number of swaps and the time of the last swap.
@@ -82,64 +82,22 @@ pub(crate) fn format_swaps(total: u64, last_at: Option<&str>) -> String {
     format!("{total} swaps{}", last.unwrap_or_default())
 }
 
-fn role_name(role: InstanceRole) -> &'static str {
-    match role {
-        InstanceRole::Named => "named",
-        InstanceRole::Standby => "standby",
-        InstanceRole::Out => "out",
-        InstanceRole::Grace => "grace",
-    }
-}
-
 /// Replaces an instance, and waits until clients get descriptors without its introduction points.
-fn swap(args: &SwapArgs) -> ExitCode {
-    with_socket(&args.target, |socket| match swap_and_wait(socket, args) {
-        Ok(text) => {
-            println!("{text}");
-            ExitCode::SUCCESS
+/// Prints the outcome and returns the exit code, unless a request to the running process fails.
+fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<ExitCode, AskError> {
+    let instance = args.instance;
+    let mut selected = client::status(socket)?.process.services;
+    if let Some(name) = &args.service {
+        selected.retain(|service| service.name == *name);
+        if selected.is_empty() {
+            return Ok(fail(EXIT_USAGE, format!("there is no service {name}")));
         }
-        Err(SwapError::Unknown(text)) => fail(EXIT_USAGE, text),
-        Err(SwapError::Request(error)) => fail(EXIT_FAILED, error),
-        Err(SwapError::Incomplete(text)) => fail(EXIT_FAILED, text),
-    })
-}
-
-/// Why an instance was not replaced.
-#[derive(Debug)]
-enum SwapError {
-    /// There is no such instance or service.
-    Unknown(String),
-    /// The running process refused, or did not answer.
-    Request(AskError),
-    /// The swap was undone, or took too long.
-    Incomplete(String),
-}
-
-impl From<AskError> for SwapError {
-    fn from(error: AskError) -> SwapError {
-        SwapError::Request(error)
     }
-}
-
-/// Requests the swap, and polls the status until the swap is done. Returns the line to print.
-fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
-    let selected_services = |status: &ProcessStatus| {
-        let is_selected = |service: &&ServiceStatus| {
-            args.service.as_ref().is_none_or(|name| service.name == *name)
-        };
-        status.services.iter().filter(is_selected).cloned().collect::<Vec<_>>()
-    };
-    let services_before = selected_services(&client::status(socket)?.process);
-    if let Some(name) = &args.service
-        && services_before.is_empty()
-    {
-        return Err(SwapError::Unknown(format!("there is no service {name}")));
-    }
-    if !services_before.iter().any(|service| local_instance(service, args.instance).is_some()) {
-        return Err(SwapError::Unknown(format!("there is no instance {} here", args.instance)));
+    if !selected.iter().any(|service| local_instance(service, instance).is_some()) {
+        return Ok(fail(EXIT_USAGE, format!("there is no instance {instance} here")));
     }
     let started_at = clock::now();
-    let request = SwapRequest { instance: args.instance, service: args.service.clone() };
+    let request = SwapRequest { instance, service: args.service.clone() };
     let swapped_services = client::swap(socket, &request)?.services;
     let timeout = Duration::from_secs(limits::HYDRA_SWAP_SECONDS_WAIT_MAX);
     loop {
@@ -147,22 +105,20 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
         let seconds = clock::since(started_at).as_secs_f64();
         let mut services = client::status(socket)?.process.services;
         services.retain(|service| swapped_services.contains(&service.name));
-        match progress(&services, args.instance) {
+        match progress(&services, instance) {
             SwapProgress::Done => {
-                return Ok(format!(
-                    "instance {} has left the descriptors after {seconds:.1} s",
-                    args.instance
-                ));
+                println!("instance {instance} has left the descriptors after {seconds:.1} s");
+                return Ok(ExitCode::SUCCESS);
             }
             SwapProgress::Undone => {
                 let text =
                     "the standby has lost its introduction points, so the instance stays published";
-                return Err(SwapError::Incomplete(text.to_owned()));
+                return Ok(fail(EXIT_FAILED, text));
             }
             SwapProgress::Running if clock::since(started_at) < timeout => {}
             SwapProgress::Running => {
                 let text = format!("the swap is still running after {seconds:.0} s; see the log");
-                return Err(SwapError::Incomplete(text));
+                return Ok(fail(EXIT_FAILED, text));
             }
         }
     }
@@ -173,8 +129,8 @@ fn local_instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatu
     service.instances.iter().find(|instance| instance.id == number && instance.role.is_some())
 }
 
-/// How far the replacement of an instance has come. Over several services, the earliest variant
-/// counts.
+/// How far the replacement of an instance has come. The variants are ordered so that the minimum
+/// over several services is the progress of the whole swap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SwapProgress {
     /// Clients may still get descriptors with the instance's introduction points.

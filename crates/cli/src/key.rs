@@ -83,8 +83,9 @@ fn execute(
                 None => SealTo::recipients(recipient)?,
             };
             let contents = seal(source, file, &to)?;
-            let keep = || format!("{} does not open, so keep {}", file.display(), source.display());
-            prove_seal(file, &contents, passphrase, opening, err).with_context(keep)
+            let advice =
+                || format!("{} does not open, so keep {}", file.display(), source.display());
+            verify_sealed_file(file, &contents, passphrase, opening, err).with_context(advice)
         }
         KeySubcommand::Unseal { file, out } => {
             let (bytes, _) =
@@ -287,9 +288,9 @@ fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<Zeroizing<Vec
     Ok(bytes)
 }
 
-/// Checks that the sealed `file` opens to `contents`, because the operator removes the plain key
+/// Checks that the sealed `file` decrypts to `contents`, because the operator removes the plain key
 /// next. A file without a `passphrase` can be opened only with `--identity`.
-fn prove_seal(
+fn verify_sealed_file(
     file: &Path,
     contents: &[u8],
     passphrase: Option<Passphrase>,
@@ -316,10 +317,10 @@ fn prove_seal(
             }
         }
         None => {
-            let proof = format!("`rustbalance key show --identity FILE {}`", file.display());
+            let command = format!("`rustbalance key show --identity FILE {}`", file.display());
             // The file is sealed, whether or not the note can be printed.
             let _ =
-                writeln!(err, "note: keep the plain key until {proof} has opened the sealed one");
+                writeln!(err, "note: keep the plain key until {command} has opened the sealed one");
             return Ok(());
         }
     };

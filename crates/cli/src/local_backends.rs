@@ -29,7 +29,8 @@ pub(crate) fn try_each(config: &Config) -> Vec<Result<String, String>> {
     addresses(config).into_iter().filter_map(result).collect()
 }
 
-/// Returns each backend's address once. The dashboard's backend is the process itself.
+/// Returns each backend's address once. Leaves out the dashboard's onion service, whose backend is
+/// RustBalance itself.
 fn addresses(config: &Config) -> Vec<&BackendAddress> {
     let services = config.services.iter();
     let has_dashboard = config.admin.listen.is_some();
@@ -55,8 +56,8 @@ fn connect(address: &BackendAddress) -> Option<io::Result<()>> {
         }
         BackendAddress::Localhost { port } => {
             let connect = |ip: IpAddr| connect_tcp(SocketAddr::new(ip, *port));
-            // The second error may only say that the machine has no IPv6.
-            let or_ipv6 = |first| connect(Ipv6Addr::LOCALHOST.into()).or(Err(first));
+            // If both fail, report the IPv4 error: the machine may simply have no IPv6.
+            let or_ipv6 = |ipv4_error| connect(Ipv6Addr::LOCALHOST.into()).or(Err(ipv4_error));
             Some(connect(Ipv4Addr::LOCALHOST.into()).or_else(or_ipv6))
         }
         BackendAddress::Unix(path) => Some(connect_unix(path)),

@@ -12,6 +12,6 @@ pub fn run(args: &LogArgs) -> ExitCode {
     show(
         &args.target,
         |socket| client::log_level(socket, args.level.as_deref()),
-        |level| Ok(format!("{level}\n")),
+        |level| format!("{level}\n"),
     )
 }

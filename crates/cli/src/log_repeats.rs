@@ -11,7 +11,7 @@
 use std::fmt::{self, Write as _};
 
 use rustbalance_types::clock;
-use rustbalance_types::repeats::{Causes, LeftOut};
+use rustbalance_types::repeats::Causes;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
@@ -20,23 +20,11 @@ use tracing_subscriber::layer::Context;
 /// Warnings that contain this text count as identical, whatever follows it.
 const GUARD_FAILURE: &str = "Could not connect to guard";
 
-/// Logs a suppressed line, together with how often it was suppressed.
-type LogRepeats = fn(&str, LeftOut);
-
 /// The layer that suppresses repeated lines.
+#[derive(Default)]
 pub(crate) struct RepeatLimiter {
     /// For each distinct line: when it was last logged, and how often it was suppressed since.
     causes: Causes,
-    log_repeats: LogRepeats,
-}
-
-impl RepeatLimiter {
-    /// Returns a layer that logs the numbers of suppressed lines under the target `rustbalance`.
-    pub(crate) fn new() -> RepeatLimiter {
-        let log_repeats =
-            |line: &str, repeats: LeftOut| tracing::warn!(target: "rustbalance", "{line}{repeats}");
-        RepeatLimiter { causes: Causes::default(), log_repeats }
-    }
 }
 
 fn is_rustbalance_target(target: &str) -> bool {
@@ -66,7 +54,7 @@ impl<S: Subscriber> Layer<S> for RepeatLimiter {
         let now = clock::now();
         // Report the suppressed repeats of every line whose minute is over.
         for (line, repeats) in self.causes.take_quiet(now) {
-            (self.log_repeats)(&line, repeats);
+            tracing::warn!(target: "rustbalance", "{line}{repeats}");
         }
         let mut text = LineText(format!("{}:", metadata.target()));
         event.record(&mut text);
@@ -104,7 +92,7 @@ mod tests {
     #[test]
     fn equal_warnings_of_others_are_one_and_all_else_comes_through() {
         let count = Count::default();
-        let log = tracing_subscriber::registry().with(RepeatLimiter::new()).with(count.clone());
+        let log = tracing_subscriber::registry().with(RepeatLimiter::default()).with(count.clone());
         let so_far = || count.0.swap(0, Ordering::Relaxed);
         tracing::subscriber::with_default(log, || {
             for number in 0..500 {

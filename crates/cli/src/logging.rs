@@ -170,7 +170,7 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
         line_layer().json().boxed()
     };
     let (filter, handle) = reload::Layer::new(filter(log));
-    let registry = tracing_subscriber::registry().with(filter).with(RepeatLimiter::new());
+    let registry = tracing_subscriber::registry().with(filter).with(RepeatLimiter::default());
     if registry.with(layer).with(EventLayer(&ENTRIES)).try_init().is_ok() {
         let _ = FILTER.set(handle);
         let _ = IS_PLAIN_TEXT.set(is_plain_text);

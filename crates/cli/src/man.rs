@@ -14,8 +14,8 @@ use clap_mangen::roff::{Roff, bold, roman};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::no_follow;
 
-use crate::args::{Cli, EXIT_FAILED, ManArgs};
-use crate::output::fail;
+use crate::args::{Cli, ManArgs};
+use crate::output::finish;
 
 /// A term and its description.
 type Definition = (&'static str, &'static str);
@@ -69,29 +69,23 @@ const ENVIRONMENT: &[(&[&str], Definition)] = &[
 
 /// Runs `rustbalance man`.
 pub fn run(args: &ManArgs) -> ExitCode {
-    match write(&args.directory) {
-        Ok(_) => ExitCode::SUCCESS,
-        Err((path, error)) => {
-            fail(EXIT_FAILED, format!("cannot write {}: {error}", path.display()))
-        }
-    }
+    finish(write(&args.directory).map(drop))
 }
 
 /// Write every page; returns their paths.
 ///
 /// # Errors
-/// The path that could not be written, and the I/O error.
-fn write(directory: &Path) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
+/// A message that names the page that could not be written.
+fn write(directory: &Path) -> Result<Vec<PathBuf>, String> {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
     let mut paths = Vec::new();
     let mut commands = vec![(root, None)];
     while let Some((command, parent)) = commands.pop() {
         let path = directory.join(format!("{}.1", page_name(&command)));
-        let page = page(&command, parent.as_deref()).map_err(|error| (path.clone(), error))?;
-        let written =
-            no_follow::create(&path, 0o666).and_then(|mut file| file.write_all(page.as_bytes()));
-        written.map_err(|error| (path.clone(), error))?;
+        let written = page(&command, parent.as_deref())
+            .and_then(|page| no_follow::create(&path, 0o666)?.write_all(page.as_bytes()));
+        written.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         paths.push(path);
         let parent = Some(page_name(&command).to_owned());
         commands.extend(visible_subcommands(&command).map(|child| (child.clone(), parent.clone())));

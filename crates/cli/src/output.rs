@@ -8,13 +8,38 @@ use std::process::ExitCode;
 
 use rustbalance_admin::client::AskError;
 pub(crate) use rustbalance_admin::status::questions::variant_name;
-use rustbalance_types::histogram::Percentiles;
 
 use crate::args::{EXIT_FAILED, Target};
 use crate::target::socket;
 
-/// Rows of a table; the first is the header.
-pub(crate) type Rows = Vec<Vec<String>>;
+/// A table with a row for each item, which is built column by column.
+pub(crate) struct TextTable<T> {
+    items: Vec<T>,
+    /// The titles, and then the cells of each item.
+    rows: Vec<Vec<String>>,
+}
+
+impl<T: Copy> TextTable<T> {
+    /// Returns a table of `items` that has no column yet.
+    pub(crate) fn new(items: impl IntoIterator<Item = T>) -> TextTable<T> {
+        let items: Vec<T> = items.into_iter().collect();
+        TextTable { rows: vec![Vec::new(); 1 + items.len()], items }
+    }
+
+    /// Appends a column. `cell` returns an item's value in that column.
+    pub(crate) fn column<C: Display>(mut self, title: &str, cell: impl Fn(T) -> C) -> TextTable<T> {
+        self.rows[0].push(title.to_owned());
+        for (row, item) in self.rows[1..].iter_mut().zip(&self.items) {
+            row.push(cell(*item).to_string());
+        }
+        self
+    }
+
+    /// Formats the table.
+    pub(crate) fn render(self) -> String {
+        table(&self.rows)
+    }
+}
 
 /// Writes `text` to standard output. A closed output, as with `| head`, is not an error.
 pub(crate) fn print_stdout(text: &str) {
@@ -46,7 +71,7 @@ pub(crate) fn with_socket(target: &Target, command: impl FnOnce(&Path) -> ExitCo
 pub(crate) fn show<T>(
     target: &Target,
     request: impl FnOnce(&Path) -> Result<T, AskError>,
-    render: impl FnOnce(&T) -> serde_json::Result<String>,
+    render: impl FnOnce(&T) -> String,
 ) -> ExitCode {
     show_and_judge(target, request, render, |_| true)
 }
@@ -55,7 +80,7 @@ pub(crate) fn show<T>(
 pub(crate) fn show_and_judge<T>(
     target: &Target,
     request: impl FnOnce(&Path) -> Result<T, AskError>,
-    render: impl FnOnce(&T) -> serde_json::Result<String>,
+    render: impl FnOnce(&T) -> String,
     is_success: impl FnOnce(&T) -> bool,
 ) -> ExitCode {
     with_socket(target, |socket| {
@@ -63,23 +88,18 @@ pub(crate) fn show_and_judge<T>(
             Ok(answer) => answer,
             Err(error) => return fail(EXIT_FAILED, error),
         };
-        print_stdout(&render(&answer).unwrap_or_else(|error| error.to_string()));
+        print_stdout(&render(&answer));
         if is_success(&answer) { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) }
     })
 }
 
-/// Formats a value as indented JSON, with a final newline.
-pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> {
-    serde_json::to_string_pretty(value).map(|text| text + "\n")
+/// Formats a value as indented JSON, with a final newline. If that fails, returns the error's text.
+pub(crate) fn json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string_pretty(value).map_or_else(|error| error.to_string(), |text| text + "\n")
 }
 
-/// Formats a number, or `-` if it is unknown.
-pub(crate) fn number(value: Option<u64>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
-}
-
-/// Formats a median and a 99th percentile, or `-` if they are unknown.
-pub(crate) fn times(value: Option<Percentiles>) -> String {
+/// Formats a value, or `-` if it is unknown.
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
@@ -104,13 +124,8 @@ pub(crate) fn bytes(value: Option<u64>) -> String {
     }
 }
 
-/// Returns a row of a table with these cells.
-pub(crate) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
-    cells.into_iter().map(str::to_owned).collect()
-}
-
 /// Formats rows as a table, each column as wide as its widest cell.
-pub(crate) fn table(rows: &Rows) -> String {
+fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max()
@@ -128,7 +143,17 @@ pub(crate) fn table(rows: &Rows) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{bytes, table};
+    use super::{TextTable, bytes, table};
+
+    #[test]
+    fn a_table_has_its_titles_even_without_items() {
+        let render = |words: &[&str]| {
+            let table = TextTable::new(words).column("word", |word| word);
+            table.column("length", |word| word.len()).render()
+        };
+        assert_eq!(render(&["onion"]), "word   length\nonion  5\n");
+        assert_eq!(render(&[]), "word  length\n");
+    }
 
     #[test]
     fn amounts_are_short_and_tables_are_aligned() {

@@ -11,7 +11,6 @@
     reason = "descriptors that have no owner yet, and the process's environment"
 )]
 
-use std::collections::HashMap;
 use std::os::fd::{AsFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::process::Command;
 
@@ -63,10 +62,9 @@ pub(crate) fn take(takes_over: bool) -> Result<PassedDescriptors, String> {
     let mut keys = None;
     let mut warnings = Vec::new();
     for (number, name) in descriptors {
-        // SAFETY: it is open: its flags were just set, or the same program has put it there just
-        // before this one began (`pass_to_successor`).
-        // No other code of this process owns it, as it was there before the process was, and
-        // nothing was opened since.
+        // SAFETY: the descriptor is open. Either `listen_fds` has just set its flags, or the old
+        // process of an upgrade has passed it to this process (`pass_to_successor`). No other code
+        // of this process owns the descriptor: it is inherited, and nothing was opened since.
         let fd = unsafe { OwnedFd::from_raw_fd(number) };
         let close_on_exec = fcntl(&fd, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC));
         close_on_exec.map_err(|error| format!("the descriptor {name:?} was passed: {error}"))?;
@@ -126,12 +124,11 @@ pub(crate) fn pass_to_successor(
     if mappings.is_empty() {
         return Ok(());
     }
-    let environment = HashMap::from([
+    command.envs([
         (LISTEN_PID, std::process::id().to_string()),
         (LISTEN_FDS, mappings.len().to_string()),
         (LISTEN_FDNAMES, names.join(":")),
     ]);
-    command.envs(environment);
     command.fd_mappings(mappings).map_err(std::io::Error::other)?;
     Ok(())
 }

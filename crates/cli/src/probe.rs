@@ -9,13 +9,13 @@ use std::process::ExitCode;
 
 use rustbalance_admin::client::AskError;
 use rustbalance_node::standalone_probe;
-use rustbalance_onion::probe::{ProbeReport, ProbeStep, ProbeTarget};
+use rustbalance_onion::probe::{ProbeReport, ProbeTarget};
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::client_keys::read_private;
 
 use self::route::ProbeRoute;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, ProbeArgs};
-use crate::output::{Rows, fail, json, print_stdout, row, table};
+use crate::output::{TextTable, fail, json, print_stdout};
 use crate::process;
 
 /// The advice for a probe that has no process to ask, on a machine that has a service.
@@ -28,11 +28,7 @@ pub(crate) fn run(args: &ProbeArgs) -> ExitCode {
         Ok(report) => report,
         Err(code) => return code,
     };
-    let text = if args.json {
-        json(&report).unwrap_or_else(|error| error.to_string())
-    } else {
-        format_report(&report)
-    };
+    let text = if args.json { json(&report) } else { format_report(&report) };
     print_stdout(&text);
     if report.served { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) }
 }
@@ -45,9 +41,9 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
     match route::choose(args).map_err(|error| error.report())? {
         ProbeRoute::Process(socket) => {
             let time_limit = target.time_limit();
-            let asked =
+            let report =
                 rustbalance_admin::probe::ask(&socket, &target, time_limit, client_key.as_ref());
-            asked.map_err(|error| match &error {
+            report.map_err(|error| match &error {
                 AskError::NotListening { .. } => {
                     fail(EXIT_FAILED, format!("{error}; {STANDALONE_ADVICE}"))
                 }
@@ -56,8 +52,8 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
         }
         ProbeRoute::Standalone { arti, state_dir } => {
             process::prepare();
-            let made = standalone_probe::run(&arti, &state_dir, &target, client_key);
-            made.map_err(|error| {
+            let report = standalone_probe::run(&arti, &state_dir, &target, client_key);
+            report.map_err(|error| {
                 let status = if error.is_transient() { EXIT_FAILED } else { EXIT_CONFIG };
                 fail(status, &error)
             })
@@ -79,23 +75,20 @@ fn read_client_key(file: &Path) -> Result<SecretBytes<32>, ExitCode> {
 
 /// Formats a table of the steps, and a last line with the result.
 fn format_report(report: &ProbeReport) -> String {
-    let mut rows: Rows = vec![row(["step", "time", "result", "detail"])];
-    rows.extend(report.steps.iter().map(step_row));
+    let table = TextTable::new(&report.steps)
+        .column("step", |step| match step.number {
+            Some(number) => format!("{} {number}", step.step),
+            None => step.step.to_string(),
+        })
+        .column("time", |step| format!("{} ms", step.time_ms))
+        .column("result", |step| if step.ok { "ok" } else { "FAILED" })
+        .column("detail", |step| &step.detail);
     let ProbeReport { address, time_ms, .. } = report;
     let result = match (&report.failed_step, &report.cause) {
         (Some(step), Some(cause)) => format!("not served after {time_ms} ms; {step}: {cause}"),
         _ => format!("served in {time_ms} ms"),
     };
-    format!("{}\n{address}: {result}\n", table(&rows))
-}
-
-fn step_row(step: &ProbeStep) -> Vec<String> {
-    let name = match step.number {
-        Some(number) => format!("{} {number}", step.step),
-        None => step.step.to_string(),
-    };
-    let result = if step.ok { "ok" } else { "FAILED" };
-    vec![name, format!("{} ms", step.time_ms), result.to_owned(), step.detail.clone()]
+    format!("{}\n{address}: {result}\n", table.render())
 }
 
 #[cfg(test)]

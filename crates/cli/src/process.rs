@@ -88,18 +88,20 @@ pub(crate) fn is_successor_failure(event: &str) -> bool {
 
 /// Returns the arguments without `--take-over`, and without `--passphrase-fd`, whose descriptor has
 /// been read already.
-fn successor_arguments(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut is_fd_flag = false;
-    let is_kept = |argument: &OsString| {
-        let follows_fd_flag = std::mem::replace(&mut is_fd_flag, argument == PASSPHRASE_FD);
-        let is_flag_with_value = argument.as_encoded_bytes().starts_with(b"--passphrase-fd=");
-        !(follows_fd_flag || is_fd_flag || is_flag_with_value || argument == TAKE_OVER)
-    };
-    arguments.filter(is_kept).collect()
+fn successor_arguments(mut arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut kept = Vec::new();
+    while let Some(argument) = arguments.next() {
+        let has_fd = argument.as_encoded_bytes().starts_with(b"--passphrase-fd=");
+        if argument == "--passphrase-fd" {
+            // Skip the flag's value too.
+            arguments.next();
+        } else if !has_fd && argument != TAKE_OVER {
+            kept.push(argument);
+        }
+    }
+    kept
 }
 
-/// The flag that names the file descriptor of a passphrase.
-const PASSPHRASE_FD: &str = "--passphrase-fd";
 const TAKE_OVER: &str = "--take-over";
 /// The beginning of the log line about a successor that has exited.
 const SUCCESSOR_ENDED: &str = "the process that was started to take over has ended";

@@ -65,9 +65,10 @@ fn serve(
         .enable_all()
         .build()
         .map_err(signal_failure)?;
+    let (reload_sender, reload_requests) = tokio::sync::mpsc::channel(1);
     let signals = {
         let _context = runtime.enter();
-        Signals::new().map_err(signal_failure)?
+        Signals::new(reload_requests).map_err(signal_failure)?
     };
     drop(blocked_signals);
     let config = configuration::from_run_args(args).map_err(Failure::Config)?;
@@ -86,7 +87,6 @@ fn serve(
             None => Ok(unlocker),
         })
         .map_err(|error| Failure::Failed(format!("{error:#}")))?;
-    let (reload_sender, reload_requests) = tokio::sync::mpsc::channel(1);
     let launch = Launch::new_full(config)
         .reloads(reload_sender)
         .io(args.io)
@@ -103,8 +103,7 @@ fn serve(
         }
     })?;
     let serving = async {
-        let signals =
-            signals.with_interrupt().map_err(signal_failure)?.with_reloads(reload_requests);
+        let signals = signals.with_interrupt().map_err(signal_failure)?;
         main_loop(&running, signals, drain_time, &sockets, args, reports)
             .await
             .map_err(Failure::Failed)
@@ -135,19 +134,18 @@ fn log_notice(prefix: &str, notice: Notice) {
 /// Read the configuration again, and apply it; returns whether that has succeeded. A wrong
 /// configuration changes nothing.
 fn reload(running: &Running, args: &RunArgs) -> bool {
-    let refused = |errors: Vec<String>| {
-        warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
-        errors.iter().for_each(|error| warn(error));
-        false
-    };
-    let config = match reread_config(args) {
-        Ok(config) => config,
-        Err(errors) => return refused(errors),
-    };
-    let changes = match running.reconfigure(&config, |notice| log_notice("SIGHUP: ", notice)) {
-        Ok(changes) => changes,
-        Err(error) => return refused(error.problems().to_vec()),
-    };
+    let Err(errors) = try_reload(running, args) else { return true };
+    warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
+    errors.iter().for_each(|error| warn(error));
+    false
+}
+
+/// Reloads the configuration, and logs the changes. An error has a message for each mistake.
+fn try_reload(running: &Running, args: &RunArgs) -> Result<(), Vec<String>> {
+    let config = configuration::from_run_args(args)?;
+    logging::check(&config.log).map_err(|error| vec![error])?;
+    let changes = running.reconfigure(&config, |notice| log_notice("SIGHUP: ", notice));
+    let changes = changes.map_err(|error| error.problems().to_vec())?;
     logging::set_level(&config.log);
     let Changes { added, changed, removed, listeners } = changes;
     for (names, verb) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
@@ -157,13 +155,7 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
         inform(&"SIGHUP: listeners come or go");
     }
     inform(&"SIGHUP: services, listeners and the log's level are as the configuration says now");
-    true
-}
-
-fn reread_config(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
-    let config = configuration::from_run_args(args)?;
-    logging::check(&config.log).map_err(|error| vec![error])?;
-    Ok(config)
+    Ok(())
 }
 
 /// Report progress and handle signals until the service ends.
@@ -178,10 +170,10 @@ async fn main_loop(
     let mut progress = running.progress();
     let mut printer = ProgressPrinter::new();
     let mut systemd = Notifier::new(args.take_over);
-    let (exit_sender, mut successor_exits) = tokio::sync::mpsc::channel(1);
+    let (exit_sender, mut successor_exits) = tokio::sync::mpsc::channel::<ExitStatus>(1);
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
     let mut hung = std::pin::pin!(running.hung_cores(hang_timeout()));
-    let mut stop_signals = 0;
+    let mut is_stopping = false;
     let mut live_successors = 0_usize;
     loop {
         let current = progress.borrow_and_update().clone();
@@ -208,38 +200,35 @@ async fn main_loop(
                 // this process. Do not end it while another successor runs: the successor that has
                 // exited was then a duplicate, which never took over.
                 if live_successors == 0 && current.handed_over && is_supervised() {
-                    if ExitStatus::success(&status) { running.drain() } else { running.stop() }
+                    if status.success() { running.drain() } else { running.stop() }
                 }
             }
-            command = signals.next() => {
-                match command {
-                    SignalCommand::End => {}
-                    SignalCommand::Reload(request) => {
-                        systemd.reloading();
-                        let is_applied = reload(running, args);
-                        systemd.reloaded();
-                        // The control port's client may have disconnected.
-                        let _ = request.map(|request| request.send(is_applied));
-                        continue;
-                    }
-                    // After the hand-over, only the successor handles upgrades.
-                    SignalCommand::Upgrade if current.handed_over => continue,
-                    SignalCommand::Upgrade => {
-                        let sender = exit_sender.clone();
-                        live_successors += usize::from(start_successor(running, sockets, sender));
-                        continue;
-                    }
-                }
-                stop_signals += 1;
-                if stop_signals > 1 {
-                    // The second signal ends the process at once, without waiting for the drain.
+            command = signals.next() => match command {
+                // The second signal ends the process at once, without waiting for the drain.
+                SignalCommand::End if is_stopping => {
                     log_writer::flush();
                     std::process::exit(0);
                 }
-                inform(&"draining; a second signal ends the process at once");
-                systemd.stopping(drain_time);
-                running.drain();
-            }
+                SignalCommand::End => {
+                    is_stopping = true;
+                    inform(&"draining; a second signal ends the process at once");
+                    systemd.stopping(drain_time);
+                    running.drain();
+                }
+                SignalCommand::Reload(request) => {
+                    systemd.reloading();
+                    let is_applied = reload(running, args);
+                    systemd.reloaded();
+                    // The control port's client may have disconnected.
+                    let _ = request.map(|request| request.send(is_applied));
+                }
+                // After the hand-over, only the successor handles upgrades.
+                SignalCommand::Upgrade if current.handed_over => {}
+                SignalCommand::Upgrade => {
+                    let sender = exit_sender.clone();
+                    live_successors += usize::from(start_successor(running, sockets, sender));
+                }
+            },
         }
     }
 }
@@ -264,8 +253,9 @@ struct ProgressPrinter {
     started: Instant,
     printed_onions: Vec<String>,
     printed_ready: bool,
-    /// The last progress text that was printed, and when.
-    last_printed: (String, Instant),
+    /// The last progress text that was printed.
+    last_text: String,
+    last_text_at: Instant,
 }
 
 /// The shortest time between two progress lines.
@@ -279,13 +269,14 @@ impl ProgressPrinter {
             started: now,
             printed_onions: Vec::new(),
             printed_ready: false,
-            last_printed: (String::new(), now),
+            last_text: String::new(),
+            last_text_at: now,
         }
     }
 
     /// Whether the current progress text has not been printed yet.
     fn has_unprinted(&self, progress: &Progress) -> bool {
-        !progress.text.is_empty() && self.last_printed.0 != progress.text
+        !progress.text.is_empty() && self.last_text != progress.text
     }
 
     fn print(&mut self, progress: &Progress) {
@@ -305,9 +296,10 @@ impl ProgressPrinter {
         }
         // Standard output may be closed; that is no reason to stop serving.
         let _ = stdout.flush();
-        if self.has_unprinted(progress) && clock::since(self.last_printed.1) >= PROGRESS_INTERVAL {
+        if self.has_unprinted(progress) && clock::since(self.last_text_at) >= PROGRESS_INTERVAL {
             inform(&format_args!("{:?}: {}", progress.state, progress.text));
-            self.last_printed = (progress.text.clone(), clock::now());
+            self.last_text.clone_from(&progress.text);
+            self.last_text_at = clock::now();
         }
     }
 }

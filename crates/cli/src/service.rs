@@ -12,7 +12,7 @@ use rustbalance_vault::control_port;
 use serde_json::{Value, json};
 
 use crate::args::{AddServiceArgs, ServiceArgs, ServiceSubcommand};
-use crate::output::{finish, json, row, show, table, with_socket};
+use crate::output::{TextTable, finish, json, show, with_socket};
 use crate::{key, limits, secret_output};
 
 pub(crate) fn run(args: ServiceArgs) -> ExitCode {
@@ -22,20 +22,20 @@ pub(crate) fn run(args: ServiceArgs) -> ExitCode {
         }
         ServiceSubcommand::Remove { service, target } => {
             let remove = |socket: &Path| services::remove(socket, &service);
-            show(&target, remove, |()| Ok(format!("{service:?} is removed\n")))
+            show(&target, remove, |()| format!("{service:?} is removed\n"))
         }
         ServiceSubcommand::List { json: as_json, target } => {
-            show(&target, services::list, |list| {
-                let line = |service: &ListedService| {
-                    let state = if service.reachable { "reachable" } else { "starting" };
-                    row([&*service.name, &service.onion, state])
-                };
-                let rows =
-                    [row(["NAME", "ADDRESS", "STATE"])].into_iter().chain(list.iter().map(line));
-                if as_json { json(list) } else { Ok(table(&rows.collect())) }
-            })
+            show(&target, services::list, |list| if as_json { json(list) } else { table(list) })
         }
     }
+}
+
+fn table(services: &[ListedService]) -> String {
+    TextTable::new(services)
+        .column("NAME", |service| &service.name)
+        .column("ADDRESS", |service| &service.onion)
+        .column("STATE", |service| if service.reachable { "reachable" } else { "starting" })
+        .render()
 }
 
 fn add(socket: &Path, args: &AddServiceArgs) -> Result<()> {
@@ -74,7 +74,7 @@ fn print_added(added: &ListedService, as_json: bool) -> Result<()> {
     }
     let mut out = std::io::stdout().lock();
     if as_json {
-        write!(out, "{}", json(added)?)?;
+        write!(out, "{}", json(added))?;
     } else {
         writeln!(out, "{}", added.onion)?;
         if let Some(key) = &added.key {

@@ -39,7 +39,7 @@ pub(crate) struct Signals {
     /// SIGINT; `None` until the main loop runs, so that Ctrl-C aborts the start.
     interrupt: Option<Signal>,
     /// Reload requests from clients that send `SIGNAL RELOAD` to the Tor control port.
-    reloads: Option<mpsc::Receiver<ReloadRequest>>,
+    reloads: mpsc::Receiver<ReloadRequest>,
 }
 
 pub(crate) enum SignalCommand {
@@ -52,14 +52,16 @@ pub(crate) enum SignalCommand {
 }
 
 impl Signals {
-    /// Installs the signal handlers. Must be called inside a tokio runtime.
+    /// Installs the signal handlers. Must be called inside a tokio runtime. The requests in
+    /// `reloads` are treated like SIGHUP.
     ///
     /// # Errors
     /// The error of `sigaction(2)`.
-    pub(crate) fn new() -> io::Result<Signals> {
-        // These have no effect: scripts for tor and for logrotate send SIGUSR1, and the kernel
-        // sends SIGXFSZ when a file reaches `RLIMIT_FSIZE`. tokio keeps a handler for the life of
-        // the process. Unlike `SIG_IGN`, a handler does not pass to the programs that we start.
+    pub(crate) fn new(reloads: mpsc::Receiver<ReloadRequest>) -> io::Result<Signals> {
+        // Two signals get a handler that does nothing. Scripts for tor and for logrotate send
+        // SIGUSR1, and the kernel sends SIGXFSZ when a file reaches `RLIMIT_FSIZE`. tokio keeps a
+        // handler even after its receiver is dropped. `SIG_IGN` is not used, because the programs
+        // that we start would inherit it.
         for ignored in [SignalNumber::SIGUSR1, SignalNumber::SIGXFSZ] {
             drop(signal(SignalKind::from_raw(ignored as i32))?);
         }
@@ -68,7 +70,7 @@ impl Signals {
             hangup: signal(SignalKind::hangup())?,
             upgrade: signal(SignalKind::user_defined2())?,
             interrupt: None,
-            reloads: None,
+            reloads,
         })
     }
 
@@ -81,24 +83,13 @@ impl Signals {
         Ok(Signals { interrupt, ..self })
     }
 
-    /// Treats these reload requests from the control port like SIGHUP.
-    pub(crate) fn with_reloads(self, reloads: mpsc::Receiver<ReloadRequest>) -> Signals {
-        Signals { reloads: Some(reloads), ..self }
-    }
-
     pub(crate) async fn next(&mut self) -> SignalCommand {
-        let interrupt = async {
-            match &mut self.interrupt {
-                Some(interrupt) => interrupt.recv().await,
-                None => std::future::pending().await,
-            }
-        };
-        let requested = async { self.reloads.as_mut()?.recv().await };
+        let interrupt = async { self.interrupt.as_mut()?.recv().await };
         tokio::select! {
             _ = self.terminate.recv() => SignalCommand::End,
-            _ = interrupt => SignalCommand::End,
+            Some(()) = interrupt => SignalCommand::End,
             _ = self.hangup.recv() => SignalCommand::Reload(None),
-            Some(request) = requested => SignalCommand::Reload(Some(request)),
+            Some(request) = self.reloads.recv() => SignalCommand::Reload(Some(request)),
             _ = self.upgrade.recv() => SignalCommand::Upgrade,
         }
     }

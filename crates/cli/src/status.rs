@@ -1,5 +1,5 @@
-//! `rustbalance status`: prints the status of the running service. `backend list` and `top` use the
-//! same rows for backends.
+//! `rustbalance status`: prints the status of the running service. `backend list` prints the same
+//! table of backends.
 
 use std::process::ExitCode;
 use std::time::SystemTime;
@@ -15,18 +15,26 @@ use rustbalance_types::clock;
 use crate::args::StatusArgs;
 use crate::limits;
 use crate::output::{
-    Rows, bytes, json, number, row, show, show_and_judge, table, text_or_dash, times, variant_name,
+    TextTable, bytes, json, or_dash, show, show_and_judge, text_or_dash, variant_name,
 };
 
 /// Runs `rustbalance status`.
 pub fn run(args: &StatusArgs) -> ExitCode {
     if args.ready {
-        let render = |status: &FullStatus| Ok(format_readiness(status));
-        return show_and_judge(&args.target, client::status, render, FullStatus::is_ready);
+        return show_and_judge(
+            &args.target,
+            client::status,
+            format_readiness,
+            FullStatus::is_ready,
+        );
     }
-    show(&args.target, client::status, |status| {
-        if args.json { json(status) } else { Ok(format_status(status)) }
-    })
+    show(
+        &args.target,
+        client::status,
+        |status| {
+            if args.json { json(status) } else { format_status(status) }
+        },
+    )
 }
 
 /// Formats the output of `status --ready`, which health probes read. It is `ready`, or a line for
@@ -86,20 +94,20 @@ fn format_status(status: &FullStatus) -> String {
         if let Some(error) = &extension.hostname_file_error {
             text.push_str(&format!("hostname_file: {error}\n\n"));
         }
-        text.push_str(&table(&instance_rows(status, service)));
+        text.push_str(&instance_table(status, service));
         text.push('\n');
         text.push_str(&match &service.published_by {
             Some(node) => remote_descriptor_table(status, service, node),
             None => descriptor_table(service),
         });
         text.push('\n');
-        text.push_str(&table(&backends(service, extension)));
+        text.push_str(&backend_table(service, extension));
         text.push('\n');
     }
-    text.push_str(&table(&link_rows(status)));
+    text.push_str(&link_table(status));
     if !status.daemons.is_empty() {
         text.push('\n');
-        text.push_str(&table(&daemon_rows(status)));
+        text.push_str(&daemon_table(status));
     }
     if let Some(disk) = status.extension.disk.as_ref().filter(|disk| disk.full) {
         text.push_str(&format!("\nthe disk of {} is full; make room\n", disk.path));
@@ -142,103 +150,65 @@ fn clock_skew(skew_ms: Option<i64>) -> String {
     }
 }
 
-fn instance_rows(status: &ProcessStatus, service: &ServiceStatus) -> Rows {
-    let header = [
-        "instance",
-        "engine",
-        "core",
-        "state",
-        "points",
-        "introductions",
-        "rendezvous",
-        "open",
-        "total streams",
-        "in",
-        "out",
-        "handed off",
-    ];
-    let mut rows = vec![row(header)];
-    rows.extend(service.instances.iter().map(|instance| {
-        vec![
-            instance.id.to_string(),
-            engine_word(status, instance.engine).to_owned(),
-            number(instance.core.map(u64::from)),
-            variant_name(instance.state),
-            instance.intro_points.to_string(),
-            number(instance.introductions_total),
-            number(instance.rendezvous_total),
-            number(instance.rendezvous_open),
-            number(instance.streams_total),
-            bytes(instance.bytes_in_total),
-            bytes(instance.bytes_out_total),
-            number(instance.handed_off_total),
-        ]
-    }));
-    rows
+fn instance_table(status: &ProcessStatus, service: &ServiceStatus) -> String {
+    TextTable::new(&service.instances)
+        .column("instance", |instance| instance.id)
+        .column("engine", |instance| engine_word(status, instance.engine))
+        .column("core", |instance| or_dash(instance.core))
+        .column("state", |instance| variant_name(instance.state))
+        .column("points", |instance| instance.intro_points)
+        .column("introductions", |instance| or_dash(instance.introductions_total))
+        .column("rendezvous", |instance| or_dash(instance.rendezvous_total))
+        .column("open", |instance| or_dash(instance.rendezvous_open))
+        .column("total streams", |instance| or_dash(instance.streams_total))
+        .column("in", |instance| bytes(instance.bytes_in_total))
+        .column("out", |instance| bytes(instance.bytes_out_total))
+        .column("handed off", |instance| or_dash(instance.handed_off_total))
+        .render()
 }
 
 fn descriptor_table(service: &ServiceStatus) -> String {
-    let header = ["period", "revision", "points", "size", "HSDirs", "published"];
-    let mut rows = vec![row(header)];
-    rows.extend(service.descriptors.iter().map(|descriptor| {
-        vec![
-            descriptor.period.to_string(),
-            descriptor.revision.to_string(),
-            descriptor.intro_points.to_string(),
-            bytes(Some(descriptor.size_bytes)),
-            format!("{}/{}", descriptor.hsdirs_ok, descriptor.hsdirs_total),
-            descriptor.published_at.clone(),
-        ]
-    }));
-    table(&rows)
+    TextTable::new(&service.descriptors)
+        .column("period", |descriptor| descriptor.period)
+        .column("revision", |descriptor| descriptor.revision)
+        .column("points", |descriptor| descriptor.intro_points)
+        .column("size", |descriptor| bytes(Some(descriptor.size_bytes)))
+        .column("HSDirs", |descriptor| {
+            format!("{}/{}", descriptor.hsdirs_ok, descriptor.hsdirs_total)
+        })
+        .column("published", |descriptor| &descriptor.published_at)
+        .render()
 }
 
 /// Formats a table of the descriptors that another node has published for a service.
 fn remote_descriptor_table(status: &ProcessStatus, service: &ServiceStatus, node: &str) -> String {
     let published = status.cluster.iter().flat_map(|cluster| &cluster.published);
-    let mut rows = vec![row(["period", "revision", "published by"])];
-    for round in published.filter(|round| round.service == service.name) {
-        rows.push(vec![round.period.to_string(), round.revision.to_string(), node.to_owned()]);
-    }
-    table(&rows)
+    TextTable::new(published.filter(|descriptor| descriptor.service == service.name))
+        .column("period", |descriptor| descriptor.period)
+        .column("revision", |descriptor| descriptor.revision)
+        .column("published by", |_| node)
+        .render()
 }
 
-/// Returns a header and a row for each backend of `service`.
-pub(crate) fn backends(service: &ServiceStatus, extension: &ServiceStatusExtension) -> Rows {
-    let header = [
-        "port",
-        "backend",
-        "state",
-        "open",
-        "failed",
-        "check",
-        "for",
-        "connect",
-        "first byte",
-        "in",
-        "out",
-        "last error",
-    ];
+/// Formats a table of the backends of `service`.
+pub(crate) fn backend_table(service: &ServiceStatus, extension: &ServiceStatusExtension) -> String {
     let now = clock::wall();
-    let mut rows = vec![row(header)];
-    rows.extend(backends_of(service, extension).map(|(backend, figures)| {
-        let state = ShownBackendState::of((backend, figures));
-        vec![
-            backend.virtual_port.to_string(),
-            backend.address.clone(),
-            variant_name(state),
-            backend.open.to_string(),
-            backend.failed_total.to_string(),
-            text_or_dash(backend.check.as_deref()),
-            text_or_dash(state.age(figures, now).as_deref()),
-            times(figures.recent_connect),
-            times(figures.recent_first_byte),
-            bytes(figures.bytes_in_total),
-            bytes(figures.bytes_out_total),
-            last_error(figures, now),
-        ]
-    }));
-    rows
+    TextTable::new(backends_of(service, extension))
+        .column("port", |(backend, _)| backend.virtual_port)
+        .column("backend", |(backend, _)| &backend.address)
+        .column("state", |backend| variant_name(ShownBackendState::of(backend)))
+        .column("open", |(backend, _)| backend.open)
+        .column("failed", |(backend, _)| backend.failed_total)
+        .column("check", |(backend, _)| text_or_dash(backend.check.as_deref()))
+        .column("for", |(backend, figures)| {
+            or_dash(ShownBackendState::of((backend, figures)).age(figures, now))
+        })
+        .column("connect", |(_, figures)| or_dash(figures.recent_connect))
+        .column("first byte", |(_, figures)| or_dash(figures.recent_first_byte))
+        .column("in", |(_, figures)| bytes(figures.bytes_in_total))
+        .column("out", |(_, figures)| bytes(figures.bytes_out_total))
+        .column("last error", |(_, figures)| last_error(figures, now))
+        .render()
 }
 
 /// Formats a backend's last error with its age, or `-` if it has had none.
@@ -250,32 +220,26 @@ pub(crate) fn last_error(backend: &BackendStatusExtension, now: SystemTime) -> S
     }
 }
 
-fn link_rows(status: &FullStatus) -> Rows {
-    let mut rows =
-        vec![row(["link to relay", "purpose", "stack", "core", "in", "out", "in/s", "out/s"])];
-    rows.extend(status.links.iter().zip(&status.extension.links).map(|(link, extension)| {
-        vec![
-            link.guard.to_string(),
-            text_or_dash(extension.purpose.as_deref()),
-            link.stack.to_string(),
-            link.core.map_or_else(|| "control".to_owned(), |core| core.to_string()),
-            bytes(Some(link.bytes_in_total)),
-            bytes(Some(link.bytes_out_total)),
-            bytes(extension.bytes_in_per_second),
-            bytes(extension.bytes_out_per_second),
-        ]
-    }));
-    rows
+fn link_table(status: &FullStatus) -> String {
+    TextTable::new(status.links.iter().zip(&status.extension.links))
+        .column("link to relay", |(link, _)| link.guard)
+        .column("purpose", |(_, extension)| text_or_dash(extension.purpose.as_deref()))
+        .column("stack", |(link, _)| link.stack)
+        .column("core", |(link, _)| link.core.map_or("control".to_owned(), |core| core.to_string()))
+        .column("in", |(link, _)| bytes(Some(link.bytes_in_total)))
+        .column("out", |(link, _)| bytes(Some(link.bytes_out_total)))
+        .column("in/s", |(_, extension)| bytes(extension.bytes_in_per_second))
+        .column("out/s", |(_, extension)| bytes(extension.bytes_out_per_second))
+        .render()
 }
 
-/// Returns a row for each managed C tor daemon, with its guards.
-fn daemon_rows(status: &ProcessStatus) -> Rows {
-    let mut rows = vec![row(["daemon", "links to its guards"])];
-    rows.extend(status.daemons.iter().map(|daemon| {
-        let guards: Vec<String> = daemon.guards.iter().map(u64::to_string).collect();
-        vec![daemon.name.clone(), guards.join(" ")]
-    }));
-    rows
+/// Formats a table of the managed C tor daemons and their guards.
+fn daemon_table(status: &ProcessStatus) -> String {
+    let join = |guards: &[u64]| guards.iter().map(u64::to_string).collect::<Vec<_>>().join(" ");
+    TextTable::new(&status.daemons)
+        .column("daemon", |daemon| &daemon.name)
+        .column("links to its guards", |daemon| join(&daemon.guards))
+        .render()
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //!
 //! * `STATUS=` has the current step or problem, as text.
 //! * `READY=1` is sent once each service is published, or waits only for the cluster or for
-//!   `vault unlock`. A node first waits for the keys that other nodes can send, because `READY=1`
-//!   lets a rolling restart go on to those nodes.
+//!   `vault unlock`. A cluster node first waits for the keys that other nodes can send it. After
+//!   `READY=1`, a rolling restart may stop those nodes.
 //! * `MAINPID=` is sent by the new process of an upgrade (the successor), together with `READY=1`.
 //!   The old process then stops reporting. If `MAINPID=` were sent earlier and the successor
 //!   failed, systemd would stop the old process too.
@@ -16,9 +16,8 @@
 
 use std::time::Duration;
 
-use rustbalance_admin::status::ServiceStatus;
+use rustbalance_admin::status::{KeysState, ServiceStatus};
 use rustbalance_node::{Progress, Running};
-use rustbalance_onion::status::KeysState;
 use rustbalance_types::redact::scrub;
 use sd_notify::NotifyState;
 
@@ -56,13 +55,13 @@ impl Notifier {
         if self.handed_over {
             return;
         }
-        let status = match (progress.text.as_str(), progress.ready) {
-            ("", true) => "serving".to_owned(),
-            ("", false) => "starting".to_owned(),
-            (text, _) => text.to_owned(),
+        let status = match progress.text.as_str() {
+            "" if progress.ready => "serving",
+            "" => "starting",
+            text => text,
         };
         // Redact the status, because it ends up in the journal too.
-        let status = scrub(&status).into_owned();
+        let status = scrub(status).into_owned();
         if status != self.status {
             send(&[NotifyState::Status(&status)]);
             self.status = status;
@@ -70,7 +69,7 @@ impl Notifier {
         if self.is_starting() && running.expects_keys() {
             return;
         }
-        let is_ready = has_started(progress) || self.is_starting() && waits_for_unlock(running);
+        let is_ready = has_started(progress) || (self.is_starting() && waits_for_unlock(running));
         if is_ready && !self.ready_sent {
             self.ready_sent = true;
             let main_pid = self.is_successor.then(|| NotifyState::MainPid(std::process::id()));
@@ -105,7 +104,7 @@ impl Notifier {
     /// Reports that the process is stopping, and may drain for up to `drain_time`. Only the unit's
     /// main process reports this, because systemd then stops the whole unit.
     pub(crate) fn stopping(&mut self, drain_time: Duration) {
-        if self.handed_over || self.is_successor && !self.ready_sent {
+        if self.handed_over || (self.is_successor && !self.ready_sent) {
             return;
         }
         let microseconds =

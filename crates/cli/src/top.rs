@@ -64,7 +64,7 @@ pub fn run(args: &TopArgs) -> ExitCode {
 /// Prints the screen once, with every row.
 fn print_once(socket: &Path, interval: Duration, palette: Palette) -> Result<(), AskError> {
     let mut poller = StatusPoller::new(socket);
-    let mut view = View::new();
+    let mut view = View::default();
     view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
     // Rates need two samples.
     std::thread::sleep(interval);
@@ -127,7 +127,7 @@ fn event_loop(
     events: &Receiver<TopEvent>,
     commands: &SyncSender<BackendRequest>,
 ) -> io::Result<()> {
-    let mut view = View::new();
+    let mut view = View::default();
     let mut last_drawn: Option<Instant> = None;
     let mut has_changed = true;
     loop {

@@ -30,7 +30,7 @@ pub fn run(args: &TurboArgs) -> ExitCode {
 
 fn status(target: &Target, as_json: bool) -> ExitCode {
     let ask = |socket: &Path| client::status(socket).map(|status| status.process.turbo_status);
-    show(target, ask, |turbo| if as_json { json(turbo) } else { Ok(format_status(turbo)) })
+    show(target, ask, |turbo| if as_json { json(turbo) } else { format_status(turbo) })
 }
 
 /// Returns the number of instances that should serve.
@@ -55,13 +55,13 @@ fn format_status(turbo: &TurboStatus) -> String {
 /// Formats the Turbo setting, and the resulting instances and cores.
 fn setting_text(turbo: &TurboStatus) -> String {
     let TurboStatus { enabled, instances, cores, .. } = *turbo;
-    match (enabled, instances) {
-        (false, _) => "Turbo is off: one instance on one core".to_owned(),
-        (true, 1) => "Turbo is on: 1 instance".to_owned(),
-        (true, _) if instances > cores && cores > 0 => {
+    match instances {
+        _ if !enabled => "Turbo is off: one instance on one core".to_owned(),
+        1 => "Turbo is on: 1 instance".to_owned(),
+        _ if instances > cores && cores > 0 => {
             format!("Turbo is on: {instances} instances, which share {cores} cores")
         }
-        (true, _) => format!("Turbo is on: {instances} instances, each on a core of its own"),
+        _ => format!("Turbo is on: {instances} instances, each on a core of its own"),
     }
 }
 
@@ -69,10 +69,10 @@ fn setting_text(turbo: &TurboStatus) -> String {
 fn progress_text(turbo: &TurboStatus) -> String {
     let serving = turbo.serving;
     let wanted = wanted_instances(turbo);
-    let mut text = match (serving == wanted, serving) {
-        (true, 1) => "1 serves".to_owned(),
-        (true, _) => format!("{serving} serve"),
-        (false, _) => format!("{serving} serving, {wanted} wanted"),
+    let mut text = match serving {
+        _ if serving != wanted => format!("{serving} serving, {wanted} wanted"),
+        1 => "1 serves".to_owned(),
+        _ => format!("{serving} serve"),
     };
     if turbo.leaving > 0 {
         text.push_str(&format!("; {} leave as soon as their streams end", turbo.leaving));
@@ -102,11 +102,7 @@ fn send_and_print(
     };
     let mut wait = TurboWait::new(&initial_status, clock::now() + timeout);
     let outcome = poll_until_done(socket, &mut wait);
-    let text = if change.json {
-        json(&wait.last_status).unwrap_or_else(|error| error.to_string())
-    } else {
-        format_status(&wait.last_status)
-    };
+    let text = if change.json { json(&wait.last_status) } else { format_status(&wait.last_status) };
     print_stdout(&text);
     if change.no_wait { Ok(()) } else { outcome }
 }

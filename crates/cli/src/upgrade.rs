@@ -47,7 +47,7 @@ struct Upgrade {
     started: Instant,
 }
 
-/// Run the command.
+/// Runs `rustbalance upgrade`.
 pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
     let upgrade = match args.pid.map(ProcessId) {
         Some(old) => Upgrade::start(old, socket_of(old)),
@@ -110,7 +110,7 @@ impl Upgrade {
                         "process {new} has taken over after {seconds:.1} s; process {old} drains \
                          and ends"
                     ));
-                    self.name_lost_services();
+                    self.warn_of_lost_services();
                     return Ok(());
                 }
                 Ok(None) => ensure!(
@@ -129,8 +129,8 @@ impl Upgrade {
         }
     }
 
-    /// Names each added service of the old process that the new process does not serve.
-    fn name_lost_services(&self) {
+    /// Warns of each added service of the old process that the new process does not serve.
+    fn warn_of_lost_services(&self) {
         let Some(socket) = self.socket.as_ref().filter(|_| !self.added.is_empty()) else { return };
         let Ok(status) = client::status_of_any_version(socket) else {
             return logging::print_stderr(&"cannot tell whether the added services have passed");
@@ -181,18 +181,16 @@ impl Upgrade {
         // A service that was added at run time does not have to be ready.
         let is_published =
             |service: &Value| service["state"] == "ready" || service["added"] == true;
-        let all_published = |status: Value| {
-            let services = status["services"].as_array();
+        let all_published = |status: Value| match status["services"].as_array() {
             // A process without services has to report that it is ready itself.
-            let is_nonempty_or_ready =
-                |services: &[Value]| !services.is_empty() || status["ready"] == true;
-            services.is_some_and(|services| {
-                is_nonempty_or_ready(services) && services.iter().all(is_published)
-            })
+            Some(services) if services.is_empty() => status["ready"] == true,
+            Some(services) => services.iter().all(is_published),
+            None => false,
         };
-        ProcessId::listening_on(socket).ok() == Some(new)
-            && (!self.old.is_alive()
-                || client::status_of_any_version(socket).is_ok_and(all_published))
+        if ProcessId::listening_on(socket).ok() != Some(new) {
+            return false;
+        }
+        !self.old.is_alive() || client::status_of_any_version(socket).is_ok_and(all_published)
     }
 
     /// Returns the message with which the old process has logged that its successor has exited or

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::{ProcessStatus, VaultStatus};
+use rustbalance_admin::status::VaultStatus;
 use rustbalance_admin::{
     ClusterVaultAnswer, ClusterVaultCommand, SecretText, VaultAnswer, VaultCommand,
 };
 
 use crate::args::{EXIT_FAILED, Target, VaultArgs, VaultSubcommand};
-use crate::output::{fail, json, row, show, show_and_judge, table, variant_name};
+use crate::output::{TextTable, fail, json, show, show_and_judge, variant_name};
 use crate::passphrase;
 
 /// Runs a subcommand of `rustbalance vault`.
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
         VaultSubcommand::Lock { all, target, cluster: false } => {
             let ask =
                 |socket: &Path| client::order_vault(socket, &VaultCommand::Lock { all: *all });
-            show(target, ask, |answer| Ok(format_new_state("locked", answer)))
+            show(target, ask, |answer| format_new_state("locked", answer))
         }
         VaultSubcommand::Unlock { passphrase_fd, target } => unlock(target, *passphrase_fd),
         VaultSubcommand::Wipe { target, cluster: true, .. } => {
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
         }
         VaultSubcommand::Wipe { target, cluster: false, .. } => {
             let ask = |socket: &Path| client::order_vault(socket, &VaultCommand::Wipe);
-            show(target, ask, |answer| Ok(format_removed_files(answer)))
+            show(target, ask, format_removed_files)
         }
     }
 }
@@ -57,19 +57,13 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
         ];
         let lines =
             lists.map(|(nodes, text)| nodes.iter().map(move |node| format!("{node}: {text}\n")));
-        Ok(lines.into_iter().flatten().collect())
+        lines.into_iter().flatten().collect::<String>()
     };
     let all_obeyed = |answer: &ClusterVaultAnswer| {
-        [&answer.unreached, &answer.unsealed, &answer.files_left]
-            .iter()
-            .all(|nodes| nodes.is_empty())
+        answer.unreached.is_empty() && answer.unsealed.is_empty() && answer.files_left.is_empty()
     };
-    show_and_judge(
-        target,
-        |socket| client::command_cluster_vault(socket, command),
-        render,
-        all_obeyed,
-    )
+    let ask = |socket: &Path| client::command_cluster_vault(socket, command);
+    show_and_judge(target, ask, render, all_obeyed)
 }
 
 /// Unlocks the keys, with the passphrase from `fd` if that is given. Prompts for a passphrase only
@@ -94,9 +88,9 @@ fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
     };
     let render = |answer: &VaultAnswer| {
         if answer.wants_passphrase {
-            Ok("a passphrase is needed: give it with --passphrase-fd\n".to_owned())
+            "a passphrase is needed: give it with --passphrase-fd\n".to_owned()
         } else {
-            Ok(format_new_state("open", answer))
+            format_new_state("open", answer)
         }
     };
     show_and_judge(target, ask, render, |answer| !answer.wants_passphrase)
@@ -121,40 +115,28 @@ fn format_removed_files(answer: &VaultAnswer) -> String {
 /// Prints the state of each service's keys, as a table or as JSON.
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
     show(target, client::status, |status| {
+        let vaults = status.services.iter().map(|service| (service.name.as_str(), &service.vault));
         if as_json {
-            let services = status.services.iter();
-            let by_name: serde_json::Map<_, _> = services
-                .map(|service| Ok((service.name.clone(), serde_json::to_value(&service.vault)?)))
-                .collect::<serde_json::Result<_>>()?;
-            json(&by_name)
+            let by_name = vaults.map(|(name, vault)| (name, serde_json::json!(vault)));
+            json(&by_name.collect::<serde_json::Value>())
         } else {
-            Ok(format_table(&vault_statuses(status)))
+            format_table(&vaults.collect::<Vec<_>>())
         }
     })
 }
 
-/// Returns each service's name with the state of its keys.
-fn vault_statuses(status: &ProcessStatus) -> Vec<(&str, &VaultStatus)> {
-    status.services.iter().map(|service| (service.name.as_str(), &service.vault)).collect()
-}
-
 /// Formats a row for each service. The column END says when the service's keys expire.
 fn format_table(services: &[(&str, &VaultStatus)]) -> String {
-    let mut rows = vec![row(["SERVICE", "KEYS", "STATE", "MEMORY", "END"])];
-    for (name, VaultStatus { kind, state, memory, until, days_left, .. }) in services {
-        let end = match (until, days_left) {
+    let mut text = TextTable::new(services)
+        .column("SERVICE", |(name, _)| name)
+        .column("KEYS", |(_, vault)| variant_name(vault.kind))
+        .column("STATE", |(_, vault)| variant_name(vault.state))
+        .column("MEMORY", |(_, vault)| variant_name(vault.memory))
+        .column("END", |(_, vault)| match (&vault.until, vault.days_left) {
             (Some(until), Some(days)) => format!("{until}, {days} days left"),
             _ => "none".to_owned(),
-        };
-        rows.push(vec![
-            (*name).to_owned(),
-            variant_name(kind),
-            variant_name(state),
-            variant_name(memory),
-            end,
-        ]);
-    }
-    let mut text = table(&rows);
+        })
+        .render();
     for (name, vault) in services {
         if let Some(reason) = &vault.reason {
             text.push_str(&format!("{name}: {reason}\n"));

@@ -5,7 +5,7 @@
 //! | the command line names | the probe uses |
 //! |---|---|
 //! | `--standalone` | its own links |
-//! | `--socket`, or a configuration that a service runs or has run | that process, or nothing |
+//! | `--socket`, or a configuration that a service runs or has run | that process's links |
 //! | another file that has its own `state_dir` or no service | its own links |
 //! | anything else | its own links, unless this machine has a service |
 
@@ -60,9 +60,10 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
     }
     let config =
         locate(config).map_err(|error| error.with_advice("name the process with --socket"))?;
-    // The default state directory depends on the user, so the service may have another one.
-    let is_dedicated = has_no_service || config.state_dir != default_state_dir();
-    if belongs_to_service(&config) || !is_dedicated && machine_has_service() {
+    // The default state directory depends on the user. So a configuration with that directory may
+    // belong to a service that another user runs, in another directory.
+    let may_run_elsewhere = !has_no_service && config.state_dir == default_state_dir();
+    if belongs_to_service(&config) || (may_run_elsewhere && machine_has_service()) {
         return Ok(ProbeRoute::Process(config.admin_socket()));
     }
     Ok(standalone(config))
@@ -107,7 +108,7 @@ fn machine_has_service() -> bool {
         || ProcessId::all().any(|process| process.run_args().is_some())
 }
 
-/// Whether a service has taken this state directory, or it is closed to this user.
+/// Whether a service has used this state directory. Also true if this user cannot look into it.
 fn may_have_served(state_dir: &Path) -> bool {
     state_dir.join("format").try_exists().unwrap_or(true)
 }

@@ -27,8 +27,7 @@ pub(super) struct Cell {
 impl Cell {
     /// Returns a text cell. Control characters, which could move the cursor, are replaced by `?`.
     pub(super) fn text(text: &str, tone: Tone) -> Cell {
-        let printable = |character: char| if character.is_control() { '?' } else { character };
-        Cell { text: text.chars().map(printable).collect(), sort_value: None, tone }
+        Cell { text: text.replace(char::is_control, "?"), sort_value: None, tone }
     }
 
     /// Returns a text cell that sorts by `sort_value`, the largest first.

@@ -15,10 +15,9 @@ use ratatui_core::style::Style;
 use rustbalance_admin::status::EventStatus;
 use rustbalance_admin::{BackendCommand, BackendRequest};
 
-use super::cells::{Tone, filter_and_sort};
+use super::cells::Tone;
 use super::palette::Palette;
 use super::rows::TABLES;
-use super::sample::StatusSamples;
 use super::text::{truncate, width, wrap};
 use super::view::{InputMode, View};
 
@@ -55,24 +54,21 @@ pub(super) fn draw(view: &mut View, palette: Palette, now: Instant, buffer: &mut
     if view.mode == InputMode::Help {
         return draw_help(palette, body, buffer);
     }
-    // Move the samples out for now: drawing the tables borrows `view` mutably, to scroll them.
-    let Some(samples) = view.samples.take() else {
+    let Some(samples) = &view.samples else {
         return draw_waiting(view, palette, body, buffer);
     };
-    let summary = head::lines(view.poll_error.as_deref(), &samples, palette, now, body);
+    let summary = head::lines(view.poll_error.as_deref(), samples, palette, now, body);
     let lines = u16::try_from(summary.len()).unwrap_or(u16::MAX).min(body.height);
     for (line, text) in (body.y..).zip(summary.iter().take(lines.into())) {
         buffer.set_line(body.x, line, text, body.width);
     }
     let rest = Rect { y: body.y + lines, height: body.height - lines, ..body };
-    draw_tables(view, &samples, palette, rest, buffer);
-    view.samples = Some(samples);
+    draw_tables(view, palette, rest, buffer);
 }
 
 /// Returns a screen height, in lines, at which every row of every table is visible.
 pub(super) fn full_height(view: &View) -> usize {
-    let rows: usize =
-        (0..TABLES.len()).map(|table_index| view.rows(table_index).len().max(1) + 2).sum();
+    let rows: usize = full_table_heights(view).iter().sum();
     let services = view.samples.as_ref().map_or(0, |samples| samples.latest.status.services.len());
     // The summary has up to two lines for each service. These lines may take only a fixed fraction
     // of the screen's height, which gives a second lower bound for the height.
@@ -81,38 +77,27 @@ pub(super) fn full_height(view: &View) -> usize {
 }
 
 /// Draws the tables that fit into `area`, and the newest log events if lines are left over.
-fn draw_tables(
-    view: &mut View,
-    samples: &StatusSamples,
-    palette: Palette,
-    area: Rect,
-    buffer: &mut Buffer,
-) {
-    let needed_lines: Vec<usize> = (0..TABLES.len())
-        .map(|table_index| {
-            filtered_row_count(view, samples, table_index).max(1) + TABLE_LINES_MIN - 1
-        })
-        .collect();
+fn draw_tables(view: &mut View, palette: Palette, area: Rect, buffer: &mut Buffer) {
+    let heights = distribute_lines(area.height.into(), &full_table_heights(view), view.active);
     let mut y = area.y;
-    for (table_index, lines) in
-        distribute_lines(area.height.into(), &needed_lines, view.active).into_iter().enumerate()
-    {
+    for (table_index, lines) in heights.into_iter().enumerate() {
         let lines = u16::try_from(lines).unwrap_or(u16::MAX);
         let table_area = Rect { y, height: lines, ..area };
         if lines > 0 {
-            table::draw(view, samples, table_index, palette, table_area, buffer);
+            table::draw(view, table_index, palette, table_area, buffer);
         }
         y += lines;
     }
     let rest = Rect { y, height: area.bottom().saturating_sub(y), ..area };
+    let Some(samples) = &view.samples else { return };
     if usize::from(rest.height) >= TABLE_LINES_MIN && !samples.latest.events.is_empty() {
         draw_events(&samples.latest.events, palette, rest, buffer);
     }
 }
 
-/// Returns the number of a table's rows that match the user's filter.
-fn filtered_row_count(view: &View, samples: &StatusSamples, table_index: usize) -> usize {
-    filter_and_sort(TABLES[table_index].rows(samples), &view.filter, Default::default()).len()
+/// Returns the height at which each table shows its header, all its rows and its last line.
+fn full_table_heights(view: &View) -> Vec<usize> {
+    (0..TABLES.len()).map(|table_index| view.rows(table_index).len().max(1) + 2).collect()
 }
 
 /// Divides the `available` lines among the tables, and returns each table's height. A table grows
@@ -126,6 +111,7 @@ fn distribute_lines(available: usize, needed: &[usize], active: usize) -> Vec<us
     }
     heights.fill(TABLE_LINES_MIN);
     let mut unassigned = available - TABLE_LINES_MIN * needed.len();
+    // In each round, every table that needs more gets one line, starting with the active table.
     while unassigned > 0 {
         let unassigned_before = unassigned;
         for table_index in (active..needed.len()).chain(0..active) {
@@ -143,7 +129,7 @@ fn distribute_lines(available: usize, needed: &[usize], active: usize) -> Vec<us
 
 fn draw_events(events: &[EventStatus], palette: Palette, area: Rect, buffer: &mut Buffer) {
     let columns = usize::from(area.width);
-    buffer.set_stringn(area.x, area.y, "events", columns, palette.plain());
+    buffer.set_stringn(area.x, area.y, "events", columns, Style::new());
     buffer.set_style(Rect { height: 1, ..area }, palette.header(false));
     // Reserve two lines: the heading, and a blank line at the bottom.
     let visible_count = usize::from(area.height) - 2;
@@ -180,7 +166,7 @@ fn draw_help(palette: Palette, area: Rect, buffer: &mut Buffer) {
         let (x, _) = buffer.set_stringn(area.x, line, key, area.width.into(), palette.emphasis());
         let x = x.max(area.x + 10);
         let columns = area.right().saturating_sub(x).into();
-        buffer.set_stringn(x, line, description, columns, palette.plain());
+        buffer.set_stringn(x, line, description, columns, Style::new());
     }
 }
 
@@ -195,7 +181,7 @@ fn footer_lines(view: &View, palette: Palette, columns: usize) -> Vec<(String, S
         (InputMode::Browse, None) if !view.filter.is_empty() => {
             (format!("with {:?} alone; Esc shows all", view.filter), palette.emphasis())
         }
-        (InputMode::Browse, None) => (String::new(), palette.plain()),
+        (InputMode::Browse, None) => (String::new(), Style::new()),
     };
     wrap(&text, columns).into_iter().map(|line| (line, style)).collect()
 }

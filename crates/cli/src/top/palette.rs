@@ -41,10 +41,6 @@ impl Palette {
         }
     }
 
-    pub(super) fn plain(self) -> Style {
-        Style::new()
-    }
-
     pub(super) fn dim(self) -> Style {
         // Not dark grey, because some themes use that colour for the background.
         Style::new().add_modifier(Modifier::DIM)

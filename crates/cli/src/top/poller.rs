@@ -52,7 +52,7 @@ impl StatusPoller {
 
     /// Polls once per `interval`, and also right after each command. Returns when `commands` or
     /// `events` is closed.
-    pub(super) fn run(
+    fn run(
         mut self,
         interval: Duration,
         commands: &Receiver<BackendRequest>,

@@ -12,7 +12,7 @@ use rustbalance_types::clock;
 
 use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};
 use super::sample::StatusSamples;
-use crate::output::{bytes, text_or_dash, times, variant_name};
+use crate::output::{bytes, or_dash, variant_name};
 use crate::status::last_error;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl TopTable {
                 let backends = backends_of(service, extension);
                 backends.map(|backend| backend_row(service, backend, now)).collect()
             };
-            // A part that works must not suggest that clients are served.
+            // While the service is down, show nothing in green: that would suggest that it serves.
             if is_down(extension.serving.as_ref()) {
                 let cells = service_rows.iter_mut().flat_map(|row| &mut row.cells);
                 cells
@@ -213,9 +213,9 @@ fn backend_row(service: &ServiceStatus, full: FullBackend<'_>, now: SystemTime) 
         Cell::count(Some(backend.failed_total)),
         Cell::text(check, Tone::Plain)
             .with_tone_if(Tone::Bad, backend.check.is_some() && check != "ok"),
-        Cell::text(&text_or_dash(state.age(figures, now).as_deref()), Tone::Plain),
-        Cell::text(&times(figures.recent_connect), Tone::Plain),
-        Cell::text(&times(figures.recent_first_byte), Tone::Plain),
+        Cell::text(&or_dash(state.age(figures, now)), Tone::Plain),
+        Cell::text(&or_dash(figures.recent_connect), Tone::Plain),
+        Cell::text(&or_dash(figures.recent_first_byte), Tone::Plain),
         total(figures.bytes_in_total),
         total(figures.bytes_out_total),
         Cell::text(&last_error(figures, now), Tone::Plain),
@@ -237,7 +237,7 @@ fn link_row(samples: &StatusSamples, index: usize) -> Row {
         samples.latest.extension.links.get(index).and_then(|link| link.purpose.as_deref());
     let cells = vec![
         Cell::count(Some(link.guard)),
-        Cell::text(&text_or_dash(purpose), Tone::Plain),
+        Cell::text(&or_dash(purpose), Tone::Plain),
         Cell::count(Some(link.stack.into())),
         Cell::text(&link.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
         Cell::count(link.circuits),

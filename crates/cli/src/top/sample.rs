@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use rustbalance_admin::status::questions::instances_of;
 use rustbalance_admin::status::{
     EventStatus, InstanceStatus, LinkStatus, ProcessStatus, StatusExtension,
 };
@@ -11,7 +12,7 @@ use rustbalance_admin::status::{
 pub(super) struct StatusSample {
     pub(super) at: Instant,
     pub(super) status: ProcessStatus,
-    /// The further fields of the status.
+    /// The fields of the status that [`ProcessStatus`] lacks.
     pub(super) extension: StatusExtension,
     /// The newest log events, the oldest first.
     pub(super) events: Vec<EventStatus>,
@@ -77,10 +78,7 @@ impl StatusSamples {
 
     /// Returns the sum of a counter's rates over all instances, or `None` if no rate is known.
     pub(super) fn total_rate(&self, counter: Counter<InstanceStatus>) -> Option<f64> {
-        let services = self.latest.status.services.iter();
-        let instances = services
-            .flat_map(|service| service.instances.iter().map(move |instance| (service, instance)));
-        instances
+        instances_of(&self.latest.status)
             .filter_map(|(service, instance)| {
                 self.instance_rate(&service.name, instance.id, counter)
             })

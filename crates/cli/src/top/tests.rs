@@ -77,7 +77,7 @@ fn sample(begun: Instant, status: ProcessStatus, seconds: u64) -> TopEvent {
 
 /// A view that has polled twice, two seconds apart.
 fn view(service: &str, instances: u64) -> (View, Instant) {
-    let (begun, mut view) = (clock::now(), View::new());
+    let (begun, mut view) = (clock::now(), View::default());
     view.apply(sample(begun, status(service, instances, 10), 0));
     view.apply(sample(begun, status(service, instances, 12), 2));
     (view, begun + Duration::from_secs(2))
@@ -254,7 +254,7 @@ fn long_names_are_cut_and_numbers_stay() {
 
 #[test]
 fn without_a_service_it_waits_and_says_how_old_the_values_are() {
-    let (begun, mut view) = (clock::now(), View::new());
+    let (begun, mut view) = (clock::now(), View::default());
     let trouble = || TopEvent::Polled(Err("no RustBalance answers on /run/admin.sock".to_owned()));
     view.apply(trouble());
     for size in [(80, 24), (40, 10), (200, 50)] {

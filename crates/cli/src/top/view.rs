@@ -33,9 +33,10 @@ pub(super) enum LoopAction {
 }
 
 /// Determines how the next key press is interpreted.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) enum InputMode {
     /// Browse the tables.
+    #[default]
     Browse,
     /// Type the text by which rows are filtered.
     Filter,
@@ -56,7 +57,7 @@ pub(super) struct TableView {
 }
 
 /// Everything that a frame is drawn from.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct View {
     /// The last two status samples; `None` before the service's first answer.
     pub(super) samples: Option<StatusSamples>,
@@ -74,18 +75,6 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new() -> View {
-        View {
-            samples: None,
-            poll_error: None,
-            mode: InputMode::Browse,
-            active: 0,
-            tables: Default::default(),
-            filter: String::new(),
-            notice: None,
-        }
-    }
-
     pub(super) fn apply(&mut self, event: TopEvent) -> LoopAction {
         match event {
             TopEvent::Polled(Ok(sample)) => {
@@ -100,14 +89,14 @@ impl View {
         LoopAction::Nothing
     }
 
+    /// Returns all rows of `TABLES[table_index]`, in the order of the status.
+    pub(super) fn all_rows(&self, table_index: usize) -> Vec<Row> {
+        self.samples.as_ref().map(|samples| TABLES[table_index].rows(samples)).unwrap_or_default()
+    }
+
     /// Returns the filtered and sorted rows of `TABLES[table_index]`.
     pub(super) fn rows(&self, table_index: usize) -> Vec<Row> {
-        let rows = self
-            .samples
-            .as_ref()
-            .map(|samples| TABLES[table_index].rows(samples))
-            .unwrap_or_default();
-        filter_and_sort(rows, &self.filter, self.tables[table_index].sort)
+        filter_and_sort(self.all_rows(table_index), &self.filter, self.tables[table_index].sort)
     }
 
     pub(super) fn selected_index(&self, table_index: usize, rows: &[Row]) -> usize {
@@ -198,7 +187,7 @@ impl View {
     /// the table returns to its unsorted order.
     fn sort_by_next_column(&mut self) {
         let table = TABLES[self.active];
-        let rows = self.samples.as_ref().map(|samples| table.rows(samples)).unwrap_or_default();
+        let rows = self.all_rows(self.active);
         let sort = &mut self.tables[self.active].sort;
         let first = sort.column.map_or(0, |column| column + 1);
         let next =

@@ -10,13 +10,13 @@ use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
 use rustbalance_admin::status::questions::{self, ReplyGrade, is_down, services_of};
 use rustbalance_admin::status::{
-    ClusterStatus, KeysState, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
+    ClusterStatus, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
     ServiceStatusExtension,
 };
 use rustbalance_types::clock;
 
 use crate::limits;
-use crate::output::bytes;
+use crate::output::{bytes, variant_name};
 use crate::top::cells::Tone;
 use crate::top::palette::Palette;
 use crate::top::rows::{format_bytes, format_rate};
@@ -30,7 +30,7 @@ pub(super) const SERVICES_HEIGHT_DIVISOR: usize = 6;
 pub(super) const OTHER_LINES_MAX: usize = 15;
 /// A screen with fewer lines than this shows only the most important parts of the summary.
 const LARGE_SCREEN_LINES: u16 = 15;
-/// From this many lines on, a reply to one of the three questions may take two lines.
+/// On a screen with at least this many lines, each reply may take two lines.
 const TALL_SCREEN_LINES: u16 = 24;
 /// The columns that a question takes before its reply.
 const QUESTION_COLUMNS: usize = 17;
@@ -90,6 +90,7 @@ fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<
         });
         let mut parts = vec![reply.line()];
         if area.height >= TALL_SCREEN_LINES {
+            // Wrap once: the second line gets all the remaining text, and is truncated below.
             parts = wrap(&reply.line(), columns);
             let rest = parts.split_off(1).join(" ");
             parts.extend((!rest.is_empty()).then_some(rest));
@@ -246,12 +247,7 @@ fn cluster_items(cluster: &ClusterStatus) -> Vec<String> {
 /// Formats the worst state of any service's keys, and the days until the first of them expire.
 fn keys_item(status: &ProcessStatus) -> Option<String> {
     let vaults = status.services.iter().map(|service| &service.vault);
-    let state = match vaults.clone().map(|vault| vault.state).max()? {
-        KeysState::Open => "open",
-        KeysState::Locked => "locked",
-        KeysState::Expired => "expired",
-        KeysState::Missing => "missing",
-    };
+    let state = variant_name(vaults.clone().map(|vault| vault.state).max()?);
     Some(match vaults.filter_map(|vault| vault.days_left).min() {
         Some(days) => format!("keys {state}, {days} days left"),
         None => format!("keys {state}"),

@@ -3,12 +3,10 @@
 
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
-use ratatui_core::style::Style;
 
-use crate::top::cells::{Cell, Column, Row, Sort, filter_and_sort};
+use crate::top::cells::{Cell, Column, Row, Sort, Tone, filter_and_sort};
 use crate::top::palette::Palette;
 use crate::top::rows::TABLES;
-use crate::top::sample::StatusSamples;
 use crate::top::text::{truncate, width};
 use crate::top::view::View;
 
@@ -19,18 +17,18 @@ const GAP: usize = 2;
 /// the rows hidden above and below.
 pub(super) fn draw(
     view: &mut View,
-    samples: &StatusSamples,
     table_index: usize,
     palette: Palette,
     area: Rect,
     buffer: &mut Buffer,
 ) {
     let table = TABLES[table_index];
-    let all_rows = table.rows(samples);
+    let columns = table.columns();
+    let all_rows = view.all_rows(table_index);
     let sort = view.tables[table_index].sort;
     let is_redundant = |column: usize| table.is_redundant(column, &all_rows);
-    let natural = natural_widths(table.columns(), &all_rows, sort);
-    let chosen = choose_columns(table.columns(), &natural, is_redundant, area.width.into());
+    let natural = natural_widths(columns, &all_rows, sort);
+    let chosen = choose_columns(columns, &natural, is_redundant, area.width.into());
     let rows = filter_and_sort(all_rows, &view.filter, sort);
     let selected = view.selected_index(table_index, &rows);
     let visible_rows = usize::from(area.height).saturating_sub(2).max(1);
@@ -39,31 +37,27 @@ pub(super) fn draw(
     view.tables[table_index].rows_above = rows_above;
 
     let is_active = view.active == table_index;
-    let mut x = area.x;
-    for (column, column_width) in &chosen {
-        let title = title(table.columns(), *column, sort, palette);
-        let cell = aligned(&title, *column_width, table.columns()[*column].is_number, palette);
-        buffer.set_stringn(x, area.y, cell, *column_width, Style::new());
-        x += (*column_width + GAP) as u16;
-    }
-    buffer.set_style(Rect { height: 1, ..area }, palette.header(is_active));
-    for (line, row) in
-        (area.y + 1..area.bottom()).zip(rows.iter().skip(rows_above).take(visible_rows))
-    {
+    let draw_cells = |buffer: &mut Buffer, line: u16, cells: &[Cell]| {
         let mut x = area.x;
-        for (column, column_width) in &chosen {
-            let cell = row.cells.get(*column).cloned().unwrap_or_default();
-            let text =
-                aligned(&cell.text, *column_width, table.columns()[*column].is_number, palette);
-            buffer.set_stringn(x, line, text, *column_width, palette.tone(cell.tone));
-            x += (*column_width + GAP) as u16;
+        for &(column, column_width) in &chosen {
+            let cell = cells.get(column).cloned().unwrap_or_default();
+            let text = aligned(&cell.text, column_width, columns[column].is_number, palette);
+            buffer.set_stringn(x, line, text, column_width, palette.tone(cell.tone));
+            x += (column_width + GAP) as u16;
         }
+    };
+    draw_cells(buffer, area.y, &titles(columns, sort, palette));
+    buffer.set_style(Rect { height: 1, ..area }, palette.header(is_active));
+    let shown_rows = rows.iter().skip(rows_above).take(visible_rows);
+    for (line, row) in (area.y + 1..area.bottom()).zip(shown_rows) {
+        draw_cells(buffer, line, &row.cells);
         if is_active && row.key == rows[selected].key {
             buffer.set_style(Rect { y: line, height: 1, ..area }, palette.selected());
         }
     }
     let footer = footer_text(rows_above, rows.len(), visible_rows, &view.filter);
     let line = if rows.is_empty() { area.y + 1 } else { area.bottom().saturating_sub(1) };
+    // Leave the footer out if it would cover a row, or lie below the area.
     if line > area.y + rows.len().min(visible_rows) as u16 && line < area.bottom() {
         buffer.set_stringn(area.x, line, footer, area.width.into(), palette.dim());
     }
@@ -89,13 +83,14 @@ fn first_visible_row(previous: usize, selected: usize, rows: usize, visible_rows
     previous.clamp(first_min, selected.max(first_min)).min(rows.saturating_sub(visible_rows))
 }
 
-/// Returns a column's title, with a marker if the rows are sorted by that column.
-fn title(columns: &[Column], column: usize, sort: Sort, palette: Palette) -> String {
-    if sort.column == Some(column) {
-        format!("{}{}", columns[column].title, palette.sort_marker(sort.reversed))
-    } else {
-        columns[column].title.to_owned()
+/// Returns the cells of the header. The column by which the rows are sorted gets a marker.
+fn titles(columns: &[Column], sort: Sort, palette: Palette) -> Vec<Cell> {
+    let mut titles: Vec<Cell> =
+        columns.iter().map(|column| Cell::text(column.title, Tone::Plain)).collect();
+    if let Some(sorted) = sort.column {
+        titles[sorted].text.push_str(palette.sort_marker(sort.reversed));
     }
+    titles
 }
 
 /// Pads or truncates `text` to a width of exactly `columns`.
