@@ -34,7 +34,8 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
         if config.single_onion().is_some() {
             return capacity::of_single_onion();
         }
-        let stacks = stack_count(config);
+        // A configuration without in-process instances is rated like one with a single stack.
+        let stacks = stack_count(config).max(1);
         capacity::capacity(stacks, config.turbo.guard_sets(stacks), args.rate)
     });
     findings.extend(configuration_findings(loaded));
