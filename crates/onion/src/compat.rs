@@ -20,6 +20,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::{self, Descriptor, DescriptorError, Offer};
 use crate::instance_table::{LocalInstance, OwnPoints};
+use crate::service::clients::{ClientsError, ExportedClients};
 use crate::service::permit::Reason;
 use crate::status::ExternalState;
 use crate::{
@@ -89,10 +90,7 @@ impl Service {
             self.set_points(local, Vec::new());
         }
     }
-}
 
-#[doc(hidden)]
-impl Service {
     pub fn is_named_here(&self) -> bool {
         self.is_selected_here()
     }
@@ -182,6 +180,9 @@ renamed! { Instances:
 }
 
 renamed! { Service:
+    clients_update = export_clients() -> Option<ExportedClients>;
+    follow_clients = import_clients(update: &ExportedClients);
+    follow_client_book = import_stored_clients() -> Result<(), ClientsError>;
     seats = local_instances() -> Arc<[Arc<LocalInstance>]>;
     seat_of = local_instance_of(entry: &Arc<InstanceEntry>) -> Option<Arc<LocalInstance>>;
     guests = external_instances() -> Arc<[Arc<ExternalInstance>]>;

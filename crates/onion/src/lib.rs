@@ -2,7 +2,7 @@
 //! one merged descriptor on the control core.
 //!
 //! 1. On each data core an [`Instance`] keeps introduction points (`point_manager`), and reports
-//!    the established ones to the [`instance_table`]. [`external`] adds the points of other programs.
+//!    the established ones to the [`instance_table`]. [`external`] adds other programs' points.
 //! 2. On the control core, [`publish`] builds descriptors from the table and uploads them to the
 //!    HSDirs. It also gives the data cores the subcredentials that decrypt INTRODUCE2.
 //! 3. [`admission::accept`] verifies an INTRODUCE2, and makes a `RendezvousRequest` of it.

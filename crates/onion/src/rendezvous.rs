@@ -4,8 +4,8 @@
 //! 1. `dispatch` puts the client's request into the queue of an instance, which runs on one core.
 //!    Or it passes the request to another node of the cluster ([`referral`]).
 //! 2. The request waits for a *build slot*: a core builds at most
-//!    [`limits::RENDEZVOUS_BUILDING_MAX`] circuits at a time. `build_slots` decides which builds are
-//!    abandoned for newer requests.
+//!    [`limits::RENDEZVOUS_BUILDING_MAX`] circuits at a time. `build_slots` decides which builds
+//!    are abandoned for newer requests.
 //! 3. [`CircuitAttempts`] builds the circuit.
 //! 4. A [`session`] serves the streams until the circuit closes. A core keeps as many circuits open
 //!    as fit into its share of the memory; `service::eviction` closes circuits to make room.

@@ -87,7 +87,7 @@ mod tests {
     use futures::FutureExt as _;
     use rustbalance_types::clock;
 
-    use super::{Arc, Backlog, INTRODUCTIONS_BATCH, Instant, Introduction, SharedBacklogs};
+    use super::{Arc, Backlog, INTRODUCTIONS_BATCH, Introduction, SharedBacklogs};
     use crate::intro_point::PointKeys;
     use crate::simulated_client::{introduce2, parse_introduce2};
 

@@ -88,7 +88,7 @@ mod tests {
     use rustbalance_types::clock;
 
     use super::DefenceFinding::{self, CircuitsFailing, NoLink};
-    use super::{ConnectivityCounts, DefenceSettings, Duration, Instant, Outages};
+    use super::{ConnectivityCounts, DefenceSettings, Duration, Outages};
 
     /// What is found in which of 200 seconds, given whether there is a link, and the two totals.
     fn found(counts: impl Fn(u64) -> (bool, u64, u64)) -> Vec<(u64, DefenceFinding)> {

@@ -66,7 +66,7 @@ mod tests {
     use rand::{RngExt as _, SeedableRng as _};
     use rustbalance_types::clock;
 
-    use super::{Duration, Instant, ReplacementSchedule, WEAR_POLL_SECONDS};
+    use super::{Duration, ReplacementSchedule, WEAR_POLL_SECONDS};
     use crate::limits::{
         INTRODUCTIONS_PER_POINT_MAX, INTRODUCTIONS_PER_POINT_MIN, WEAR_WATCHED_PERCENT,
     };

@@ -107,8 +107,8 @@ pub(crate) async fn download_descriptor(
 
 /// Parses, verifies and decrypts a document that came from an HSDir.
 pub fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> Held {
-    if let Err(why) = verify_outer_layer(text, keys, now) {
-        return Held::Unreadable(why);
+    if let Err(unreadable) = verify_outer_layer(text, keys, now) {
+        return unreadable;
     }
     let decrypted = keys
         .decrypt(text)
@@ -127,10 +127,12 @@ pub fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> Held {
 }
 
 /// Checks that the blinded key has signed the document, and that the signature is valid at `now`.
-fn verify_outer_layer(text: &str, keys: &ReadKeys, now: SystemTime) -> Result<(), String> {
-    let parsed = HsDesc::parse(text, &keys.blinded).map_err(|error| error.to_string())?;
-    let signed = parsed.check_signature().map_err(|error| error.to_string())?;
-    signed.if_valid_at(&now).map(drop).map_err(|error| error.to_string())
+/// The error is a [`Held::Unreadable`].
+fn verify_outer_layer(text: &str, keys: &ReadKeys, now: SystemTime) -> Result<(), Held> {
+    let unreadable = |error: &dyn std::fmt::Display| Held::Unreadable(error.to_string());
+    let parsed = HsDesc::parse(text, &keys.blinded).map_err(|error| unreadable(&error))?;
+    let signed = parsed.check_signature().map_err(|error| unreadable(&error))?;
+    signed.if_valid_at(&now).map(drop).map_err(|error| unreadable(&error))
 }
 
 /// The revision counter in the outer layer of a document whose signature was verified.

@@ -67,7 +67,7 @@ impl PointRenewal {
 mod tests {
     use rustbalance_types::clock;
 
-    use super::{Duration, FloodSigns, Instant, PointRenewal};
+    use super::{Duration, FloodSigns, PointRenewal};
 
     #[test]
     fn points_are_renewed_whenever_a_held_effort_is_outbid_and_a_new_descriptor_helps() {

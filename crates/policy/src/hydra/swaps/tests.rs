@@ -71,8 +71,7 @@ impl World {
             // Fresh ones are up at once, and come back when a core has died.
             one.points = if one.role == Role::Closed { 0 } else { 3 };
         }
-        let seen = (&self.seen[..], self.turn);
-        let (changes, state) = self.swaps.poll(seen, &self.rules, self.now);
+        let (changes, state) = self.swaps.poll(&self.seen, self.turn, &self.rules, self.now);
         self.apply(changes);
         state
     }
