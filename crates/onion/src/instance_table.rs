@@ -197,29 +197,28 @@ impl InstanceTable {
     /// as proof of work, only other nodes are listed.
     pub(crate) fn instance_points(&self) -> Vec<InstancePoints<IntroPointDesc>> {
         let local_percent = if self.is_selected_here() { self.local_percent() } else { 0 };
-        let entry = |instance, points, weight: u16, percent: u8| {
-            let share = u32::from(weight) * u32::from(percent);
-            InstancePoints { instance, points, share }
-        };
-        let local = |local: &Arc<LocalInstance>| {
-            let has_share = local.has_share();
-            entry(local.number(), local.points(), 1, if has_share { local_percent } else { 0 })
-        };
-        let external = |external: &Arc<ExternalInstance>| {
-            let percent_max =
-                if external.config.engine == Engine::Ctor { local_percent } else { 100 };
+        let lists_this_node = !self.cluster_terms().is_left_out;
+        let mut instance_points = Vec::new();
+        if lists_this_node {
+            for local in self.local_instances().iter() {
+                let instance = local.number();
+                let share = if local.has_share() { u32::from(local_percent) } else { 0 };
+                instance_points.push(InstancePoints { instance, points: local.points(), share });
+            }
+        }
+        for external in self.external_instances().iter() {
+            let ExternalConfig { engine, weight, .. } = external.config;
+            if !lists_this_node && engine != Engine::Node {
+                continue;
+            }
+            // A C tor daemon uses the same backends as the local instances.
+            let percent_max = if engine == Engine::Ctor { local_percent } else { 100 };
             let has_share = !external.leaves() && external.is_selected();
             let percent = if has_share { external.percent().min(percent_max) } else { 0 };
-            entry(external.number, external.points(), external.config.weight, percent)
-        };
-        let lists_this_node = !self.cluster_terms().is_left_out;
-        let mut instance_points: Vec<InstancePoints<IntroPointDesc>> =
-            self.local_instances().iter().filter(|_| lists_this_node).map(local).collect();
-        let externals = self.external_instances();
-        let listed = externals
-            .iter()
-            .filter(|external| lists_this_node || external.config.engine == Engine::Node);
-        instance_points.extend(listed.map(external));
+            let share = u32::from(weight) * u32::from(percent);
+            let instance = external.number;
+            instance_points.push(InstancePoints { instance, points: external.points(), share });
+        }
         instance_points.sort_by_key(|entry| entry.instance);
         instance_points
     }

@@ -65,6 +65,7 @@ impl Instance {
             dispatcher: Arc::clone(&self.service.dispatcher),
             defence: Arc::clone(&self.service.defence),
             local: Arc::clone(&self.local),
+            build_times: Default::default(),
         });
         tokio::join!(
             self.keep_points_while_wanted(&introductions, leaving),

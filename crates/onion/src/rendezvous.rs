@@ -46,6 +46,8 @@ pub(crate) struct RendezvousContext {
     pub(crate) defence: Arc<Defence>,
     /// The instance, with its queue of requests and its counters.
     pub(crate) local: Arc<LocalInstance>,
+    /// How long recent builds took, which decides when a build counts as late.
+    pub(crate) build_times: BuildTimes,
 }
 
 /// Why a rendezvous failed. Counted; logged at debug, since clients can cause all of these.
@@ -82,7 +84,6 @@ pub(crate) async fn run(
 ) {
     let local = &context.local;
     let slots = BuildSlots::new(context.settings.rendezvous_building_max, &local.counters);
-    let build_times = Arc::new(BuildTimes::default());
     // Record whether our own (native) circuit engine builds the circuits, rather than arti.
     if let Some(engine) = rustbalance_tor::stack::native::pool_engine(pool) {
         local.circuits.set_native();
@@ -102,9 +103,7 @@ pub(crate) async fn run(
         }
         let context = Arc::clone(&context);
         let serve = serve.clone();
-        let build_times = Arc::clone(&build_times);
-        let connecting =
-            connect_in_time(Arc::clone(&context), pool.clone(), request, slot, build_times);
+        let connecting = connect_in_time(Arc::clone(&context), pool.clone(), request, slot);
         // Boxed: the task lives as long as the session, and would otherwise keep the memory of this
         // large future.
         let connecting = Box::pin(connecting);
@@ -123,7 +122,6 @@ async fn connect_in_time(
     pool: CircuitPool,
     mut request: RendezvousRequest,
     slot: BuildSlot,
-    build_times: Arc<BuildTimes>,
 ) -> Option<Session> {
     if !request.tag_write.allows_serving().await {
         context.local.counters.note_replay_refused();
@@ -132,8 +130,7 @@ async fn connect_in_time(
     let cookie = request.cookie;
     let received = request.received;
     let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
-    let built =
-        runtime::timeout(deadline, connect(&context, &pool, request, &slot, &build_times)).await;
+    let built = runtime::timeout(deadline, connect(&context, &pool, request, &slot)).await;
     drop(slot);
     let built = built.unwrap_or(Err(RendezvousError::Timeout));
     let built = built.and_then(|session| {
@@ -193,7 +190,6 @@ async fn connect(
     pool: &CircuitPool,
     request: RendezvousRequest,
     slot: &BuildSlot,
-    build_times: &BuildTimes,
 ) -> Result<Session, RendezvousError> {
     if clock::since(request.received) > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
         return Err(RendezvousError::TooLate);
@@ -208,6 +204,7 @@ async fn connect(
     }
     let is_direct = context.settings.single_onion.is_some() && netdir.by_ids(&target).is_some();
     let arrived = request.received;
+    let build_times = &context.build_times;
     let circuit = tokio::select! {
         circuit = build(pool, &netdir, &target, is_direct, arrived, slot, build_times) => circuit?,
         () = slot.given_up() => return Err(RendezvousError::GivenUp),
@@ -249,15 +246,8 @@ async fn build(
         }
         let timeout = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
         let begun = clock::now();
-        let built = runtime::timeout(timeout, async {
-            if is_direct
-                && number == 0
-                && let Some(built) = RendezvousCircuit::build_direct(pool, netdir, target).await
-            {
-                return built;
-            }
-            RendezvousCircuit::build(pool, netdir, target).await
-        });
+        let building = RendezvousCircuit::build(pool, netdir, target, is_direct && number == 0);
+        let built = runtime::timeout(timeout, building);
         let circuit = built.await.map_err(|_| RendezvousError::Timeout)??;
         build_times.note(clock::since(begun));
         Ok(circuit)

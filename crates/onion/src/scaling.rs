@@ -80,8 +80,7 @@ impl Instances {
         let entries = (0..initial_count).map(entry).collect();
         let first_external = if initial_count == 0 { 0 } else { limits::INSTANCES_MAX };
         let list = watch::channel(entries).0;
-        let starts_as_standby = AtomicBool::new(false);
-        Instances { list, first_external, cores, starts_as_standby, ..Instances::default() }
+        Instances { list, first_external, cores, ..Instances::default() }
     }
 
     /// Sets whether new instances, and the instances of new services, begin as standbys. No

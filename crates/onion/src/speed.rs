@@ -41,12 +41,6 @@ pub struct IntroductionCount {
 #[error("an introduction had another outcome than expected")]
 pub struct IntroductionFailed;
 
-impl From<IntroductionError> for IntroductionFailed {
-    fn from(_: IntroductionError) -> IntroductionFailed {
-        IntroductionFailed
-    }
-}
-
 /// A service with proof of work, an instance for each thread, and no network.
 pub struct MeasuredService(Arc<Service>);
 
@@ -163,7 +157,7 @@ impl MeasuredService {
         }
         let batch = backlog.take(messages.len(), now);
         let outcomes = accept(self.0.acceptor(), instance, &accept_any_point, &batch, now);
-        Ok(outcomes.into_iter().collect::<Result<(), _>>()?)
+        if outcomes.iter().all(Result::is_ok) { Ok(()) } else { Err(IntroductionFailed) }
     }
 }
 

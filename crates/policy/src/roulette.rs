@@ -321,15 +321,13 @@ impl Scheduler {
         pool: Pool<'_>,
         rng: &mut dyn CryptoRng,
     ) -> Option<Selection> {
-        let Pool { members, able, ready, flooded, points } = pool;
-        let start = self.look(now, (selection, members), rng);
+        let start = self.look(now, (selection, pool.members), rng);
         self.is_put_off = false;
-        let members = &self.note_ready(now, ready);
-        let healthy: BTreeSet<Name32> = able.difference(flooded).copied().collect();
-        if let Some(swapped) = self.swap_flooded(now, selection, &healthy, flooded, points, rng) {
+        let members = &self.note_ready(now, pool.ready);
+        let pool = Pool { members, ..pool };
+        if let Some(swapped) = self.swap_flooded(now, selection, pool, rng) {
             return Some(swapped);
         }
-        let pool = Pool { members, able, ready, flooded, points };
         let (_, Some(length)) = self.rules.level(selection) else {
             return standbys::balance(self.rules.standby, selection, pool, rng);
         };
@@ -434,28 +432,28 @@ impl Scheduler {
         members
     }
 
-    /// Returns a selection in which a `healthy` standby replaces a flooded machine. If a flooded
+    /// Returns a selection in which a healthy standby replaces a flooded machine. If a flooded
     /// machine has to stay published, returns `None` and records the reason in `self.kept`.
     fn swap_flooded(
         &mut self,
         now: Duration,
         selection: &Selection,
-        healthy: &BTreeSet<Name32>,
-        flooded: &BTreeSet<Name32>,
-        points: &PointCounts,
+        pool: Pool<'_>,
         rng: &mut dyn CryptoRng,
     ) -> Option<Selection> {
         self.kept = None;
         if !self.rules.replaces {
             return None;
         }
+        let Pool { able, flooded, points, .. } = pool;
+        let healthy: BTreeSet<Name32> = able.difference(flooded).copied().collect();
         if selection.named.is_empty() && !flooded.is_empty() {
             self.kept = Some(if healthy.is_empty() { Kept::All } else { Kept::NoStandby });
         }
         let mut targets = selection.named.iter().filter(|id| flooded.contains(id)).peekable();
         targets.peek()?;
         let are_all_flooded = selection.named.iter().all(|id| flooded.contains(id));
-        let replaced = targets.find_map(|id| selection.without(*id, (healthy, points), rng));
+        let replaced = targets.find_map(|id| selection.without(*id, (&healthy, points), rng));
         self.kept = match replaced {
             _ if are_all_flooded && selection.named.len() > 1 => Some(Kept::All),
             None => Some(Kept::NoStandby),

@@ -167,7 +167,10 @@ pub(crate) fn read_request(
     let OnionKey::NtorOnionKey(ntor_key) = payload.onion_key() else {
         return Err(IntroductionError::Unsupported);
     };
-    let congestion_control = asks_congestion_control(payload)?;
+    if payload.subprotocol_request_extension().is_some() {
+        return Err(IntroductionError::Unsupported);
+    }
+    let congestion_control = payload.cc_request_extension().is_some();
     let specifiers = payload.link_specifiers().to_vec();
     let point = Box::new(RendezvousPoint { specifiers, ntor_key: *ntor_key });
     let cookie = *payload.cookie();
@@ -184,15 +187,6 @@ pub(crate) fn check_point(
     let netdir =
         directory.netdir(Timeliness::Timely).map_err(|_| IntroductionError::NoDirectory)?;
     point.is_usable(&netdir, allows_local_addrs).then_some(()).ok_or(IntroductionError::BadTarget)
-}
-
-/// Whether the client asks for congestion control. Fails if the payload has a subprotocol request,
-/// which we do not support.
-fn asks_congestion_control(payload: &IntroduceHandshakePayload) -> Result<bool, IntroductionError> {
-    match payload.subprotocol_request_extension() {
-        Some(_) => Err(IntroductionError::Unsupported),
-        None => Ok(payload.cc_request_extension().is_some()),
-    }
 }
 
 #[cfg(test)]

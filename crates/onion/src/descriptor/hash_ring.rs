@@ -16,9 +16,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use digest::Digest as _;
+use rustbalance_types::service_status::Position;
 use tor_hscrypto::pk::HsBlindId;
 use tor_hscrypto::time::TimePeriod;
-use tor_linkspec::OwnedCircTarget;
+use tor_linkspec::{HasRelayIds as _, OwnedCircTarget};
 use tor_llcrypto::d::Sha3_256;
 use tor_llcrypto::pk::rsa::RsaIdentity;
 use tor_netdir::{HsDirParams, NetDir, Relay};
@@ -149,32 +150,21 @@ thread_local! {
     static RING_CACHE: RefCell<RingCache> = RefCell::default();
 }
 
-/// The position of an HSDir among the responsible HSDirs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RingPosition {
-    /// The replica, from 1.
-    pub(crate) replica: u8,
-    /// The HSDir's position within its replica: 1 is the first HSDir after the replica's ring
-    /// index.
-    pub(crate) position: u8,
-    /// Whether clients fetch from this HSDir. In a network of few relays, the HSDirs of two
-    /// replicas can overlap. Clients may then ask the first replica's last HSDir, although this
-    /// flag is `false` for it.
-    pub(crate) asked: bool,
-}
-
-impl RingPosition {
-    /// Returns the position of the HSDir at `index` in the list that [`HashRing::hsdirs`] returns.
-    pub(crate) fn of(index: usize, netdir: &NetDir) -> RingPosition {
-        let at_least_one = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
-        let spread_store = at_least_one(netdir.params().hsdir_spread_store.get());
-        let spread_fetch = at_least_one(netdir.params().hsdir_spread_fetch.get());
-        let one_based = |value: usize| u8::try_from(value + 1).unwrap_or(u8::MAX);
-        RingPosition {
-            replica: one_based(index / spread_store),
-            position: one_based(index % spread_store),
-            asked: index % spread_store < spread_fetch,
-        }
+/// Returns the position of `hsdir`, which is at `index` in the list that [`HashRing::hsdirs`]
+/// returns.
+///
+/// In a network of few relays, the HSDirs of two replicas can overlap. Clients may then ask the
+/// first replica's last HSDir, although its `asked` is `false`.
+pub(crate) fn ring_position(index: usize, hsdir: &OwnedCircTarget, netdir: &NetDir) -> Position {
+    let at_least_one = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
+    let spread_store = at_least_one(netdir.params().hsdir_spread_store.get());
+    let spread_fetch = at_least_one(netdir.params().hsdir_spread_fetch.get());
+    let one_based = |value: usize| u8::try_from(value + 1).unwrap_or(u8::MAX);
+    Position {
+        replica: one_based(index / spread_store),
+        position: one_based(index % spread_store),
+        asked: index % spread_store < spread_fetch,
+        relay: hsdir.rsa_identity().map(ToString::to_string).unwrap_or_default(),
     }
 }
 

@@ -124,7 +124,7 @@ impl Remote {
             self.report(&view, timing.failures());
             let until_fetch = fetch_at.saturating_duration_since(clock::now());
             let pause = if view.has_descriptor() && self.config.probe {
-                until_fetch.min(jittered(timing.probe_interval()))
+                until_fetch.min(jittered(interval.min))
             } else {
                 until_fetch
             };

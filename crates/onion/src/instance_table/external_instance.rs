@@ -38,11 +38,11 @@ pub struct ExternalInstance {
     /// The instance's settings.
     pub config: ExternalConfig,
     /// Whether the instance is about to end, so that other instances take over its share.
-    is_leaving: AtomicBool,
+    pub(super) is_leaving: AtomicBool,
     /// The percentage of its share that the instance gets: lower while it is unhealthy.
-    percent: AtomicU8,
+    pub(super) percent: AtomicU8,
     /// Whether the instance is selected for the descriptors; `false` for a node on standby.
-    is_selected: AtomicBool,
+    pub(super) is_selected: AtomicBool,
     report: Mutex<ExternalReport>,
 }
 
@@ -79,19 +79,9 @@ impl ExternalInstance {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
-    /// Sets whether the instance is about to end. Returns whether the value has changed.
-    pub(crate) fn set_leaving(&self, is_leaving: bool) -> bool {
-        self.is_leaving.swap(is_leaving, Ordering::Relaxed) != is_leaving
-    }
-
     /// Whether the instance is selected for the descriptors.
     pub fn is_selected(&self) -> bool {
         self.is_selected.load(Ordering::Relaxed)
-    }
-
-    /// Selects the instance for the descriptors, or deselects it. Returns whether that is a change.
-    pub(crate) fn set_selected(&self, is_selected: bool) -> bool {
-        self.is_selected.swap(is_selected, Ordering::Relaxed) != is_selected
     }
 
     /// Returns the last report.
@@ -107,12 +97,6 @@ impl ExternalInstance {
     /// Returns the percentage of its share that the instance gets.
     pub fn percent(&self) -> u8 {
         self.percent.load(Ordering::Relaxed)
-    }
-
-    /// Sets the percentage of its share that the instance gets. Returns whether it has changed.
-    pub(crate) fn set_percent(&self, percent: u8) -> bool {
-        let percent = percent.min(100);
-        self.percent.swap(percent, Ordering::Relaxed) != percent
     }
 
     /// Records newly reported points, and the SENDME increment that the instance's own descriptor

@@ -7,6 +7,7 @@
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rustbalance_types::clock;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
@@ -146,7 +147,7 @@ impl InstanceTable {
     /// Set whether an external instance is about to end, so that other instances take over its
     /// share. Its points stay until other points replace them.
     pub fn set_external_leaves(&self, external: &ExternalInstance, is_leaving: bool) {
-        if external.set_leaving(is_leaving) {
+        if external.is_leaving.swap(is_leaving, Ordering::Relaxed) != is_leaving {
             self.wake_publisher_for(external);
         }
     }
@@ -181,7 +182,8 @@ impl InstanceTable {
 
     /// Set how much of its share of the points an external instance gets, in percent.
     pub fn set_external_percent(&self, external: &ExternalInstance, percent: u8) {
-        if external.set_percent(percent) {
+        let percent = percent.min(100);
+        if external.percent.swap(percent, Ordering::Relaxed) != percent {
             self.wake_publisher_for(external);
         }
     }

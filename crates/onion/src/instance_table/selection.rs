@@ -101,7 +101,7 @@ impl InstanceTable {
 
     /// Select an external instance for the descriptors, or have it stand by.
     pub fn set_external_selected(&self, external: &ExternalInstance, is_selected: bool) {
-        if external.set_selected(is_selected) {
+        if external.is_selected.swap(is_selected, Ordering::Relaxed) != is_selected {
             self.points_changed.notify_one();
         }
     }

@@ -24,6 +24,7 @@ use crate::limits;
 
 /// One instance's queue. The circuits of the instance's points add to it, and the instance's task
 /// takes from it. The tasks of other instances take from it too, while it is long.
+#[derive(Default)]
 pub(crate) struct Backlog {
     /// The introductions, the oldest first.
     waiting: Mutex<VecDeque<Introduction>>,
@@ -43,13 +44,7 @@ impl Backlog {
         // Reset the gauge: after a restart of the core, it still counts the previous backlog.
         counters.set_introductions_waiting(0);
         let counters = Arc::clone(counters);
-        Arc::new(Backlog {
-            waiting: Mutex::default(),
-            length: AtomicUsize::new(0),
-            waiting_max,
-            added: Notify::new(),
-            counters,
-        })
+        Arc::new(Backlog { waiting_max, counters, ..Backlog::default() })
     }
 
     /// Adds an introduction that has just arrived. Never waits for room.

@@ -189,9 +189,9 @@ pub const LOSS_ROUNDS_BURST: u32 = 3;
 /// The interval between such rounds once [`LOSS_ROUNDS_BURST`] is used up.
 pub const LOSS_ROUND_INTERVAL_SECONDS: u64 = 30;
 
-/// The capacity of the queue that brings the results of uploads to the publisher, which handles
-/// each within milliseconds. The queue has room for all rounds that may begin within a minute, and
-/// a margin, because an upload whose result was dropped would count as running for ever.
+/// The room for results of uploads in the publisher's queue. The publisher handles each result
+/// within milliseconds. The room is enough for all rounds that may begin within a minute, and a
+/// margin, because an upload whose result was dropped would count as running for ever.
 pub const UPLOADS_ENDED_MAX: usize = 1024;
 
 /// How often the publisher checks the clock skew and the connections to relays, whose changes cause

@@ -37,7 +37,7 @@ pub const SUSPECT_HSDIRS_MAX: usize = 64;
 /// that clients' circuits are not delayed.
 pub const QUESTIONS_AT_ONCE_MAX: usize = 4;
 
-/// The capacity of the queue that brings HSDirs' answers to the publisher. It has room for the
+/// The room for HSDirs' answers in the publisher's queue. It is enough for the
 /// answers of one check, those of abandoned checks, and a margin, because a check whose answer was
 /// dropped would never end.
 pub const ANSWERS_WAITING_MAX: usize = 256;

@@ -8,6 +8,7 @@ use rustbalance_types::sync::Mutex;
 use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
+use crate::descriptor::point_id;
 use crate::instance_table::{InstanceTable, LocalInstance};
 
 /// The points that one instance has reported to the table.
@@ -33,12 +34,7 @@ impl ReportedPoints {
     pub(super) fn set_point(&self, slot: usize, point: Option<IntroPointDesc>) {
         let points = {
             let mut established = self.established.lock();
-            let is_unchanged = match (&established[slot], &point) {
-                (None, None) => true,
-                (Some(old), Some(new)) => old.ipt_sid_key() == new.ipt_sid_key(),
-                _ => false,
-            };
-            if is_unchanged {
+            if established[slot].as_ref().map(point_id) == point.as_ref().map(point_id) {
                 return;
             }
             established[slot] = point;

@@ -72,7 +72,7 @@ impl TryFrom<String> for Digest {
 type PublishTimes = BTreeMap<Digest, u64>;
 
 /// The list of published descriptors, in memory and in its file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct DescriptorHistory {
     path: PathBuf,
     mask: FileMask,
@@ -102,17 +102,9 @@ struct Content {
 impl DescriptorHistory {
     /// Reads the list from `path`. A missing file counts as an empty list.
     pub(crate) fn load(path: &Path) -> DescriptorHistory {
-        let mut published = DescriptorHistory {
-            path: path.to_owned(),
-            mask: FileMask::default(),
-            known: PublishTimes::new(),
-            unwritten: PublishTimes::new(),
-            in_file: 0,
-            has_later_format: false,
-            has_write_failed: false,
-        };
-        published.reload();
-        published
+        let mut history = DescriptorHistory { path: path.to_owned(), ..Default::default() };
+        history.reload();
+        history
     }
 
     /// Sets the mask of the file's digests. Call it before the list is used.

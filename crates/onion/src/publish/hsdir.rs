@@ -1,5 +1,5 @@
-//! Uploads a descriptor to one HSDir (rend-spec-v3, section 2.2.6), or downloads the descriptor
-//! that an HSDir holds.
+//! Uploads a descriptor to one HSDir (rend-spec-v3, section 2.2.6), and verifies a descriptor that
+//! was downloaded from an HSDir.
 //!
 //! The publisher calls these functions on the control core, and does the retries.
 
@@ -9,15 +9,12 @@ use std::time::SystemTime;
 use rustbalance_tor::circuits::{DirCircuit, RequestError};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::turns::Purpose;
-use rustbalance_types::clock;
 use tor_checkable::{SelfSigned as _, Timebound as _};
 use tor_dirclient::request::HsDescUploadRequest;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
 use super::history::Digest;
-use crate::defence::Defence;
-use crate::descriptor::download::download;
 use crate::descriptor::period::ReadKeys;
 
 /// Why an HSDir does not have our descriptor.
@@ -87,22 +84,6 @@ pub struct HeldDescriptor {
     pub(crate) revision: Option<u64>,
     /// The introduction points; empty if the inner layers cannot be decrypted or are not valid now.
     pub(crate) points: Vec<IntroPointDesc>,
-}
-
-/// Downloads a time period's descriptor from `hsdir`, without retries. An answer that is longer
-/// than `bytes_max` and is not a signed descriptor is reported to `defence`.
-pub(crate) async fn download_descriptor(
-    pool: &CircuitPool,
-    defence: &Defence,
-    bytes_max: u64,
-    hsdir: OwnedCircTarget,
-    keys: &ReadKeys,
-) -> Held {
-    match download(pool, defence, bytes_max, hsdir, keys.blinded).await {
-        Ok(Some(text)) => read(&text, keys, clock::wall()),
-        Ok(None) => Held::Nothing,
-        Err(error) => Held::Unreachable(error.to_string()),
-    }
 }
 
 /// Parses, verifies and decrypts a document that came from an HSDir.

@@ -261,7 +261,7 @@ impl Publisher {
             self.periods.next_round().filter(|_| is_unobstructed),
             self.periods.next_attempt().filter(|_| may_upload),
             self.periods.republish_at(),
-            self.pow.poll_at(),
+            self.pow.poll_at,
             self.seed_ends_at,
             first_wait_ends.filter(|at| *at > now),
             self.standbys_listed_from.filter(|at| *at > now),
@@ -501,18 +501,24 @@ impl Publisher {
                 .iter()
                 .all(|round| round.hsdirs_total > 0 && round.hsdirs_ok * 2 >= round.hsdirs_total);
         self.was_ready |= is_published || by_another;
-        let (state, reason) = if by_another {
+        let (mut state, mut reason) = if by_another {
             (ServiceState::Ready, None)
         } else {
             self.own_state(is_published, view)
         };
         let alarm = self.verifier.alarm();
-        let (state, reason) = match (state, &alarm) {
-            (ServiceState::Ready, Some(alarm)) => (ServiceState::Degraded, Some(alarm.clone())),
-            _ => (state, reason),
-        };
+        if alarm.is_some() && state == ServiceState::Ready {
+            state = ServiceState::Degraded;
+            reason.clone_from(&alarm);
+        }
         let keys = self.check_keys(now);
-        let (state, reason) = self.state_with_keys(state, reason, &keys);
+        // A problem of the keys degrades a ready service. A service that is not ready keeps its
+        // state and its reason, such as a wait for HSDirs, unless no time period has credentials.
+        let is_ready = state == ServiceState::Ready;
+        if keys.reason.is_some() && (is_ready || self.periods.lacks_all_credentials()) {
+            state = ServiceState::Degraded;
+            reason.clone_from(&keys.reason);
+        }
         let status = PublisherStatus {
             state,
             reason,

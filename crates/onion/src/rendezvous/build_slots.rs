@@ -123,25 +123,20 @@ impl BuildSlots {
     fn ask_one_to_give_up(&self, now: Instant) -> Duration {
         let time_limit = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
         let all = self.taken.lock();
-        let candidates: Vec<&Arc<TakenSlot>> =
-            all.values().filter(|slot| !slot.is_giving_up.load(Ordering::Relaxed)).collect();
-        let failed = candidates.iter().find(|slot| slot.has_failed.load(Ordering::Relaxed));
-        let age = |slot: &Arc<TakenSlot>| now.saturating_duration_since(slot.since);
-        let overdue = || candidates.first().filter(|slot| age(slot) >= time_limit);
-        if all.len() > candidates.len() {
+        if all.values().any(|slot| slot.is_giving_up.load(Ordering::Relaxed)) {
             // A build was already asked to give up, and will do so when its task is next polled.
             return time_limit;
         }
-        match failed.or_else(overdue) {
-            Some(slot) => {
-                slot.is_giving_up.store(true, Ordering::Relaxed);
-                slot.give_up.notify_one();
-                time_limit
-            }
-            None => {
-                candidates.first().map_or(time_limit, |slot| time_limit.saturating_sub(age(slot)))
-            }
+        let Some(oldest) = all.values().next() else { return time_limit };
+        let oldest_age = now.saturating_duration_since(oldest.since);
+        let failed = all.values().find(|slot| slot.has_failed.load(Ordering::Relaxed));
+        if failed.is_none() && oldest_age < time_limit {
+            return time_limit - oldest_age;
         }
+        let chosen = failed.unwrap_or(oldest);
+        chosen.is_giving_up.store(true, Ordering::Relaxed);
+        chosen.give_up.notify_one();
+        time_limit
     }
 }
 

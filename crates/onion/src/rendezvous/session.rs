@@ -120,7 +120,11 @@ impl Session {
                 }
                 Err(_) => continue,
             };
-            let stream = self.wrap_stream(unanswered, circuit, &registered.circuit, budget.clone());
+            let entry = Arc::clone(&registered.circuit);
+            entry.note_used(now_ms());
+            let tunnel = self.tunnel.clone();
+            let stream =
+                SessionStream { unanswered, tunnel, circuit, entry, budget: budget.clone() };
             let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
                 // Rejecting a stream fails only when the circuit has failed.
                 drop(stream.reject(EndReason::ResourceLimit).await);
@@ -132,19 +136,6 @@ impl Session {
             let guards = (permit, new_client_guard.take(), local.circuits.count_stream());
             self.spawn_stream(served, Arc::clone(&registered.circuit), guards);
         }
-    }
-
-    /// Wraps a stream that the client has just begun.
-    fn wrap_stream(
-        &self,
-        unanswered: BegunStream,
-        circuit: CircuitId,
-        entry: &Arc<OpenCircuit>,
-        budget: Option<Arc<CircuitBudget>>,
-    ) -> SessionStream {
-        entry.note_used(now_ms());
-        let tunnel = self.tunnel.clone();
-        SessionStream { unanswered, tunnel, circuit, entry: Arc::clone(entry), budget }
     }
 
     /// Serves a stream in its own task, and drops `guards` when the stream ends.

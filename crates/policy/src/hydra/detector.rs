@@ -50,7 +50,7 @@ struct HighRatePeriod {
 }
 
 /// The flood detector of one instance of one service.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Detector {
     /// The sample of the previous poll.
     last: Option<FloodSample>,
@@ -72,15 +72,7 @@ pub struct Detector {
 impl Detector {
     /// A detector with this baseline, in introductions per second.
     pub fn new(baseline: f64) -> Detector {
-        Detector {
-            last: None,
-            baseline,
-            high_period: None,
-            high_for: Duration::ZERO,
-            harm_window_start: None,
-            harmless_since: None,
-            flooded: false,
-        }
+        Detector { baseline, ..Detector::default() }
     }
 
     /// The usual rate, in introductions per second.

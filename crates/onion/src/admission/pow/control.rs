@@ -40,7 +40,7 @@ pub(crate) struct PowControl {
     /// For each time period, its blinded key and the seed of the current slot.
     current_seeds: Vec<(HsBlindId, SlotSeed)>,
     /// When the next poll is due; `None` before the first.
-    poll_at: Option<Instant>,
+    pub(crate) poll_at: Option<Instant>,
     /// Created at the first poll.
     flood: Option<FloodControl>,
     /// The effort as it was last read from its file or written to it.
@@ -63,10 +63,6 @@ impl PowControl {
             stored_effort: StoredEffort::default(),
             error_log_limit: Repeats::new(),
         }
-    }
-
-    pub(crate) fn poll_at(&self) -> Option<Instant> {
-        self.poll_at
     }
 
     /// If a poll is due, drops expired seeds, synchronizes the nonce files and updates the effort.

@@ -67,12 +67,12 @@ impl FloodControl {
         may_change_points: bool,
         now: Instant,
     ) {
+        let service = &settings.name;
         let points = table.point_store();
         let superseded = points.superseded();
         if !superseded.is_empty() {
             *pow.renewal_seen_at.lock() = Some(now);
             if may_change_points && table.have_hsdirs_replaced(&superseded) {
-                let service = &settings.name;
                 tracing::info!(
                     service,
                     "HSDirs have the renewed introduction points: the old ones close"
@@ -86,7 +86,13 @@ impl FloodControl {
         self.updated_at = now;
         let load = pow.queue.with(|queue| queue.take_load(pow.suggested_effort(), now));
         self.update_rate(settings, table, pow, load, now);
-        self.update_effort(settings, pow, load, now);
+        let effort = self.effort.update(pow.suggested_effort(), load, now);
+        let effort_before = pow.own_effort.swap(effort, Relaxed);
+        if effort_before == 0 && effort > 0 {
+            tracing::warn!(service, "introductions are backing up: clients must solve a puzzle");
+        } else if effort_before > 0 && effort == 0 {
+            tracing::info!(service, "the backlog of introductions is gone: no puzzle is needed");
+        }
         let signs = FloodSigns {
             suggested: pow.suggested_effort(),
             stuck_effort_max: load.stuck_effort_max,
@@ -94,7 +100,6 @@ impl FloodControl {
             swapped_at: table.swapped_at(),
         };
         if self.renewal.is_due(signs, now) {
-            let service = &settings.name;
             tracing::info!(
                 service,
                 "renewing introduction points, so that clients fetch the puzzle"
@@ -144,25 +149,5 @@ impl FloodControl {
             };
             queue.set_rate(rate, now);
         });
-    }
-
-    fn update_effort(
-        &mut self,
-        settings: &ServiceSettings,
-        pow: &PowDefence,
-        load: QueueLoad,
-        now: Instant,
-    ) {
-        let effort = self.effort.update(pow.suggested_effort(), load, now);
-        let service = &settings.name;
-        match (pow.own_effort.swap(effort, Relaxed), effort) {
-            (0, 1..) => {
-                tracing::warn!(service, "introductions are backing up: clients must solve a puzzle")
-            }
-            (1.., 0) => {
-                tracing::info!(service, "the backlog of introductions is gone: no puzzle is needed")
-            }
-            _ => {}
-        }
     }
 }

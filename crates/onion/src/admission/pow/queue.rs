@@ -259,17 +259,9 @@ impl<T> EffortQueue<T> {
     /// these clients is reduced, and during a flood their rate is reduced too.
     fn set_unpaid_limit(&mut self, is_flooded: bool, now: Instant) {
         let reduced = self.unpaid_rate.div_ceil(POW_UNPAID_RATE_DIVISOR);
-        match (self.is_effort_suggested, is_flooded) {
-            (false, _) => {
-                self.unpaid_turns.set_pace(TokenRate::per_second(self.unpaid_rate, self.burst), now)
-            }
-            (true, false) => {
-                self.unpaid_turns.set_pace(TokenRate::per_second(self.unpaid_rate, reduced), now)
-            }
-            (true, true) => {
-                self.unpaid_turns.set_pace(TokenRate::per_second(reduced, reduced), now)
-            }
-        }
+        let rate = if self.is_effort_suggested && is_flooded { reduced } else { self.unpaid_rate };
+        let burst = if self.is_effort_suggested { reduced } else { self.burst };
+        self.unpaid_turns.set_pace(TokenRate::per_second(rate, burst), now);
     }
 
     /// Returns the most clients that the queue holds: as many as the rate lets leave within the

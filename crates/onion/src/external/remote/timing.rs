@@ -15,8 +15,7 @@ const WAIT_GROWTH_PERCENT: u32 = 30;
 /// Decides how long to wait for the next fetch.
 #[derive(Debug)]
 pub(super) struct Timing {
-    /// The shortest wait after a successful fetch. Also the time between two probes, which check
-    /// that the instance's introduction points still exist.
+    /// The shortest wait after a successful fetch.
     interval_min: Duration,
     /// The longest wait.
     interval_max: Duration,
@@ -56,10 +55,6 @@ impl Timing {
 
     pub(super) fn failures(&self) -> u32 {
         self.failures
-    }
-
-    pub(super) fn probe_interval(&self) -> Duration {
-        self.interval_min
     }
 }
 

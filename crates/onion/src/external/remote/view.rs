@@ -3,12 +3,14 @@
 //! results of descriptor fetches and of *probes*, which ask a point's relay whether it still has
 //! the point.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::point_probe::Presence;
+use crate::descriptor::point_id;
 use crate::external::foreign::Foreign;
 use crate::limits;
 
@@ -20,6 +22,9 @@ const LIFETIME: Duration = Duration::from_secs(limits::DESCRIPTOR_LIFETIME_MINUT
 pub(super) struct RemoteView {
     /// The newest descriptor that was fetched.
     descriptor: Option<FetchedDescriptor>,
+    /// The IDs of the descriptor's *lost* points: a probe has shown that their relays do not know
+    /// them. The other points count as *present*.
+    lost: BTreeSet<[u8; 32]>,
     /// Whether a probe has found one of the instance's points since the last failed fetch.
     is_confirmed: bool,
     /// Why the last fetch failed, if it did.
@@ -32,11 +37,7 @@ pub(super) struct RemoteView {
 struct FetchedDescriptor {
     /// The number of the descriptor's time period.
     period: u64,
-    revision: u64,
-    /// The descriptor's points, each with whether it is *present*: `false` once a probe has shown
-    /// that the point's relay does not know it.
-    points: Vec<(IntroPointDesc, bool)>,
-    congestion_control: Option<NonZeroU8>,
+    contents: Foreign,
     fetched_at: Instant,
 }
 
@@ -53,25 +54,13 @@ impl RemoteView {
         if self.revision_in(period).is_some_and(|stored| stored > found.revision) {
             return false;
         }
-        let stored = self.descriptor.take().map(|stored| stored.points);
-        let find_stored = |point: &IntroPointDesc| {
-            stored.iter().flatten().find(|(other, _)| other.ipt_sid_key() == point.ipt_sid_key())
-        };
-        let has_same_points = stored.as_ref().map(Vec::len) == Some(found.points.len())
-            && found.points.iter().all(|point| find_stored(point).is_some());
+        let ids: BTreeSet<_> = found.points.iter().map(point_id).collect();
+        let stored_ids: BTreeSet<_> = self.points().iter().map(point_id).collect();
         // A point keeps the result of its last probe. A new point counts as present.
-        let with_presence = |point: IntroPointDesc| {
-            let is_present = find_stored(&point).is_none_or(|(_, is_present)| *is_present);
-            (point, is_present)
-        };
-        self.descriptor = Some(FetchedDescriptor {
-            period,
-            revision: found.revision,
-            points: found.points.into_iter().map(with_presence).collect(),
-            congestion_control: found.congestion_control,
-            fetched_at: now,
-        });
-        !has_same_points
+        self.lost.retain(|id| ids.contains(id));
+        let fetched = FetchedDescriptor { period, contents: found, fetched_at: now };
+        let is_first = self.descriptor.replace(fetched).is_none();
+        is_first || ids != stored_ids
     }
 
     /// Records that a fetch has failed, and why.
@@ -83,43 +72,35 @@ impl RemoteView {
     /// Returns the revision counter of the stored descriptor, if that belongs to `period`.
     pub(super) fn revision_in(&self, period: u64) -> Option<u64> {
         let stored = self.descriptor.as_ref().filter(|stored| stored.period == period);
-        stored.map(|stored| stored.revision)
+        stored.map(|stored| stored.contents.revision)
     }
 
     /// Returns the next few points to probe. Successive calls cycle through all points.
     pub(super) fn next_points_to_probe(&mut self) -> Vec<IntroPointDesc> {
-        let Some(stored) = &self.descriptor else { return Vec::new() };
-        let count = stored.points.len();
+        let count = self.points().len();
         let batch_size = count.min(limits::PROBES_AT_ONCE_MAX);
         let first = self.next_probe_index;
         self.next_probe_index = (first + batch_size) % count.max(1);
-        (0..batch_size).map(|step| stored.points[(first + step) % count].0.clone()).collect()
+        (0..batch_size).map(|step| self.points()[(first + step) % count].clone()).collect()
     }
 
     /// Whether the stored descriptor lists `point`, and the point still counts as present.
     pub(super) fn is_present(&self, point: &IntroPointDesc) -> bool {
-        let mut points = self.descriptor.iter().flat_map(|stored| &stored.points);
-        points.any(|(other, is_present)| *is_present && other.ipt_sid_key() == point.ipt_sid_key())
+        let id = point_id(point);
+        !self.lost.contains(&id) && self.points().iter().any(|listed| point_id(listed) == id)
     }
 
     /// Records the result of a probe. Returns whether the point was present until now, and is gone.
     pub(super) fn note_presence(&mut self, point: &IntroPointDesc, presence: Presence) -> bool {
-        self.is_confirmed |= presence == Presence::There;
-        let Some(stored) = &mut self.descriptor else { return false };
-        let mut points = stored.points.iter_mut();
-        let Some((_, is_present)) =
-            points.find(|(other, _)| other.ipt_sid_key() == point.ipt_sid_key())
-        else {
-            return false;
-        };
-        match presence {
-            Presence::There => {
-                *is_present = true;
-                false
-            }
-            Presence::Gone => std::mem::replace(is_present, false),
-            Presence::Unknown => false,
+        if presence == Presence::There {
+            self.is_confirmed = true;
+            self.lost.remove(&point_id(point));
         }
+        let is_newly_lost = presence == Presence::Gone && self.is_present(point);
+        if is_newly_lost {
+            self.lost.insert(point_id(point));
+        }
+        is_newly_lost
     }
 
     /// Returns the points that may be published. `failures` is the number of fetches that have
@@ -131,8 +112,8 @@ impl RemoteView {
         if now.saturating_duration_since(stored.fetched_at) >= LIFETIME {
             return Err("the descriptor has expired, and no HSDir has a newer one");
         }
-        let present = stored.points.iter().filter(|(_, is_present)| *is_present);
-        let points: Vec<IntroPointDesc> = present.map(|(point, _)| point.clone()).collect();
+        let mut points = stored.contents.points.clone();
+        points.retain(|point| self.is_present(point));
         if points.is_empty() {
             return Err(
                 "the introduction points are gone: the instance has stopped or has new ones",
@@ -141,11 +122,16 @@ impl RemoteView {
         if failures >= limits::REMOTE_FAILURES_MAX && !self.is_confirmed {
             return Err(self.fetch_error.as_deref().unwrap_or("the instance cannot be reached"));
         }
-        Ok((points, stored.congestion_control))
+        Ok((points, stored.contents.congestion_control))
     }
 
     pub(super) fn has_descriptor(&self) -> bool {
         self.descriptor.is_some()
+    }
+
+    /// Returns all points of the stored descriptor, including the lost ones.
+    fn points(&self) -> &[IntroPointDesc] {
+        self.descriptor.as_ref().map(|stored| stored.contents.points.as_slice()).unwrap_or_default()
     }
 }
 

@@ -46,6 +46,7 @@ const CACHE_TAG: &str = "CACHEDIR.TAG";
 const CACHE_TAG_TEXT: &[u8] = b"Signature: 8a477f597d28d172789f06886806bc55\n";
 
 /// The directory of one address, and the records that this process has written there.
+#[derive(Default)]
 pub(crate) struct PointFiles {
     directory: PathBuf,
     /// The prefix of the file names, for single onion or anonymous mode. It lets files of the other
@@ -94,10 +95,7 @@ impl PointFiles {
             directory,
             mode: if is_single_onion { "single-" } else { "anonymous-" },
             boot: boot.finalize().into(),
-            is_owner: Arc::default(),
-            is_read: false,
-            clients: None,
-            written: BTreeMap::new(),
+            ..PointFiles::default()
         }
     }
 

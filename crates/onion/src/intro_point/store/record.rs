@@ -37,14 +37,11 @@ pub(super) struct RecordTerms {
     pub(super) clients: [u8; 32],
 }
 
-fn now_seconds() -> u64 {
-    clock::unix_time().as_secs()
-}
-
 /// Returns the record of a point; `None` if the relay lacks an identity.
 pub(super) fn encode(point: &KnownPoint, terms: RecordTerms) -> Option<SecretBytes<PLAIN_BYTES>> {
     let PointPlace { instance, slot, ends } = point.place();
-    let ends_seconds = now_seconds() + ends.saturating_duration_since(clock::now()).as_secs();
+    let time_left = ends.saturating_duration_since(clock::now());
+    let ends_seconds = clock::unix_time().as_secs() + time_left.as_secs();
     let fields: [&[u8]; 9] = [
         point.keys.seed.expose(),
         point.relay.ed_identity()?.as_bytes(),
@@ -73,7 +70,7 @@ pub(super) fn decode(record: &SecretBytes<PLAIN_BYTES>) -> Option<(KnownPoint, R
     let instance = reader.take_u16().ok()?;
     let mut slot = Some(reader.take_u8().ok()?).filter(|slot| *slot != NO_SLOT);
     let mut ends_seconds = reader.take_u64().ok()?;
-    let now = now_seconds();
+    let now = clock::unix_time().as_secs();
     // A point whose time in its slot is over lingers.
     if ends_seconds <= now && slot.take().is_some() {
         ends_seconds += POINT_LINGER_SECONDS;

@@ -6,12 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::announcement::Announcement;
 use super::probe_request::ProbeRequest;
 use super::queued_upload::QueuedUpload;
-use super::verifier::{HsdirAnswer, Question};
-use crate::publish::hsdir::Held;
-
-/// Wraps the result of a download from an HSDir in an [`HsdirAnswer`], which identifies the
-/// [`Question`] (the request for that download) that it answers.
-pub(super) type ToAnswer = Box<dyn FnOnce(Held) -> HsdirAnswer + Send>;
+use super::verifier::{Question, QuestionId};
 
 /// An action that the publisher has decided on; its result comes back as an `Event`.
 pub(super) enum PublisherAction {
@@ -24,5 +19,5 @@ pub(super) enum PublisherAction {
     Upload(QueuedUpload, OwnedSemaphorePermit),
     /// Download an HSDir's descriptor, to check it. The semaphore permit is released when the
     /// download ends.
-    Ask(Box<Question>, ToAnswer, OwnedSemaphorePermit),
+    Ask(Box<Question>, QuestionId, OwnedSemaphorePermit),
 }

@@ -34,19 +34,19 @@ impl Publisher {
     /// higher counter, or schedules a retry.
     pub(super) fn note_announced(&mut self, done: &AnnouncementDone, now: Now) {
         let retry_at = now.instant + Duration::from_millis(limits::ANNOUNCE_RETRY_MS);
-        let is_match = |round: &&mut Round| round.number() == done.round;
+        let is_match = |round: &&mut Round| round.number == done.round;
         let Some(round) = self.periods.rounds_mut().find(is_match) else { return };
         let key = round.blinded_id();
         match &done.end {
-            Ok(()) => round.set_announcing(Announcing::Done),
+            Ok(()) => round.announcing = Announcing::Done,
             Err(NotAnnounced::OldCounter) => {
                 round.give_up();
                 self.periods.request_round_for_key(key, now.instant);
             }
             Err(NotAnnounced::NotNow(why)) => {
                 tracing::debug!("a descriptor is not published yet: {why}");
-                round.note_announcement_refused(why.clone());
-                round.set_announcing(Announcing::Waiting(retry_at));
+                round.announcement_refusal = Some(why.clone());
+                round.announcing = Announcing::Waiting(retry_at);
             }
         }
     }
@@ -78,7 +78,7 @@ impl Publisher {
         let mut needs_round = false;
         for live in &mut self.periods.live {
             let announced = fence.announced(*live.period.blinded_id().as_ref()).counter;
-            if live.round.as_ref().map(Round::revision) != Some(announced) {
+            if live.round.as_ref().map(|round| round.revision) != Some(announced) {
                 needs_round = true;
                 if let Some(round) = &mut live.round {
                     round.give_up();

@@ -28,6 +28,7 @@ use super::queued_upload::QueuedUpload;
 use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verifier::{HsdirAnswer, Question};
 use super::{Event, Publisher, SparePool};
+use crate::descriptor::download::download;
 use crate::descriptor::period::ReadKeys;
 use crate::external::remote::point_probe::{Presence, probe};
 use crate::limits;
@@ -46,7 +47,7 @@ impl Now {
     }
 }
 
-/// The handles with which the loop reaches Tor's network, and the queues for the results.
+/// The handles with which the loop reaches Tor's network, and the queue for the results.
 #[derive(Clone)]
 struct Network {
     /// Reports the clock skew, and whether guards refuse circuits.
@@ -60,12 +61,8 @@ struct Network {
     /// Set if other machines have the key as well.
     fence: Option<Arc<dyn Fence>>,
     observer: Option<UploadObserver>,
-    announcement_results: Mailbox<AnnouncementDone>,
-    upload_results: Mailbox<UploadDone>,
-    /// HSDirs' answers to the checks of which descriptor they hold.
-    hsdir_answers: Mailbox<HsdirAnswer>,
-    /// Results of the probes that run while most of the cluster does not answer.
-    probe_results: Mailbox<ProbeResult>,
+    /// The results of the actions. Each action's task pushes, and the loop receives.
+    results: Mailbox<Event>,
     /// Bounds how many HSDirs are asked at the same time.
     questions: Arc<Semaphore>,
 }
@@ -81,10 +78,8 @@ impl Publisher {
             service: Arc::clone(&self.service),
             fence: self.fence.clone(),
             observer: self.observer.clone(),
-            announcement_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
-            upload_results: Mailbox::new(limits::UPLOADS_ENDED_MAX),
-            hsdir_answers: Mailbox::new(limits::ANSWERS_WAITING_MAX),
-            probe_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
+            // Announcements, checks and partition probes each add `ANSWERS_WAITING_MAX`.
+            results: Mailbox::new(limits::UPLOADS_ENDED_MAX + 3 * limits::ANSWERS_WAITING_MAX),
             questions: Arc::clone(&self.download_slots),
         };
         // Introduction points from before a reload or restart get clients without any new upload.
@@ -108,10 +103,7 @@ impl Publisher {
                 () = self.service.points_changed() => Event::Points,
                 Some(_) = directory_events.next() => Event::Directory,
                 Ok(()) = self.keys.changed() => Event::Keys,
-                done = network.announcement_results.recv() => Event::Announced(done),
-                done = network.upload_results.recv() => Event::UploadEnded(done),
-                answer = network.hsdir_answers.recv() => Event::Answer(answer),
-                probe_result = network.probe_results.recv() => Event::ProbeResult(probe_result),
+                result = network.results.recv() => result,
                 () = self.service.check_requests.added() => Event::Tick,
                 () = self.service.publish_right.reason_cleared() => Event::Tick,
                 () = runtime::sleep(sleep_time) => Event::Tick,
@@ -126,7 +118,7 @@ impl Publisher {
         for action in self.apply(event, Now::read(), &view, &mut rand::rng()) {
             network.spawn_action(action);
         }
-        let now = Now::read().instant;
+        let now = clock::now();
         let due = self.next_due(now, &view);
         due.map_or(POLL_INTERVAL, |at| at.saturating_duration_since(now).min(POLL_INTERVAL))
     }
@@ -155,28 +147,25 @@ impl Network {
             core
         });
         let task = async move {
-            // A queue is full only when the publisher has stopped and reads no results.
-            match action {
+            let result = match action {
                 PublisherAction::Announce(Announcement { round, key, counter, documents }) => {
                     let Some(fence) = &network.fence else { return };
                     let end = fence.announce(key, counter, documents).await;
-                    let _ = network.announcement_results.push(AnnouncementDone { round, end });
+                    Event::Announced(AnnouncementDone { round, end })
                 }
-                PublisherAction::Probe(probe_request) => {
-                    let probe_result = network.probe(probe_request).await;
-                    let _ = network.probe_results.push(probe_result);
-                }
+                PublisherAction::Probe(request) => Event::ProbeResult(network.probe(request).await),
                 PublisherAction::Upload(queued, slot) => {
-                    let done = network.upload(queued, slot).await;
-                    let _ = network.upload_results.push(done);
+                    Event::UploadEnded(network.upload(queued, slot).await)
                 }
-                PublisherAction::Ask(question, to_answer, slot) => {
+                PublisherAction::Ask(question, id, slot) => {
                     let Question { hsdir, keys, .. } = *question;
                     let held = network.ask_hsdir(hsdir, &keys).await;
                     drop(slot);
-                    let _ = network.hsdir_answers.push(to_answer(held));
+                    Event::Answer(HsdirAnswer { id, held })
                 }
-            }
+            };
+            // The queue is full only when the publisher has stopped and reads no results.
+            let _ = network.results.push(result);
         };
         match spare_core {
             // If that core has just ended, the task is lost. The next round then repeats the
@@ -186,17 +175,15 @@ impl Network {
         }
     }
 
-    /// Downloads the descriptor that `hsdir` holds for the service.
+    /// Downloads the descriptor that `hsdir` holds for the service, without retries.
     async fn ask_hsdir(&self, hsdir: OwnedCircTarget, keys: &ReadKeys) -> Held {
         let Service { settings, defence, .. } = &*self.service;
-        hsdir::download_descriptor(
-            &self.pool,
-            defence,
-            settings.defence.hsdir_bytes_max,
-            hsdir,
-            keys,
-        )
-        .await
+        let bytes_max = settings.defence.hsdir_bytes_max;
+        match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
+            Ok(Some(text)) => hsdir::read(&text, keys, clock::wall()),
+            Ok(None) => Held::Nothing,
+            Err(error) => Held::Unreachable(error.to_string()),
+        }
     }
 
     async fn probe(&self, probe_request: ProbeRequest) -> ProbeResult {
@@ -276,7 +263,7 @@ impl Network {
             tracing::debug!("upload: {error}");
         }
         // This future is awaited only after a refusal or a missing response.
-        let download = async {
+        let ask_hsdir = async {
             // The semaphore is never closed.
             let _permit = self.questions.acquire().await;
             self.ask_hsdir(hsdir, &keys).await
@@ -287,8 +274,8 @@ impl Network {
         };
         let end = match &result {
             Ok(()) => UploadEnd::Accepted,
-            Err(UploadError::Refused(_)) => UploadEnd::Refused(descriptor_in(download.await)),
-            Err(UploadError::NoReceipt(_)) => UploadEnd::NoReceipt(descriptor_in(download.await)),
+            Err(UploadError::Refused(_)) => UploadEnd::Refused(descriptor_in(ask_hsdir.await)),
+            Err(UploadError::NoReceipt(_)) => UploadEnd::NoReceipt(descriptor_in(ask_hsdir.await)),
             Err(_) => UploadEnd::Failed,
         };
         UploadDone { id, end, error: result.err().map(|error| error.to_string()) }

@@ -53,10 +53,9 @@ impl Publisher {
             let current_period = netdir.map(|netdir| netdir.hs_time_period().interval_num());
             self.verifier.begin_check(scope, questions, current_period, latest_request, now, rng);
         }
-        while self.verifier.has_questions() {
-            let Ok(slot) = Arc::clone(&self.download_slots).try_acquire_owned() else { break };
-            let Some((question, to_answer)) = self.verifier.take_question() else { break };
-            actions.push(PublisherAction::Ask(Box::new(question), Box::new(to_answer), slot));
+        while let Ok(slot) = Arc::clone(&self.download_slots).try_acquire_owned() {
+            let Some((question, id)) = self.verifier.take_question() else { break };
+            actions.push(PublisherAction::Ask(Box::new(question), id, slot));
         }
         actions
     }
@@ -68,8 +67,8 @@ impl Publisher {
             |point: &IntroPointDesc| periods.rounds().find_map(|round| round.instance_of(point));
         match self.verifier.note_answer(answer, instance_of, &self.published, now, rng) {
             // The HSDir lacks the newest descriptor: repeat that upload.
-            Some(Remedy::Upload(name)) => {
-                self.periods.rounds_mut().for_each(|round| round.note_lost(name, now.instant));
+            Some(Remedy::Upload(id)) => {
+                self.periods.rounds_mut().for_each(|round| round.note_lost(id, now.instant));
             }
             // The HSDir holds a descriptor with `counter`: build a round with a higher counter.
             Some(Remedy::ExceedCounter(key, counter)) => {

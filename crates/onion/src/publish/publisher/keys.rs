@@ -10,7 +10,7 @@ use rustbalance_vault::{Ending, NoCredentials, ServiceKeys};
 use super::Publisher;
 use super::now::Now;
 use crate::limits::CREDENTIALS_WARN_SECONDS;
-use crate::status::{KeysState, KeysStatus, ServiceState};
+use crate::status::{KeysState, KeysStatus};
 
 impl Publisher {
     /// Applies new keys of the service, for example from a new file of credentials.
@@ -61,26 +61,6 @@ impl Publisher {
         if !is_repeated {
             tracing::warn!(service = self.service.settings.name, "{text}");
             self.keys_warning = Some((now, text.to_owned()));
-        }
-    }
-
-    /// Returns the service's `state` and `reason`, adjusted for a problem of the keys. Such a
-    /// problem makes a ready service degraded. A service that is not ready becomes degraded only if
-    /// no time period has credentials. Otherwise it keeps its state and its reason, such as a wait
-    /// for HSDirs.
-    pub(super) fn state_with_keys(
-        &self,
-        state: ServiceState,
-        reason: Option<String>,
-        keys: &KeysStatus,
-    ) -> (ServiceState, Option<String>) {
-        let Some(why) = &keys.reason else { return (state, reason) };
-        match state {
-            ServiceState::Ready => (ServiceState::Degraded, Some(why.clone())),
-            _ if self.periods.lacks_all_credentials() => {
-                (ServiceState::Degraded, Some(why.clone()))
-            }
-            _ => (state, reason),
         }
     }
 }

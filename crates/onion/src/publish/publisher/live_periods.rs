@@ -289,7 +289,7 @@ impl Periods {
         let other_republish_times: Vec<Instant> =
             others.filter_map(|(_, live)| live.timetable.republish_at()).collect();
         let live = &mut self.live[index];
-        let was_refused = live.round.as_ref().is_some_and(Round::was_refused);
+        let was_refused = live.round.as_ref().is_some_and(|round| round.was_refused);
         live.timetable.note_begun(was_refused, &other_republish_times, now, rng);
         live.round = Some(round);
         live.build_error = None;
@@ -327,7 +327,7 @@ impl Periods {
         };
         let live = self.live.iter_mut().find(is_match)?;
         let round = live.round.as_mut()?;
-        let period = round.period();
+        let period = round.period;
         let follow_up = round.note_done(done, now, rng);
         let FollowUp::HigherCounter { is_first_refusal, relay } = follow_up else {
             return None;

@@ -36,7 +36,7 @@ use super::network_view::NetworkView;
 use super::now::Now;
 use super::probe_request::{ProbeRequest, ProbeResult};
 use super::round::Round;
-use crate::descriptor::hash_ring::RingPosition;
+use crate::descriptor::hash_ring::ring_position;
 use crate::limits;
 use crate::publish::fence::Fence;
 use crate::publish::hsdir::Held;
@@ -223,7 +223,7 @@ impl Publisher {
             let Ok(hsdirs) = live.period.hsdirs(netdir) else { continue };
             // Keep the HSDirs that clients ask.
             let hsdirs = hsdirs.into_iter().enumerate();
-            let hsdirs = hsdirs.filter(|(index, _)| RingPosition::of(*index, netdir).asked);
+            let hsdirs = hsdirs.filter(|(index, hsdir)| ring_position(*index, hsdir, netdir).asked);
             let hsdirs: Vec<OwnedCircTarget> = hsdirs.map(|(_, hsdir)| hsdir).collect();
             let keys = live.period.keys.read_keys();
             let chosen = hsdirs.sample(rng, limits::PARTITION_HSDIRS_ASKED).cloned();
@@ -256,14 +256,14 @@ impl Publisher {
     fn has_unpublished_change(&self) -> bool {
         let Some(changed_at) = self.partition_probe.changed_at else { return false };
         let has_change =
-            |round: &Round| round.began_at() >= changed_at && round.status().is_accepted();
+            |round: &Round| round.built_at >= changed_at && round.status().is_accepted();
         self.periods.publishable().any(|live| !live.round.as_ref().is_some_and(has_change))
     }
 
     /// Whether every time period that can be published has a round that began at `since` or later,
     /// and that all HSDirs have accepted.
     fn is_uploaded(&self, since: Instant) -> bool {
-        let is_uploaded = |round: &Round| round.began_at() >= since && round.is_done();
+        let is_uploaded = |round: &Round| round.built_at >= since && round.is_done();
         self.periods.publishable().all(|live| live.round.as_ref().is_some_and(is_uploaded))
     }
 

@@ -16,14 +16,14 @@ use rand::{CryptoRng, RngExt as _};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_vault::NoCredentials;
 use tor_hscrypto::pk::HsBlindId;
-use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
+use tor_linkspec::{HasRelayIds as _, OwnedCircTarget};
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::announcement::{Announcement, Announcing};
 use super::now::Now;
 use super::verifier::Question;
-use crate::descriptor::hash_ring::RingPosition;
+use crate::descriptor::hash_ring::ring_position;
 use crate::descriptor::period::{Period, PeriodError, ReadKeys};
 use crate::descriptor::spread::Spread;
 use crate::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_id};
@@ -124,8 +124,7 @@ enum UploadProgress {
 /// An HSDir of the round, and the state of the upload to it.
 struct UploadTarget {
     hsdir: OwnedCircTarget,
-    ids: RelayIds,
-    ring_position: RingPosition,
+    position: Position,
     /// The index of the document that this HSDir gets.
     variant: usize,
     progress: UploadProgress,
@@ -137,19 +136,14 @@ struct UploadTarget {
 }
 
 impl UploadTarget {
-    fn position(&self) -> Position {
-        let identity = self.hsdir.rsa_identity();
-        Position {
-            replica: self.ring_position.replica,
-            position: self.ring_position.position,
-            asked: self.ring_position.asked,
-            relay: identity.map(ToString::to_string).unwrap_or_default(),
-        }
+    /// Returns when the upload is due; `None` if it is running or done.
+    fn due_at(&self) -> Option<Instant> {
+        if let UploadProgress::Waiting(at) = self.progress { Some(at) } else { None }
     }
 
     fn status(&self) -> UploadStatus {
         UploadStatus {
-            hsdir: self.position(),
+            hsdir: self.position.clone(),
             variant: self.variant,
             state: match self.progress {
                 UploadProgress::Done => UploadState::Ok,
@@ -166,12 +160,14 @@ impl UploadTarget {
 
 /// The descriptors of one period, and the state of their upload to each HSDir.
 pub(super) struct Round {
-    number: u64,
-    period: u64,
+    /// Identifies the round among those of all periods.
+    pub(super) number: u64,
+    /// The number of the time period.
+    pub(super) period: u64,
     /// The keys to request and to decrypt the round's documents.
     keys: ReadKeys,
     /// The revision counter of all documents of the round.
-    revision: u64,
+    pub(super) revision: u64,
     /// The round's documents: several, if the points do not fit into one.
     variants: Vec<Descriptor>,
     targets: Vec<UploadTarget>,
@@ -180,13 +176,14 @@ pub(super) struct Round {
     spread: Spread<IntroPointDesc>,
     published_at: SystemTime,
     /// The same moment as `published_at`, by the monotonic clock.
-    built_at: Instant,
+    pub(super) built_at: Instant,
     /// Whether an HSDir has refused a document of this round.
-    was_refused: bool,
-    /// The progress of the round's announcement to the cluster.
-    announcing: Announcing,
+    pub(super) was_refused: bool,
+    /// The progress of the round's announcement to the cluster. Nothing is uploaded until it is
+    /// done.
+    pub(super) announcing: Announcing,
     /// Why the cluster last refused the announcement, if it did.
-    announcement_refusal: Option<String>,
+    pub(super) announcement_refusal: Option<String>,
 }
 
 /// The number of the next round. Numbers are unique across all periods, so the late result of
@@ -239,13 +236,11 @@ impl Round {
             |set: &Vec<_>| descriptor::build(&period.keys, set, revision, terms, params, wall, rng);
         let variants = spread.sets.iter().map(document).collect::<Result<_, _>>()?;
         let target = |(index, hsdir): (usize, OwnedCircTarget)| {
-            let ring_position = RingPosition::of(index, netdir);
+            let position = ring_position(index, &hsdir, netdir);
             UploadTarget {
-                ids: RelayIds::from_relay_ids(&hsdir),
                 hsdir,
-                ring_position,
-                variant: spread
-                    .set_for(ring_position.replica.into(), ring_position.position.into()),
+                variant: spread.set_for(position.replica.into(), position.position.into()),
+                position,
                 progress: UploadProgress::Waiting(instant),
                 backoff_ms: limits::UPLOAD_BACKOFF_MS_MIN,
                 attempts: 0,
@@ -269,21 +264,9 @@ impl Round {
         })
     }
 
-    pub(super) fn number(&self) -> u64 {
-        self.number
-    }
-
-    pub(super) fn revision(&self) -> u64 {
-        self.revision
-    }
-
     #[cfg(test)]
     pub(super) fn first_document(&self) -> &str {
         self.variants[0].text()
-    }
-
-    pub(super) fn began_at(&self) -> Instant {
-        self.built_at
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -294,21 +277,11 @@ impl Round {
         self.keys.blinded
     }
 
-    /// Sets the progress of the announcement. Nothing is uploaded until it is done.
-    pub(super) fn set_announcing(&mut self, announcing: Announcing) {
-        self.announcing = announcing;
-    }
-
     /// Stops the round's uploads, because another machine has replaced the round.
     pub(super) fn give_up(&mut self) {
         // Uploads wait for the announcement, so leaving it `Running` for ever blocks them.
         self.announcing = Announcing::Running;
         self.announcement_refusal = None;
-    }
-
-    /// Records why the cluster has refused the announcement.
-    pub(super) fn note_announcement_refused(&mut self, why: String) {
-        self.announcement_refusal = Some(why);
     }
 
     /// Returns why the cluster refuses the announcement. Returns `None` while the round is younger
@@ -371,7 +344,7 @@ impl Round {
             upload_id: UploadId { round: self.number, hsdir_index },
             period: self.period,
             hsdir: target.hsdir.clone(),
-            position: target.position(),
+            position: target.position.clone(),
             keys: self.keys.clone(),
             revision: self.revision,
             has_accepted: target.progress == UploadProgress::Done,
@@ -387,16 +360,13 @@ impl Round {
     /// Schedules another upload to an HSDir that has lost the descriptor after accepting it.
     /// Ignores an upload of another round.
     pub(super) fn note_lost(&mut self, id: UploadId, now: Instant) {
-        if let Some(target) = self.target(id)
+        if self.has_upload(id)
+            && let Some(target) = self.targets.get_mut(id.hsdir_index)
             && target.progress == UploadProgress::Done
         {
             target.progress = UploadProgress::Waiting(now);
             target.uploaded_at = None;
         }
-    }
-
-    fn target(&mut self, id: UploadId) -> Option<&mut UploadTarget> {
-        self.targets.get_mut(id.hsdir_index).filter(|_| id.round == self.number)
     }
 
     pub(super) fn points(&self) -> impl Iterator<Item = &IntroPointDesc> + Clone {
@@ -412,7 +382,7 @@ impl Round {
     pub(super) fn covers_hsdirs(&self, period: &Period, netdir: &Arc<NetDir>) -> bool {
         let Ok(current) = period.hsdirs(netdir) else { return true };
         let known = |hsdir: &OwnedCircTarget| {
-            self.targets.iter().any(|target| hsdir.same_relay_ids(&target.ids))
+            self.targets.iter().any(|target| hsdir.same_relay_ids(&target.hsdir))
         };
         current.iter().all(known)
     }
@@ -428,7 +398,7 @@ impl Round {
         if self.has_upload(older.id) || older.keys.blinded != self.keys.blinded {
             return None;
         }
-        self.take_due_where(now, |target| older.hsdir.same_relay_ids(&target.ids))
+        self.take_due_where(now, |target| older.hsdir.same_relay_ids(&target.hsdir))
     }
 
     fn take_due_where(
@@ -439,10 +409,7 @@ impl Round {
         if self.announcing != Announcing::Done {
             return None;
         }
-        let is_due = |target: &UploadTarget| match target.progress {
-            UploadProgress::Waiting(at) => at <= now,
-            UploadProgress::Running | UploadProgress::Done => false,
-        };
+        let is_due = |target: &UploadTarget| target.due_at().is_some_and(|at| at <= now);
         let mut targets = self.targets.iter_mut().enumerate();
         let (hsdir_index, target) =
             targets.find(|(_, target)| is_due(target) && is_selected(target))?;
@@ -459,15 +426,10 @@ impl Round {
     /// Returns when the announcement or the next upload is due.
     pub(super) fn next_attempt(&self) -> Option<Instant> {
         match self.announcing {
-            Announcing::Waiting(at) => return Some(at),
-            Announcing::Running => return None,
-            Announcing::Done => {}
+            Announcing::Waiting(at) => Some(at),
+            Announcing::Running => None,
+            Announcing::Done => self.targets.iter().filter_map(UploadTarget::due_at).min(),
         }
-        let waiting = self.targets.iter().filter_map(|target| match target.progress {
-            UploadProgress::Waiting(at) => Some(at),
-            UploadProgress::Running | UploadProgress::Done => None,
-        });
-        waiting.min()
     }
 
     /// Records the result of an upload. The result of an older round's upload is ignored.
@@ -477,15 +439,14 @@ impl Round {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> FollowUp {
-        let Some(variant) = self.target(done.id).map(|target| target.variant) else {
+        if !self.has_upload(done.id) {
             return FollowUp::None;
-        };
+        }
+        let Some(target) = self.targets.get_mut(done.id.hsdir_index) else { return FollowUp::None };
         // A response may be lost, and an HSDir refuses a descriptor that it already has. So the
         // upload also counts as done if the HSDir holds our descriptor.
-        let held = done.end.held().map(|(_, held)| held.digest);
-        let holds_ours = held.is_some_and(|held| held == Digest::of(self.variants[variant].text()));
-        let is_first_refusal = !self.was_refused;
-        let Some(target) = self.target(done.id) else { return FollowUp::None };
+        let sent = self.variants[target.variant].text();
+        let holds_ours = done.end.held().is_some_and(|(_, held)| held.digest == Digest::of(sent));
         if matches!(done.end, UploadEnd::Accepted) || holds_ours {
             target.progress = UploadProgress::Done;
             target.uploaded_at = Some(now.wall);
@@ -497,21 +458,11 @@ impl Round {
         target.progress = UploadProgress::Waiting(now.instant + wait);
         target.backoff_ms = (target.backoff_ms * 2).min(limits::UPLOAD_BACKOFF_MS_MAX);
         target.error = Some(done.error.unwrap_or_else(|| "the upload failed".to_owned()));
-        let relay = target.position().relay;
         if !matches!(done.end, UploadEnd::Refused(_)) {
             return FollowUp::None;
         }
-        self.was_refused = true;
-        FollowUp::HigherCounter { is_first_refusal, relay }
-    }
-
-    pub(super) fn period(&self) -> u64 {
-        self.period
-    }
-
-    /// Whether an HSDir has refused a descriptor of this round.
-    pub(super) fn was_refused(&self) -> bool {
-        self.was_refused
+        let is_first_refusal = !std::mem::replace(&mut self.was_refused, true);
+        FollowUp::HigherCounter { is_first_refusal, relay: target.position.relay.clone() }
     }
 
     /// Whether the last upload to any HSDir has failed.

@@ -44,7 +44,7 @@ impl Publisher {
         match self.build_round(index, netdir, now, rng) {
             Ok(mut round) => {
                 if self.fence.is_some() {
-                    round.set_announcing(Announcing::Waiting(now.instant));
+                    round.announcing = Announcing::Waiting(now.instant);
                 }
                 self.warn_of_size(&round);
                 self.service.note_published_points(round.points());
@@ -194,7 +194,7 @@ impl Publisher {
         let status = self.status.borrow();
         let wait_for_all = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
         let is_half_enough =
-            self.periods.rounds().all(|round| now >= round.began_at() + wait_for_all);
+            self.periods.rounds().all(|round| now >= round.built_at + wait_for_all);
         let is_spread = |descriptor: &DescriptorStatus| {
             descriptor.is_with_clients() || (is_half_enough && descriptor.is_accepted())
         };

@@ -60,14 +60,17 @@ pub(super) struct Question {
     pub(super) has_accepted: bool,
 }
 
+/// Identifies a [`Question`] by the number of its check, and its index in that check.
+pub(super) struct QuestionId {
+    check_number: u64,
+    index: usize,
+}
+
 /// An HSDir's answer to a [`Question`].
 pub(super) struct HsdirAnswer {
-    /// The number of the check.
-    check_number: u64,
-    /// The index of the question in that check.
-    question_index: usize,
+    pub(super) id: QuestionId,
     /// The HSDir's response: its descriptor, or why there is none.
-    held: Held,
+    pub(super) held: Held,
 }
 
 /// The publisher's next step after an answer.
@@ -102,6 +105,7 @@ struct Check {
 }
 
 /// Schedules the checks, records their results, and keeps the state of the alarm.
+#[derive(Default)]
 pub(super) struct Verifier {
     /// Time between two checks of all HSDirs; `None`: only when the operator asks.
     interval: Option<Duration>,
@@ -147,25 +151,7 @@ impl Verifier {
     /// Creates a verifier that checks all HSDirs every `interval`, and a single HSDir every
     /// `theft_interval`.
     pub(super) fn new(interval: Option<Duration>, theft_interval: Option<Duration>) -> Verifier {
-        Verifier {
-            interval,
-            theft_interval,
-            next_full_check: None,
-            next_theft: None,
-            theft_wait_left: None,
-            suspects: BTreeMap::new(),
-            checks_begun: 0,
-            full_checks: 0,
-            partial_checks: 0,
-            partial_check_ended_at: None,
-            check: None,
-            last_full_check: None,
-            alarm: None,
-            foreign_total: 0,
-            all_nodes_answer: true,
-            unclaimed_since: None,
-            has_unknown_history: false,
-        }
+        Verifier { interval, theft_interval, all_nodes_answer: true, ..Verifier::default() }
     }
 
     /// Sets whether all other nodes of the cluster answer. Applies to later answers of HSDirs.
@@ -303,21 +289,13 @@ impl Verifier {
         self.suspects.clear();
     }
 
-    /// Returns the next question, and a function that converts the HSDir's response into the
-    /// answer.
-    pub(super) fn take_question(
-        &mut self,
-    ) -> Option<(Question, impl FnOnce(Held) -> HsdirAnswer + use<>)> {
+    /// Returns the next question, and the ID that its answer has to carry.
+    pub(super) fn take_question(&mut self) -> Option<(Question, QuestionId)> {
         let check = self.check.as_mut()?;
         let question = check.questions.get(check.asked)?.clone();
-        let check_number = check.number;
-        let question_index = check.asked;
+        let id = QuestionId { check_number: check.number, index: check.asked };
         check.asked += 1;
-        Some((question, move |held| HsdirAnswer { check_number, question_index, held }))
-    }
-
-    pub(super) fn has_questions(&self) -> bool {
-        self.check.as_ref().is_some_and(|check| check.asked < check.questions.len())
+        Some((question, id))
     }
 
     /// Records an HSDir's answer, and returns what the publisher has to do about it. `instance_of`
@@ -330,8 +308,8 @@ impl Verifier {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Option<Remedy> {
-        let check = self.check.as_mut().filter(|check| check.number == answer.check_number)?;
-        let question = check.questions.get(answer.question_index)?;
+        let check = self.check.as_mut().filter(|check| check.number == answer.id.check_number)?;
+        let question = check.questions.get(answer.id.index)?;
         let mut found = classify(question, answer.held, instance_of, published);
         let unclaimed_max = Duration::from_secs(limits::UNCLAIMED_SECONDS_MAX);
         let has_waited_enough =
@@ -354,7 +332,7 @@ impl Verifier {
             _ => None,
         };
         let state = found.state;
-        check.results[answer.question_index] = Some(found);
+        check.results[answer.id.index] = Some(found);
         match state {
             HeldState::Foreign => self.raise_alarm(now.instant, rng),
             HeldState::Unclaimed => self.note_unclaimed(now.instant, rng),

@@ -113,14 +113,21 @@ impl RendezvousCircuit {
     /// Builds a circuit to `target`, without retries. The caller has waited for the guards' rate
     /// limit.
     ///
+    /// With `tries_direct` (single onion mode), `target` is the circuit's only hop, provided that
+    /// the native engine is in use and allows such a circuit.
+    ///
     /// # Errors
     /// [`ClientCircuitError`].
     pub(crate) async fn build(
         pool: &CircuitPool,
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
+        tries_direct: bool,
     ) -> Result<RendezvousCircuit, ClientCircuitError> {
         if let Some(engine) = native::pool_engine(pool) {
+            if tries_direct && let Some(direct) = engine.direct_circuit_to(netdir, target).await {
+                return Ok(RendezvousCircuit::Native(direct?, Arc::clone(netdir)));
+            }
             let circuit = engine.circuit_to(netdir, target).await?;
             return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
         }
@@ -130,18 +137,6 @@ impl RendezvousCircuit {
         let tunnel = pool.build(Box::pin(tunnel)).await.map_err(CircuitError::from)?;
         let open_guard = pool.count_open(&tunnel.unique_id());
         Ok(RendezvousCircuit::Arti(Box::new(ArtiCircuit { tunnel, params, open_guard })))
-    }
-
-    /// Builds a circuit with `target` as its only hop, for single onion mode. Returns `None` if
-    /// such a circuit is not allowed, or the native engine is not in use.
-    pub(crate) async fn build_direct(
-        pool: &CircuitPool,
-        netdir: &Arc<NetDir>,
-        target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
-    ) -> Option<Result<RendezvousCircuit, ClientCircuitError>> {
-        let built = native::pool_engine(pool)?.direct_circuit_to(netdir, target).await?;
-        let built = built.map(|circuit| RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
-        Some(built.map_err(Into::into))
     }
 
     /// Adds the client as the last hop, allows its streams, and sends RENDEZVOUS1.

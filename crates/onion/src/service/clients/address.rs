@@ -22,7 +22,7 @@ use crate::config::ServiceSettings;
 use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 
 /// The clients of an address, and the generations that serve it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct AddressClients {
     /// The service's name in the newest configuration.
     service_name: String,
@@ -47,11 +47,7 @@ impl AddressClients {
         AddressClients {
             service_name: settings.name.clone(),
             directory: settings.clients_directory.clone(),
-            state_dir: None,
-            list: ClientList::default(),
-            peer_list_received_at: None,
-            generations: Vec::new(),
-            revocations: 0,
+            ..AddressClients::default()
         }
     }
 

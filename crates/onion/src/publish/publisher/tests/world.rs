@@ -28,14 +28,14 @@ use crate::descriptor::tests::point_by;
 use crate::publish::fence::Fence;
 use crate::publish::history::Digest;
 use crate::publish::hsdir::Held;
-use crate::publish::publisher::action::{PublisherAction, ToAnswer};
+use crate::publish::publisher::action::PublisherAction;
 use crate::publish::publisher::announcement::Announcement;
 use crate::publish::publisher::network_view::NetworkView;
 use crate::publish::publisher::now::Now;
 use crate::publish::publisher::probe_request::ProbeRequest;
 use crate::publish::publisher::queued_upload::QueuedUpload;
 use crate::publish::publisher::round::{DueUpload, UploadDone, UploadEnd};
-use crate::publish::publisher::verifier::Question;
+use crate::publish::publisher::verifier::{HsdirAnswer, Question, QuestionId};
 use crate::publish::publisher::{Event, Publisher};
 use crate::publish::revision::Revisions;
 use crate::service::permit::Reason;
@@ -67,7 +67,7 @@ enum Happening {
     /// An upload of a process ends.
     Uploaded(usize, Box<DueUpload>, OwnedSemaphorePermit),
     /// An HSDir answers a process.
-    Asked(usize, Box<Question>, ToAnswer, OwnedSemaphorePermit),
+    Asked(usize, Box<Question>, QuestionId, OwnedSemaphorePermit),
     /// An HSDir answers a process that is alone.
     Probed(usize, ProbeRequest),
     /// A process has announced a round.
@@ -328,7 +328,7 @@ impl World {
         let mut begun = Vec::new();
         for live in &process.publisher.periods.live {
             let Some(round) = &live.round else { continue };
-            let (period, revision) = (round.period(), round.status().revision);
+            let (period, revision) = (round.period, round.status().revision);
             let before = process.rounds.insert(period, revision);
             if before != Some(revision) {
                 let key = name(live.period.blinded_id());
@@ -366,8 +366,8 @@ impl World {
             PublisherAction::Probe(probe_request) => {
                 self.plan(takes, Happening::Probed(number, probe_request))
             }
-            PublisherAction::Ask(question, to_answer, slot) => {
-                self.plan(takes, Happening::Asked(number, question, to_answer, slot));
+            PublisherAction::Ask(question, id, slot) => {
+                self.plan(takes, Happening::Asked(number, question, id, slot));
             }
             PublisherAction::Upload(queued, slot) => match self.turn_wait {
                 Some(wait) => self.plan(wait, Happening::UploadTurn(number, queued, takes, slot)),
@@ -435,13 +435,13 @@ impl World {
                 let error = Some("it did not come to that".to_owned());
                 self.apply(process, Event::UploadEnded(UploadDone { id: attempt.id, end, error }));
             }
-            Happening::Asked(process, question, to_answer, slot) => {
+            Happening::Asked(process, question, id, slot) => {
                 self.count("answers");
                 let place = (question.position.relay.clone(), name(question.keys.blinded));
                 let held = self.held.get(&place).cloned();
                 let held = held.map_or(Held::Nothing, |kept| Held::Descriptor(kept.into()));
                 drop(slot);
-                self.apply(process, Event::Answer(to_answer(held)));
+                self.apply(process, Event::Answer(HsdirAnswer { id, held }));
             }
             Happening::Hour => {
                 self.count("hours");

@@ -9,7 +9,7 @@ use tor_netdir::NetDir;
 use tor_netdir::testnet::{construct_custom_netdir_with_params, simple_net_func};
 use tor_netdoc::doc::netstatus::Lifetime;
 
-use super::{Question, Remedy, Scope, Verifier};
+use super::{HsdirAnswer, Question, Remedy, Scope, Verifier};
 use crate::descriptor::Offer;
 use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::Period;
@@ -121,8 +121,8 @@ impl Bench {
         let rng = &mut rand::rng();
         verifier.begin_check(scope, self.questions(), Some(self.current()), 0, at(now), rng);
         let mut remedies = Vec::new();
-        while let Some((question, to_answer)) = verifier.take_question() {
-            let held = to_answer(answer(&question));
+        while let Some((question, id)) = verifier.take_question() {
+            let held = HsdirAnswer { id, held: answer(&question) };
             remedies.extend(verifier.note_answer(held, |_| None, &self.published, at(now), rng));
         }
         remedies
@@ -130,7 +130,7 @@ impl Bench {
 
     /// What an HSDir holds that has kept our newest descriptor.
     fn faithful(&self, question: &Question) -> Held {
-        let mine = self.rounds.iter().find(|one| one.period() == question.period);
+        let mine = self.rounds.iter().find(|one| one.period == question.period);
         let mine = mine.expect("it asks of what was published");
         let digest = mine.digests().next().expect("there is one");
         let revision = Some(mine.status().revision);
@@ -307,8 +307,8 @@ fn checks_of_all_come_where_it_is_configured_sooner_during_an_alarm_and_at_once_
     assert_eq!(verifier.due_scope(1, now), Some(Scope::All));
     verifier.begin_check(Scope::All, bench.questions(), None, 1, at(now), rng);
     assert_eq!(verifier.due_scope(1, now), None, "it is under way");
-    while let Some((_, to_answer)) = verifier.take_question() {
-        let answer = to_answer(foreign(1));
+    while let Some((_, id)) = verifier.take_question() {
+        let answer = HsdirAnswer { id, held: foreign(1) };
         let _ = verifier.note_answer(answer, |_| None, &bench.published, at(now), rng);
     }
     assert_eq!((verifier.due_scope(1, now), verifier.due_scope(2, now)), (None, Some(Scope::All)));
@@ -409,7 +409,7 @@ fn an_hsdir_that_held_a_higher_counter_is_checked_once_later_and_no_other_is() {
     let FollowUp::HigherCounter { is_first_refusal: true, relay } = follow_up else {
         panic!("{follow_up:?}")
     };
-    verifier.note_suspect(bench.rounds[0].period(), relay.clone(), now, &mut rand::rng());
+    verifier.note_suspect(bench.rounds[0].period, relay.clone(), now, &mut rand::rng());
     assert_eq!(verifier.due_scope(0, now), None, "the next round has to come there first");
     let next = verifier.next_check().expect("it is due some time");
     assert!(next - now >= Duration::from_secs(limits::SUSPECT_POLL_SECONDS_MIN));
@@ -454,5 +454,5 @@ fn a_lost_receipt_is_made_up_for_by_what_the_hsdir_holds() {
     let done = UploadDone { id: attempt.id, end, error: Some("no receipt".to_owned()) };
     assert_eq!(round.note_done(done, at(now), &mut rand::rng()), FollowUp::None);
     assert_eq!(round.status().hsdirs_ok, 2);
-    assert!(round.next_attempt().is_some() && !round.was_refused());
+    assert!(round.next_attempt().is_some() && !round.was_refused);
 }
