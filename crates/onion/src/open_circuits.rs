@@ -287,6 +287,7 @@ impl OpenCircuit {
             return Some(Candidate { rank, order, overdue: false, bytes, circuit: self });
         }
         let idle_ms = self.idle_ms(now_ms);
+        // How long a circuit is kept after its last stream has ended.
         let spared_ms = match shortage {
             Shortage::Short => self.idle_ms_max,
             Shortage::Scarce => limits::CIRCUIT_ENDED_MS,
@@ -360,7 +361,8 @@ impl Drop for ListedCircuit<'_> {
 }
 
 impl OpenCircuits {
-    /// Asks a circuit to close if it has one stream, and no cells of earlier streams under way.
+    /// Asks a circuit to close, unless it has several streams or still delivers the cells of an
+    /// ended stream.
     pub(crate) fn close_if_last_stream(&self, serial: u32) {
         let is_unused = |circuit: &&Arc<OpenCircuit>| {
             circuit.streams() <= 1 && circuit.delivering_since_ms().is_none()

@@ -170,11 +170,11 @@ impl PointManager {
                 current = self.new_point(slot);
                 self.withdraw(slot);
             }
-            let event;
-            (event, current) = match current.or_else(|| self.new_point(slot)) {
+            let (event, next) = match current.or_else(|| self.new_point(slot)) {
                 None => (PointEvent::NoRelay, None),
                 Some(chosen) => self.attempt(slot, chosen).await,
             };
+            current = next;
             let must_wait = retry.apply(event);
             if must_wait {
                 let attempt_ended = clock::now();
@@ -219,6 +219,8 @@ impl PointManager {
         self.table.note_unpublished_point(&claim.keys);
         self.reported.set_point(slot.into(), Some(point.description.clone()));
         self.has_been_up.store(true, Ordering::Relaxed);
+        // Wait until the point is spent (`true`), or until its circuit has closed or has passed to
+        // a newer generation (`false`). Meanwhile, move the point whenever a better path exists.
         let is_spent = loop {
             let better_circuit = tokio::select! {
                 () = point.circuit.wait_for_close() => break false,

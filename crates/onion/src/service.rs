@@ -51,7 +51,7 @@ use crate::point_manager::reservations::RelayReservations;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous::referral::{Referrals, Taken};
 
-/// The state that the cores of one service share. Created by [`crate::Instances::add_service`].
+/// The state that the cores of one service share. Created by [`crate::Instances::create_service`].
 #[derive(Debug)]
 pub struct Service {
     /// The service's configuration.
@@ -145,8 +145,8 @@ impl Service {
         self.check_requests.add()
     }
 
-    /// Whether this node has found its own descriptors at the HSDirs since it lost its cluster's
-    /// majority. It then publishes its changes without that majority.
+    /// Whether this node has lost contact with the majority of its cluster, and has since found its
+    /// own descriptors at the HSDirs. The node then publishes its changes without that majority.
     #[doc(hidden)]
     pub fn has_own_descriptors(&self) -> bool {
         self.own_descriptors.are_at_hsdirs()
@@ -239,16 +239,16 @@ impl Service {
         self.clients.with(|address| address.revocations())
     }
 
-    /// Exports the client list for another process that serves the same address; `None`
-    /// for a public service.
+    /// Exports the client list for another process that serves the same address; `None` for a
+    /// public service.
     pub fn export_clients(&self) -> Option<ExportedClients> {
         self.clients.with(|address| address.export())
     }
 
     /// Imports the client list that another process has exported, and so revokes the clients that
-    /// it has revoked. Writes no file.
-    pub fn import_clients(&self, update: &ExportedClients) {
-        self.clients.with(|address| address.import(update));
+    /// the other process has revoked. Writes no file.
+    pub fn import_clients(&self, exported: &ExportedClients) {
+        self.clients.with(|address| address.import(exported));
     }
 
     /// As [`Self::import_clients`], but reads the other process's client list from its file.

@@ -105,8 +105,8 @@ pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
 /// During this time, the machine still counts as a member, and keeps its place among the published
 /// machines.
 pub const CLUSTER_RETURN_SECONDS: u64 = 30;
-/// A standby replaces a published machine that has been unable to serve for this long. A change of
-/// a machine's process interrupts its reports for less time.
+/// A standby replaces a published machine that has been unable to serve for this long. When a new
+/// process takes a machine over, the machine's reports pause for a shorter time than this.
 pub(crate) const CLUSTER_FAILURE_SECONDS: u64 = 5;
 
 // Bounds of a cluster that the configuration and the command line need too.
@@ -136,17 +136,20 @@ const _: () =
     assert!(HYDRA_ALL_UPLOADS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX < HYDRA_SWAP_SECONDS);
 const _: () = assert!(HYDRA_SWAP_SECONDS >= PUBLISH_ROUND_INTERVAL_SECONDS);
 
-// Whether clients are served: how long a fault of each step has to last before it counts.
+// The delays of `serving`: how long a fault has to last before the service counts as down.
 
-/// Longer than a new link to a guard takes. Noticing silent guards takes up to 18 s more.
+/// The delay for a fault of the guards. It is longer than opening a new link to a guard takes.
+/// Noticing silent guards takes up to 18 s more.
 pub(crate) const SERVING_GUARDS_MS: u64 = 5_000;
 
-/// Longer than a replacement of all introduction points takes, or a round of uploads.
+/// The delay for missing introduction points or descriptors. It is longer than replacing all points
+/// takes, and longer than a round of uploads.
 pub(crate) const SERVING_POINTS_MS: u64 = 15_000;
 
-/// Longer than a backend needs to restart.
+/// The delay for a fault of the backends. It is longer than a backend needs to restart.
 pub(crate) const SERVING_BACKEND_MS: u64 = 10_000;
 
-/// The circuits that hold the most memory are closed each second. So a shortage that lasts this
-/// long comes from a limit that is too low, or from a flood that outruns the closing.
+/// The delay for a shortage of memory. The circuits that hold the most memory are closed each
+/// second. So a shortage that lasts this long comes from a limit that is too low, or from a flood
+/// that outruns the closing.
 pub(crate) const SERVING_MEMORY_MS: u64 = 20_000;

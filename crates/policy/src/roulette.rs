@@ -375,7 +375,7 @@ impl Scheduler {
         // `next` is empty before the first draw, and after a change of level.
         let is_first = selection.next.is_empty();
         let is_any_able = selection.named.iter().any(|id| able.contains(id));
-        let is_over = is_first || !is_any_able || now >= end && !is_postponed;
+        let is_over = is_first || !is_any_able || (now >= end && !is_postponed);
         // Assume that a due epoch cannot begin. The flag is cleared below if the draw succeeds.
         self.is_put_off = !is_first && (is_over || now >= end);
         if draw == 0 {

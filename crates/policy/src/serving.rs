@@ -2,16 +2,19 @@
 //! reports the current faults to a [`ServingState`], and other components query that state:
 //!
 //! ```text
-//!   faults now --> ServingState::note --+--> has_fault:  where the next client goes
-//!                                       +--> has_lasted: points, the publisher
-//!                                       '--> status:     readiness, metrics, the dashboard
+//!   faults now --> ServingState::note --+--> has_fault:  picks the next client's node
+//!                                       +--> has_lasted: affects points and publishing
+//!                                       '--> status:     feeds readiness, metrics, dashboard
 //! ```
 //!
-//! Each step (guards, backend and so on) has a delay. A fault *has lasted* once every check during
-//! that delay has found it. A backend's restart or the loss of one link takes less time, and so
-//! changes neither readiness nor a descriptor. A fault ends with the first check that does not find
-//! it. A service that is down, as it is at its start, stays down until a check finds no fault that
-//! stops all clients.
+//! A *step* is one thing that a client's connection needs: guards, introduction points, a backend
+//! and so on. A *fault* is a step that fails. Each step has a delay. A fault *has lasted* once
+//! every check during that delay has found it. A backend's restart or the loss of one link takes
+//! less time, and so changes neither readiness nor a descriptor. A fault ends with the first check
+//! that does not find it.
+//!
+//! A service begins as down. While it is down, faults count without their delay, so it comes up
+//! only when a check finds that some clients get through.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -30,8 +33,8 @@ pub enum FaultScope {
     /// The clients of this machine's instances, while a remote instance still serves. The service
     /// is not down, but the local instances stop taking clients.
     Local,
-    /// Some clients or none, because another stack or instance serves. Also the scope of a fault
-    /// that clients can cause.
+    /// At most some clients, because another Tor stack or instance still serves. A fault that
+    /// clients can cause has this scope too.
     Partial,
 }
 
@@ -46,6 +49,7 @@ pub struct ServingFault {
     pub cause: String,
 }
 
+/// A fault that has not ended, and when a check first found it.
 #[derive(Clone, Debug)]
 struct OpenFault {
     fault: ServingFault,
@@ -100,7 +104,7 @@ impl ServingState {
         let was_down = self.level == ServingLevel::Down;
         self.level = if self.first_stopping(|open| open.has_lasted || was_down).is_some() {
             ServingLevel::Down
-        } else if self.faults.iter().any(OpenFault::is_shown) {
+        } else if self.faults.iter().any(OpenFault::degrades) {
             ServingLevel::Degraded
         } else {
             ServingLevel::Up
@@ -145,8 +149,8 @@ impl ServingState {
     }
 
     fn port_status(&self, port: u16) -> PortServingStatus {
-        let counts = |open: &&OpenFault| open.has_lasted || self.level == ServingLevel::Down;
-        let first = self.faults.iter().filter(counts).find(|open| open.stops(port));
+        let is_counted = |open: &&OpenFault| open.has_lasted || self.level == ServingLevel::Down;
+        let first = self.faults.iter().filter(is_counted).find(|open| open.stops(port));
         let mut status = PortServingStatus::default();
         status.port = port;
         status.step = first.map(|open| open.fault.step);
@@ -158,14 +162,15 @@ impl ServingState {
     fn first_step(&self) -> Option<ServingStep> {
         let first = match self.level {
             ServingLevel::Down => self.first_stopping(|_| true),
-            _ => self.faults.iter().find(|open| open.is_shown()),
+            _ => self.faults.iter().find(|open| open.degrades()),
         };
         first.map(|open| open.fault.step)
     }
 
-    /// If the faults that pass `counts` stop all clients together, returns the first of them.
-    fn first_stopping(&self, counts: impl Fn(&OpenFault) -> bool) -> Option<&OpenFault> {
-        let counted = || self.faults.iter().filter(|open| counts(open));
+    /// Considers the faults for which `is_counted` is true. If these faults together stop all
+    /// clients, returns the first fault that contributes to that.
+    fn first_stopping(&self, is_counted: impl Fn(&OpenFault) -> bool) -> Option<&OpenFault> {
+        let counted = || self.faults.iter().filter(|open| is_counted(open));
         let is_closed =
             |port: &u16| counted().any(|open| open.fault.scope == FaultScope::Port(*port));
         let are_all_closed = self.ports.iter().all(is_closed);
@@ -176,6 +181,7 @@ impl ServingState {
         })
     }
 
+    /// Returns the faults of `step`, except those with the scope `Partial`.
     fn of_step(&self, step: ServingStep) -> impl Iterator<Item = &OpenFault> {
         let faults = self.faults.iter().filter(move |open| open.fault.step == step);
         faults.filter(|open| open.fault.scope != FaultScope::Partial)
@@ -183,9 +189,10 @@ impl ServingState {
 }
 
 impl OpenFault {
-    /// Whether the fault makes a service degraded. Backends and memory refuse clients from the
-    /// first moment, while a client waits through a short fault of the network.
-    fn is_shown(&self) -> bool {
+    /// Whether the fault makes a service degraded. A fault of the backends or of memory does so at
+    /// once, because clients are refused. A fault of the network has to last first, because a short
+    /// one only delays clients.
+    fn degrades(&self) -> bool {
         self.has_lasted || self.fault.step >= ServingStep::Backend
     }
 

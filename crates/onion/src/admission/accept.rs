@@ -97,7 +97,7 @@ pub(crate) fn accept(
         passed.map(|(introduction, _)| (&*introduction.keys, &introduction.message)).collect();
     let decrypt = || Ok(ClientHandshake::receive_all(&acceptor.subcredentials.get(), &messages));
     let mut decrypted = catch_panic(decrypt).map(Vec::into_iter);
-    // Last, each of them takes its result from `decrypted`, and is admitted alone.
+    // Last, each message that has passed takes the next result from `decrypted`, and is admitted.
     let finish = |(introduction, mac): (&Introduction, Result<MessageMac, _>)| {
         let mac = mac?;
         let decrypted = decrypted.as_mut().map_err(|error| *error)?;

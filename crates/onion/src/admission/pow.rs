@@ -16,9 +16,9 @@
 //!
 //! A client is *paid* if it claims at least the suggested effort; its solution is verified on
 //! arrival. A solution below the suggested effort is verified only when its client leaves the
-//! queue, so forging one costs the service no more than sending none. A solution for a seed that
-//! this process does not know counts as effort 0. So a node that lacks the period's keys, or has a
-//! wrong clock, still serves clients.
+//! queue, so a forged solution costs the service no more than an introduction without a solution
+//! does. A solution for a seed that this process does not know counts as effort 0. So a node that
+//! lacks the period's keys, or has a wrong clock, still serves clients.
 
 mod control;
 mod effort;

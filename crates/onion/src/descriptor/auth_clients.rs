@@ -54,7 +54,7 @@ impl AuthClients {
         let ephemeral = StaticSecret::from(draw::<32>(&mut stream));
         let cookie = Zeroizing::new(draw(&mut stream));
 
-        let mut placed = Vec::new();
+        let mut shuffled = Vec::new();
         for index in 0..keys.len().max(1).next_multiple_of(AUTH_LINES_MULTIPLE) {
             let iv = draw(&mut stream);
             let line = match keys.get(index) {
@@ -65,14 +65,14 @@ impl AuthClients {
                     encrypted_cookie: draw(&mut stream),
                 },
             };
-            placed.push((draw::<8>(&mut stream), line));
+            shuffled.push((draw::<8>(&mut stream), line));
         }
         // Shuffle, so that a line's position says nothing about the number of clients.
-        placed.sort_by_key(|(position, _)| *position);
+        shuffled.sort_by_key(|(position, _)| *position);
 
         let public_key = STANDARD.encode(PublicKey::from(&ephemeral).as_bytes());
         let mut lines = format!("desc-auth-type x25519\ndesc-auth-ephemeral-key {public_key}\n");
-        lines.extend(placed.iter().map(|(_, line)| line.text()));
+        lines.extend(shuffled.iter().map(|(_, line)| line.text()));
         AuthClients { lines, cookie: clients.map(|_| cookie) }
     }
 

@@ -62,11 +62,11 @@ pub(super) fn points<'a>(
     let hour = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs() / 3600;
     let expires = Duration::from_secs(hour * 3600 + DESCRIPTOR_CERT_LIFETIME_SECONDS);
     let expires = SystemTime::UNIX_EPOCH + expires;
-    points.into_iter().map(|one| point(one, credentials.signing_key(), expires)).collect()
+    points.into_iter().map(|point| point_lines(point, credentials.signing_key(), expires)).collect()
 }
 
 /// Returns the lines of one point, with two certificates that are valid until `expires`.
-fn point(
+fn point_lines(
     point: &IntroPointDesc,
     signing_key: &ed25519::Keypair,
     expires: SystemTime,

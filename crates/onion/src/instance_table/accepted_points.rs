@@ -52,8 +52,8 @@ impl InstanceTable {
         lists.of_peers = ids;
     }
 
-    /// Whether the descriptors that HSDirs have accepted last are still valid, and list a point
-    /// that some instance has now.
+    /// Whether clients find a working point: the most recently accepted descriptors have not
+    /// expired, and list a point that an instance still has.
     #[doc(hidden)]
     pub fn do_hsdirs_list_a_point(&self, now: Instant) -> bool {
         let instances = self.instance_points();

@@ -1,7 +1,8 @@
 //! The identity of one in-process instance, and how far its removal has got. An instance is a set
 //! of introduction points and circuits on one core. [`Instances`](crate::Instances) owns the list
-//! of entries, and other components only read them. The exception is the number of ready *stems*:
-//! circuits that were built in advance, and lack only the hop to a rendezvous point.
+//! of entries, and other components only read them. The exception is the number of ready stems,
+//! which the cores write. A *stem* is a circuit that was built in advance, and lacks only the hop
+//! to a rendezvous point.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

@@ -40,8 +40,8 @@ impl InstanceTable {
         Arc::clone(&self.externals.read())
     }
 
-    /// Returns the largest percentage of its share that an instance on another machine has: 100 if
-    /// one serves every port, and 0 if none has points or serves any client.
+    /// Returns the highest [`ExternalInstance::percent`] among the instances on other machines. The
+    /// result is 100 if such an instance serves every port, and 0 if none serves any client.
     #[doc(hidden)]
     pub fn best_percent_elsewhere(&self) -> u8 {
         let externals = self.external_instances();
@@ -89,6 +89,7 @@ impl InstanceTable {
             daemons.filter(|daemon| !daemon.leaves() && daemon.percent() > 0).collect();
         let mut lists: Vec<_> =
             locals.chain(daemons.iter().map(|daemon| daemon.points())).collect();
+        let longest = lists.iter().map(|points| points.len()).max().unwrap_or(0);
         let per_instance = self.points_per_instance;
         let established: usize = lists.iter().map(|points| points.len().min(per_instance)).sum();
         let lacks_points =
@@ -108,7 +109,7 @@ impl InstanceTable {
             }),
             lacks_points,
             // Interleave the instances, so that a truncated list has points of each.
-            points: (0..lists.iter().map(|points| points.len()).max().unwrap_or(0))
+            points: (0..longest)
                 .flat_map(|at| lists.iter().filter_map(move |points| points.get(at).cloned()))
                 .collect(),
         }

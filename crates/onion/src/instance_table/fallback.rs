@@ -1,6 +1,6 @@
-//! Decides whose points the descriptors list when the usual choice is empty: no instance that
-//! should be published (that has a *share*) has a point. The publisher calls this module for each
-//! build of descriptors.
+//! Decides whose points the descriptors list if none of the instances that should be published has
+//! a point. Those are the instances with a *share* above 0. The publisher calls this module for
+//! each build of descriptors.
 //!
 //! A cluster *selects* the machines that are published, and the other machines are *standbys*. A
 //! machine takes no clients while it has no working backend. The descriptors list the machines of

@@ -126,8 +126,8 @@ impl PointStoreHandle {
         self.store.is_owner.store(true, Ordering::Relaxed);
     }
 
-    /// If `is_deferred`, lets another process keep serving the points, provided that it serves any.
-    /// Otherwise this process takes the points over.
+    /// With `is_deferred`, the points stay with the other process that serves them now. Without it,
+    /// or if no other process serves a point, this process takes the points over.
     pub(crate) fn set_deferred(&self, is_deferred: bool) {
         let other_has_points = self.all().iter().any(|point| point.state().is_of_other_process);
         self.store.is_deferred.store(is_deferred && other_has_points, Ordering::Relaxed);
@@ -232,6 +232,7 @@ impl PointStoreHandle {
         open.map(|point| short_point_id(&point.keys.session_id())).collect()
     }
 
+    /// Ends the superseded points: they answer no introduction from `now` on.
     pub(crate) fn end_superseded(&self, now: Instant) {
         for point in self.all().iter().filter(|point| point.is_superseded()) {
             point.state().has_ended = true;

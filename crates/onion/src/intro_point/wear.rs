@@ -53,10 +53,11 @@ impl ReplacementSchedule {
         let mut next_free = self.0.lock();
         let at = next_free.map_or(now, |free| free.max(now));
         let is_near_limit = time_to_limit <= Duration::from_secs(WEAR_AHEAD_SECONDS);
-        (is_near_limit && at < now + time_to_limit).then(|| {
-            *next_free = Some(at + Duration::from_secs(WEAR_GAP_SECONDS));
-            at
-        })
+        if !is_near_limit || at >= now + time_to_limit {
+            return None;
+        }
+        *next_free = Some(at + Duration::from_secs(WEAR_GAP_SECONDS));
+        Some(at)
     }
 }
 

@@ -9,7 +9,7 @@ pub const CLIENT_PROBE_SECONDS_MAX: u64 = 600;
 /// The time limit of each step that waits for a relay or for the service.
 pub(crate) const CLIENT_PROBE_STEP_SECONDS_MAX: u64 = 20;
 
-/// How long the other HSDirs are waited for after the first one has sent a descriptor.
+/// How long a probe waits for the other HSDirs after the first one has sent a descriptor.
 pub(crate) const CLIENT_PROBE_LATE_HSDIR_SECONDS_MAX: u64 = 5;
 
 /// A probe that keeps failing makes at least this many attempts, and at least one at each

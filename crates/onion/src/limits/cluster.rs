@@ -46,7 +46,7 @@ pub const PARTITION_PROBE_SECONDS: u64 = 5;
 /// The most relays that are asked about the other nodes' points at the same time.
 pub const PARTITION_PROBES_MAX: usize = 4;
 
-/// The time between two partition probes is random, from this to 1.5 times this.
+/// The shortest time between two regular partition probes. A random extra of up to 50 % is added.
 pub const PARTITION_POLL_SECONDS: u64 = 600;
 
 /// When the content of the descriptors changes, the next partition probe is brought forward. It

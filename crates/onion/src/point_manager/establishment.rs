@@ -95,7 +95,8 @@ impl PointManager {
     }
 
     /// Establishes `point` again on `circuit`; its relay then closes the old circuit. The keys
-    /// stay, so descriptors remain good. Returns the old point if that fails.
+    /// stay, so descriptors remain good. Returns the moved point, or the old point if the move
+    /// fails.
     pub(super) async fn move_point(
         &self,
         slot: u8,

@@ -194,9 +194,9 @@ impl ProbedService<'_> {
         let keys = handshake.client_receive_rend(answer.handshake_info()).map_err(failed)?;
         let params = onion_circparams_from_netparams(self.netdir()?.params()).map_err(failed)?;
         // The introduction has asked for no capability, such as congestion control.
-        let none = Protocols::new();
+        let protocols = Protocols::new();
         tunnel
-            .extend_virtual(RelayProtocol::HsV3, HandshakeRole::Initiator, keys, params, &none)
+            .extend_virtual(RelayProtocol::HsV3, HandshakeRole::Initiator, keys, params, &protocols)
             .await
             .map_err(failed)?;
         Ok((tunnel, "the service has come".to_owned()))

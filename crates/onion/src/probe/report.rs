@@ -96,12 +96,12 @@ impl StepLog {
         let began = clock::now();
         let left = self.deadline.saturating_duration_since(began);
         let step_max = Duration::from_secs(limits::CLIENT_PROBE_STEP_SECONDS_MAX);
-        let (time_limit, late) = if step == ProbeStepKind::Puzzle || left < step_max {
+        let (time_limit, timeout_error) = if step == ProbeStepKind::Puzzle || left < step_max {
             (left, ProbeStepError::OutOfTime)
         } else {
             (step_max, ProbeStepError::NoAnswer)
         };
-        let result = runtime::timeout(time_limit, work).await.unwrap_or(Err(late));
+        let result = runtime::timeout(time_limit, work).await.unwrap_or(Err(timeout_error));
         self.note(step, number, began, result)
     }
 

@@ -109,6 +109,7 @@ pub struct Publisher {
     protections: Option<StatedProtections>,
     /// When the first point came up.
     first_point_at: Option<Instant>,
+    /// Whether the service has been ready at any time since the start.
     was_ready: bool,
     /// Why nothing can be published now, if there is a reason.
     obstacle: Option<String>,
@@ -441,6 +442,7 @@ impl Publisher {
         None
     }
 
+    /// Records why nothing can be published, and logs when that reason changes.
     fn note_obstacle(&mut self, obstacle: Option<String>) {
         match &obstacle {
             new if *new == self.obstacle => {}
@@ -460,8 +462,9 @@ impl Publisher {
         self.periods.rounds().any(has_failed)
     }
 
-    /// Returns the service's state by this publisher's rounds, and the reason if it is not ready.
-    /// `is_published` says whether half of every period's HSDirs have the latest descriptor.
+    /// Returns the state that follows from this publisher's own rounds, and the reason if that
+    /// state is not `Ready`. `is_published` says whether half of every period's HSDirs have the
+    /// latest descriptor.
     fn own_state(&self, is_published: bool, view: &NetworkView) -> (ServiceState, Option<String>) {
         // Another node is the publisher, and is about to announce its first descriptors, or those
         // of a new time period.

@@ -83,8 +83,8 @@ impl<Busy: Fn(u16) -> bool, Share: Fn(u16) -> f64> CoreFacts<Busy, Share> {
                 if self.has_guards { (self.guard_link_share)(local.entry.core) } else { 0.0 };
             // The part of this core's capacity that is left after the work for its links. Dividing
             // by that part makes a core with many links look more loaded.
-            let left = 1.0 - limits::LINK_WORK_SHARE * share * locals.len() as f64;
-            (local, (local.load() + 1) as f64 / left.max(f64::EPSILON))
+            let capacity_left = 1.0 - limits::LINK_WORK_SHARE * share * locals.len() as f64;
+            (local, (local.load() + 1) as f64 / capacity_left.max(f64::EPSILON))
         });
         weighted.min_by(|(_, load), (_, other)| load.total_cmp(other)).map(|(local, _)| local)
     }

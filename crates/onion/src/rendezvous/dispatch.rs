@@ -136,8 +136,9 @@ impl Dispatcher {
                 }
                 true
             }
-            // No other node takes the client. Unless memory is short, try it here: its
-            // port may work, or its streams are at least refused.
+            // No other node takes the client. If this node was skipped only because it prefers
+            // other nodes, try it now. The client's port may work, and otherwise the client at
+            // least gets a refusal.
             Err(Full(request)) => {
                 has_memory && prefers_others && self.dispatch(source, request).is_ok()
             }

@@ -64,8 +64,8 @@ impl ClientHandshake {
         let subcredentials = Vec::from_iter(subcredentials.iter().map(AsRef::as_ref));
         let decrypted =
             Introduced::decrypt_all(Backend::detect(), &subcredentials, &Vec::from_iter(encrypted));
-        let begun = |(client, plaintext)| (ClientHandshake::Introduced(client), plaintext);
-        decrypted.into_iter().map(|one| one.map(begun)).collect()
+        let to_handshake = |(client, plaintext)| (ClientHandshake::Introduced(client), plaintext);
+        decrypted.into_iter().map(|message| message.map(to_handshake)).collect()
     }
 
     /// Completes the handshake. Returns the keys of the virtual hop ([`HOP_KEY_BYTES`]) and the

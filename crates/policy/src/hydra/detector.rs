@@ -189,10 +189,10 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     let is_dropping = delta(|counts| counts.dropped) > 0;
     let asks_for_pow = introductions >= introductions_min && to.pow_effort > 0;
     are_many_useless
-        || introductions >= introductions_min && are_rendezvous_failing
+        || (introductions >= introductions_min && are_rendezvous_failing)
         || is_dropping
         || asks_for_pow
-        || is_overloaded && is_queue_growing
+        || (is_overloaded && is_queue_growing)
 }
 
 #[cfg(test)]

@@ -270,7 +270,7 @@ impl Swaps {
         let closes_all = standing.is_replaced() && std::mem::take(&mut self.was_published);
         let is_auto = rules.mode == HydraMode::Auto || standing.closes_flooded_points();
         let closes = |local: &&LocalSnapshot| {
-            local.role == Role::Named && (closes_all || is_auto && local.flooded)
+            local.role == Role::Named && (closes_all || (is_auto && local.flooded))
         };
         self.withdraw(locals.iter().filter(closes).map(|local| local.number).collect(), true, now)
     }

@@ -28,7 +28,7 @@ pub struct FailureTimers(BTreeMap<Name32, FailureTimer>);
 
 #[derive(Debug)]
 struct FailureTimer {
-    /// Since when the machine cannot serve while a standby can.
+    /// When the wait began. It runs only while a standby could replace the machine.
     since: Duration,
     /// When the machine was first seen outside the cluster. Stays set after it has joined again,
     /// because its new process reports its points a moment later.

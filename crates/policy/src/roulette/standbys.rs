@@ -96,14 +96,16 @@ pub(super) fn balance(
     (BTreeSet::from_iter(&balanced.named) != before).then_some(balanced)
 }
 
-/// Returns the standbys that are able to serve. The best one is last.
+/// Returns the standbys that are able to serve, sorted so that the best is last. In order of
+/// importance, a good standby is not flooded, is known, is ready, is not drawn for the next epoch,
+/// and is still in the deck.
 fn able_standbys(selection: &Selection, pool: Pool<'_>, rng: &mut dyn CryptoRng) -> Vec<Name32> {
     let mut standbys = shuffled(pool.able.iter().filter(|id| !selection.names(**id)).copied(), rng);
     standbys.sort_by_key(|id| {
         let is_known = selection.last.contains(id);
         let is_in_deck = !selection.played.contains(id);
-        let keeps_next = !selection.next.contains(id);
-        (!pool.flooded.contains(id), is_known, pool.ready.contains(id), keeps_next, is_in_deck)
+        let is_not_next = !selection.next.contains(id);
+        (!pool.flooded.contains(id), is_known, pool.ready.contains(id), is_not_next, is_in_deck)
     });
     standbys
 }

@@ -61,7 +61,7 @@ pub(super) struct QueueLoad {
 pub(super) struct EffortControl {
     /// The effort that this process currently needs.
     effort: u32,
-    /// When the effort last changed, or the load last allowed no lower effort.
+    /// When the effort last changed, or when the load last needed this effort.
     set_at: Instant,
     /// The time from a rise of the effort to its first fall, after a flood of unpaid clients. After
     /// a flood of paying clients the effort is held for longer.
@@ -100,8 +100,8 @@ impl EffortControl {
                 fall_interval()
             };
         }
-        self.peak_percent =
-            self.peak_percent.max(100 * load.paying_clients / load.allowed_by_rate.max(1));
+        let paying_percent = 100 * load.paying_clients / load.allowed_by_rate.max(1);
+        self.peak_percent = self.peak_percent.max(paying_percent);
         if needed >= self.effort {
             self.effort = needed;
             self.set_at = now;
@@ -165,6 +165,10 @@ fn fall_interval() -> Duration {
 /// Returns the lowest effort with which a new client gets ahead of the stuck clients, or 0 if no
 /// client is stuck.
 fn needed_effort(suggested: u32, load: QueueLoad) -> u32 {
+    if load.stuck_effort_max.is_none() {
+        return 0;
+    }
+    // An effort that outbids `effort` by a quarter.
     let above = |effort: u32| effort + effort / 4 + 1;
     // If no client is served at all, for example because no guard is reachable, a higher effort
     // would not help.
@@ -172,7 +176,6 @@ fn needed_effort(suggested: u32, load: QueueLoad) -> u32 {
     let stuck_paid =
         load.stuck_paid_effort_max.filter(|effort| *effort >= suggested && are_too_many_paying);
     let needed = match stuck_paid {
-        _ if load.stuck_effort_max.is_none() => return 0,
         Some(stuck_effort) => {
             // Divide by the number of served clients, within two bounds. The upper bound is the
             // rate, so that the extra clients of a burst do not lower the result. The lower bound
@@ -183,6 +186,7 @@ fn needed_effort(suggested: u32, load: QueueLoad) -> u32 {
             let raised = effort_per_served + effort_per_served / 2;
             u32::try_from(raised).unwrap_or(u32::MAX).max(above(stuck_effort))
         }
+        // Outbid the cheapest unpaid client that was served, but do not raise the effort for that.
         None => load.unpaid_effort_min.map_or(suggested, above).min(suggested),
     };
     needed.clamp(POW_EFFORT_MIN, POW_EFFORT_MAX)

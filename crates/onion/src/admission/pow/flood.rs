@@ -109,6 +109,7 @@ impl FloodControl {
         }
     }
 
+    /// Sets the queue's rate. An automatic rate follows the rendezvous since the last update.
     fn update_rate(
         &mut self,
         settings: &ServiceSettings,
@@ -139,11 +140,11 @@ impl FloodControl {
         let serving =
             locals.iter().filter(|local| local.is_alive() && !local.is_last_resort()).count();
         // The upper bound of the rate grows with the number of independent paths to clients.
-        let carriers =
+        let path_count =
             if settings.single_onion.is_some() { serving } else { serving.min(guard_set_count()) };
         pow.queue.with(|queue| {
             let rate = if pow.is_rate_auto.load(Relaxed) {
-                rate::next_auto_rate(queue.rate(), carriers as u32, completions)
+                rate::next_auto_rate(queue.rate(), path_count as u32, completions)
             } else {
                 settings.pow.queue_rate
             };

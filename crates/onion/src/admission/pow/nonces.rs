@@ -90,6 +90,8 @@ impl NonceFilter {
     /// Adds the key. Returns whether it is certainly new.
     fn insert(&mut self, key: NonceKey) -> bool {
         let hash = self.hasher.hash_one(key);
+        // Each group of 6 low bits of the hash selects one bit of a word. The remaining bits of the
+        // hash select the word.
         let bits = (0..FILTER_BITS).fold(0, |bits, index| bits | 1 << ((hash >> (6 * index)) % 64));
         let word = &mut self.words[(hash >> (6 * FILTER_BITS)) as usize % POW_NONCE_FILTER_WORDS];
         let is_new = *word & bits != bits;

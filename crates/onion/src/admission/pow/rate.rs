@@ -22,9 +22,9 @@ pub(super) struct Completions {
 
 /// Returns the next rate for `queue_rate = "auto"`. If circuits are built slowly or many clients
 /// are lost, the rate falls to that of completed circuits. Otherwise it rises by a quarter,
-/// provided that clients use most of the current `rate`. `carriers` is the number of sets of guards
-/// or, in single onion mode, of instances.
-pub(super) fn next_auto_rate(rate: u32, carriers: u32, completions: Completions) -> u32 {
+/// provided that clients use most of the current `rate`. `path_count` is the number of independent
+/// paths to clients: guard sets or, in single onion mode, instances.
+pub(super) fn next_auto_rate(rate: u32, path_count: u32, completions: Completions) -> u32 {
     let Completions { lasted, begun, completed, lost, building } = completions;
     let per_second = |count: u64| count as f64 / lasted.as_secs_f64();
     // By Little's law, building a circuit takes `building / completion_rate` seconds.
@@ -37,7 +37,7 @@ pub(super) fn next_auto_rate(rate: u32, carriers: u32, completions: Completions)
     } else {
         rate
     };
-    next.clamp(POW_AUTO_RATE_MIN, POW_AUTO_RATE_MAX * carriers.max(1))
+    next.clamp(POW_AUTO_RATE_MIN, POW_AUTO_RATE_MAX * path_count.max(1))
 }
 
 #[cfg(test)]

@@ -191,7 +191,8 @@ impl SeenMessages {
     /// Stops accepting messages, and returns the complete log. Blocks.
     pub(crate) fn close(&self) -> Option<ReplayLog> {
         let mut log = self.cache.log.lock();
-        // `insert` checks the flag and queues its tag under one lock, which the next call takes.
+        // No tag is missed: `insert` checks this flag and queues its tag while it holds `seen`, and
+        // `write_unwritten` locks `seen` after the flag is set.
         self.cache.is_full.send_replace(true);
         self.cache.write_unwritten(&mut log);
         self.cache.seen.lock().has_log = false;
@@ -218,8 +219,7 @@ impl Drop for SeenMessages {
 
 impl TagWrite {
     /// Waits until the tag is in the log, or until the disk counts as stalled. Returns `false` if
-    /// another process serves the message, or if the point can no longer detect a
-    /// replay.
+    /// another process serves the message, or if the point can no longer detect a replay.
     pub(crate) async fn allows_serving(&mut self) -> bool {
         let Some(write) = self.0.take() else { return true };
         let (may_serve, deadline) = *write;

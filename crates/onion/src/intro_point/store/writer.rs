@@ -65,11 +65,8 @@ impl PointWriter {
         let writer = PointWriter { service, points, keys, is_in_cluster, failures: Repeats::new() };
         if !writer.has_newer_generation() {
             writer.poll();
-            writer
-                .points
-                .store
-                .active_generation
-                .store(writer.points.generation, Ordering::Release);
+            let PointStoreHandle { store, generation, .. } = &writer.points;
+            store.active_generation.store(*generation, Ordering::Release);
             writer.points.note_change();
         }
         writer
@@ -249,6 +246,7 @@ impl PointStoreHandle {
             files.written.insert(files.path_of(&stored), None);
             let place = stored.place();
             match in_memory {
+                // The other process has taken the point out of its slot.
                 Some(point) if place.slot.is_none() && !point.is_open() => {
                     point.state().place = place;
                 }

@@ -19,8 +19,7 @@
 //! above all that it has seen. Two machines that cannot reach each other therefore publish
 //! alternately, and never compete. When they reconnect, the cluster chooses one publisher.
 //!
-//! A
-//! *live* period is a time period for which descriptors are published now.
+//! A *live* period is a time period for which descriptors are published now.
 
 use std::time::{Duration, Instant};
 
@@ -93,19 +92,23 @@ impl PartitionProbe {
         self.has_new_change = true;
     }
 
-    /// Whether the HSDirs that have answered for some period have no recent descriptor.
+    /// Whether there is a period for which HSDirs have answered, but none with a recent descriptor.
     fn lacks_descriptor(&self) -> bool {
-        let found = &self.hsdir_results;
-        found.iter().any(|one| !found.iter().any(|other| other.key == one.key && other.is_recent))
+        let findings = &self.hsdir_results;
+        let has_recent =
+            |key: HsBlindId| findings.iter().any(|found| found.key == key && found.is_recent);
+        !findings.iter().all(|found| has_recent(found.key))
     }
 
-    /// Whether the newest descriptor that was found of each period is this machine's own.
+    /// Whether, for each period, the newest descriptor that was found is this machine's own.
     fn has_found_own(&self) -> bool {
-        let found = &self.hsdir_results;
-        let is_superseded = |one: &HsdirFinding| {
-            found.iter().any(|own| own.is_own && own.key == one.key && own.revision > one.revision)
+        let findings = &self.hsdir_results;
+        let has_newer_own = |found: &HsdirFinding| {
+            findings
+                .iter()
+                .any(|own| own.is_own && own.key == found.key && own.revision > found.revision)
         };
-        !found.is_empty() && found.iter().all(|one| one.is_own || is_superseded(one))
+        !findings.is_empty() && findings.iter().all(|found| found.is_own || has_newer_own(found))
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
@@ -196,7 +199,7 @@ impl Publisher {
             {
                 permit.set_unpublished(false);
                 self.partition_probe.publishes_since = None;
-                // The uploads may have failed.
+                // The uploads may have failed. If so, `hasten_probe` brings the next probe forward.
                 self.partition_probe.has_new_change = true;
             }
             return Vec::new();
@@ -251,8 +254,8 @@ impl Publisher {
         }
     }
 
-    /// Whether a time period that can be published lacks a round from after the last change, or
-    /// most HSDirs lack that round.
+    /// Whether the last change has not reached the HSDirs of some period. It has reached them once
+    /// half of them have accepted a round that was built after the change.
     fn has_unpublished_change(&self) -> bool {
         let Some(changed_at) = self.partition_probe.changed_at else { return false };
         let has_change =
@@ -310,8 +313,7 @@ impl Publisher {
         }
     }
 
-    /// Step 2: returns why this machine has to publish, once all HSDirs
-    /// have answered.
+    /// Step 2: returns why this machine has to publish, once all HSDirs have answered.
     fn judge_hsdirs(&self) -> Option<&'static str> {
         let probe = &self.partition_probe;
         if probe.pending_answers > 0 || probe.hsdir_results.is_empty() {

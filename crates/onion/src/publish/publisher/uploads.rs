@@ -195,7 +195,7 @@ impl Publisher {
         let wait_for_all = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
         let is_half_enough =
             self.periods.rounds().all(|round| now >= round.built_at + wait_for_all);
-        let is_spread = |descriptor: &DescriptorStatus| {
+        let has_enough_hsdirs = |descriptor: &DescriptorStatus| {
             descriptor.is_with_clients() || (is_half_enough && descriptor.is_accepted())
         };
         let mut point_ids = Vec::new();
@@ -204,7 +204,7 @@ impl Publisher {
         if self.obstacle.is_none()
             && !status.by_another
             && self.periods.publishable().all(|live| live.round.is_some())
-            && status.descriptors.iter().all(is_spread)
+            && status.descriptors.iter().all(has_enough_hsdirs)
         {
             let points = self.periods.rounds().flat_map(Round::points);
             point_ids.extend(points.map(|point| short_point_id(point.ipt_sid_key())));

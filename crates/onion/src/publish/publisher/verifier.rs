@@ -114,9 +114,9 @@ pub(super) struct Verifier {
     /// When the next check of all HSDirs is due.
     next_full_check: Option<Instant>,
     /// When the next theft check is due.
-    next_theft: Option<Instant>,
-    /// Set while another node publishes: the time that was left until `next_theft` when the checks
-    /// were stopped. The wait resumes when this node publishes again.
+    next_theft_check: Option<Instant>,
+    /// Set while another node publishes: the time that was left until `next_theft_check` when the
+    /// checks were stopped. The wait resumes when this node publishes again.
     theft_wait_left: Option<Duration>,
     /// Suspect HSDirs, by period and relay, and when each is checked.
     suspects: BTreeMap<(u64, String), Instant>,
@@ -167,9 +167,9 @@ impl Verifier {
         if self.next_full_check.is_none() {
             self.next_full_check = self.next_full_check_time(now, rng);
         }
-        if self.next_theft.is_none() {
+        if self.next_theft_check.is_none() {
             let resumed = self.theft_wait_left.take().map(|left| now + left);
-            self.next_theft = resumed.or_else(|| self.next_theft_time(now, rng));
+            self.next_theft_check = resumed.or_else(|| self.next_theft_time(now, rng));
         }
     }
 
@@ -188,8 +188,11 @@ impl Verifier {
 
     pub(super) fn next_check(&self) -> Option<Instant> {
         let suspects = self.suspects.values().min().copied();
-        let times =
-            [self.next_full_check, self.next_theft.filter(|_| self.alarm.is_none()), suspects];
+        let times = [
+            self.next_full_check,
+            self.next_theft_check.filter(|_| self.alarm.is_none()),
+            suspects,
+        ];
         times.into_iter().flatten().min().filter(|_| self.check.is_none())
     }
 
@@ -206,7 +209,7 @@ impl Verifier {
             Some(Scope::All)
         } else if is_past(self.suspects.values().min().copied()) {
             Some(Scope::SuspectHsDirs)
-        } else if self.alarm.is_none() && is_past(self.next_theft) {
+        } else if self.alarm.is_none() && is_past(self.next_theft_check) {
             // During an alarm, frequent checks of all HSDirs replace the theft checks.
             Some(Scope::OneHsDir)
         } else {
@@ -230,13 +233,13 @@ impl Verifier {
         let questions = match scope {
             Scope::All => {
                 self.next_full_check = self.next_full_check_time(instant, rng);
-                self.next_theft = self.next_theft_time(instant, rng);
+                self.next_theft_check = self.next_theft_time(instant, rng);
                 self.suspects.clear();
                 questions
             }
             Scope::SuspectHsDirs => self.take_suspects(questions, instant, rng),
             Scope::OneHsDir => {
-                self.next_theft = self.next_theft_time(instant, rng);
+                self.next_theft_check = self.next_theft_time(instant, rng);
                 let is_current = |question: &Question| Some(question.period) == current_period;
                 questions.into_iter().filter(is_current).choose(rng).into_iter().collect()
             }
@@ -280,12 +283,12 @@ impl Verifier {
     /// next theft check is then only paused. That way HSDirs see as many checks from a cluster as
     /// from a single machine.
     pub(super) fn stop_checks(&mut self, now: Instant, may_resume: bool) {
-        if may_resume && let Some(at) = self.next_theft {
+        if may_resume && let Some(at) = self.next_theft_check {
             self.theft_wait_left = Some(at.saturating_duration_since(now));
         }
         self.check = None;
         self.next_full_check = None;
-        self.next_theft = None;
+        self.next_theft_check = None;
         self.suspects.clear();
     }
 
@@ -390,10 +393,10 @@ impl Verifier {
         };
         let has_found_newest = done.count(HeldState::Newest) > 0;
         if let Some(clean_checks) = &mut self.alarm {
-            match done.count(HeldState::Foreign) {
-                0 if has_found_newest => *clean_checks += 1,
-                0 => {}
-                _ => *clean_checks = 0,
+            if done.count(HeldState::Foreign) > 0 {
+                *clean_checks = 0;
+            } else if has_found_newest {
+                *clean_checks += 1;
             }
             if *clean_checks >= limits::ALARM_CLEAN_CHECKS {
                 self.alarm = None;

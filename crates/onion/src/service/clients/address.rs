@@ -158,8 +158,8 @@ impl AddressClients {
         self.revocations
     }
 
-    /// Returns the clients for another process that serves the address; `None` for
-    /// a public service.
+    /// Returns the clients for another process that serves the address; `None` for a public
+    /// service.
     pub(crate) fn export(&self) -> Option<ExportedClients> {
         Some(ExportedClients {
             service_name: self.service_name.clone(),
@@ -171,19 +171,19 @@ impl AddressClients {
     /// Merges the clients that another process has exported. That process owns the files, so none
     /// is written. A public service becomes private until the next reload, even if the other
     /// process ends.
-    pub(crate) fn import(&mut self, update: &ExportedClients) {
+    pub(crate) fn import(&mut self, exported: &ExportedClients) {
         self.change(|address| {
             if address.directory.is_none() {
-                address.service_name.clone_from(&update.service_name);
-                address.set_directory(Some(update.directory.clone()));
+                address.service_name.clone_from(&exported.service_name);
+                address.set_directory(Some(exported.directory.clone()));
             }
-            address.merge_in_memory(&update.entries);
+            address.merge_in_memory(&exported.entries);
         });
         // If the service's name and directory were changed, the other process has begun a new list.
         // That list can lack a client that this process has authorized, without a removal entry for
         // that client. Such a client has lost access, so replace the introduction points.
-        let is_in_update = |key| update.entries.values().any(|entry| entry.key == Some(key));
-        if !self.list.clients().all(|(_, key)| is_in_update(key)) {
+        let is_exported = |key| exported.entries.values().any(|entry| entry.key == Some(key));
+        if !self.list.clients().all(|(_, key)| is_exported(key)) {
             self.generations().for_each(|generation| generation.revoke(false));
         }
     }

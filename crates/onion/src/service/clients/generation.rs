@@ -2,9 +2,8 @@
 //! revocations.
 //!
 //! After a reload, the old and the new generation of the service share one client list. To revoke a
-//! client, each generation
-//! *retires* its introduction points: it replaces them, and the old points answer only for a grace
-//! period.
+//! client, each generation *retires* its introduction points: it replaces them, and the old points
+//! answer only for a grace period.
 
 use std::path::Path;
 use std::sync::Arc;
