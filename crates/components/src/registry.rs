@@ -459,7 +459,12 @@ impl ServiceRegistry {
             self.configure_clients(shared);
             let older = self.newest_generation_of(shared).map(|older| Arc::clone(&older.service));
             let keys = Arc::clone(&shared.keys.borrow());
-            shared.service.inherit_points(older.as_deref(), &shared.directory, shared.mask, &keys);
+            shared.service.inherit_masked_points(
+                older.as_deref(),
+                &shared.directory,
+                shared.mask,
+                &keys,
+            );
         }
         if !services.is_empty() {
             self.current.send_modify(|current| current.extend(services));

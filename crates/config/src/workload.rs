@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use rustbalance_proxy::config::{BackendAddress, PortTarget};
-use rustbalance_types::workload::Workload;
+use rustbalance_types::workload::{TurboCount, Workload};
 
-use crate::settings::{Config, InstanceCount};
+use crate::settings::{Config, InstanceCount, Turbo};
 
 impl Config {
     /// Returns the CPUs, ports and files that this configuration uses on its machine.
@@ -14,16 +14,22 @@ impl Config {
         Workload {
             config_file: self.file.clone(),
             state_dir: self.state_dir.clone(),
-            is_turbo_enabled: self.turbo.enabled,
-            instances: match self.turbo.instances {
-                InstanceCount::Auto => None,
-                InstanceCount::Fixed(instances) => Some(instances),
-            },
+            turbo: TurboCount::from(&self.turbo),
             cores: self.turbo.cores.clone(),
             is_pinned: self.turbo.pin,
             daemons: self.ctor.instances,
             listener_ports: listener_ports(self),
         }
+    }
+}
+
+impl From<&Turbo> for TurboCount {
+    fn from(turbo: &Turbo) -> TurboCount {
+        let instances = match turbo.instances {
+            InstanceCount::Auto => None,
+            InstanceCount::Fixed(instances) => Some(instances),
+        };
+        TurboCount { enabled: turbo.enabled, instances }
     }
 }
 

@@ -76,13 +76,14 @@ pub fn chosen_instances(workload: &Workload) -> Option<u16> {
 /// With `instances = 0` in `[turbo]`, the number is that of the C tor daemons. The result is then
 /// `None` if there are no daemons, or if Turbo is off.
 pub fn turbo_options(workload: &Workload) -> Option<TurboOptions> {
-    let enabled = workload.is_turbo_enabled;
-    let (engine, instances) = match workload.instances {
+    let enabled = workload.turbo.enabled;
+    let (engine, instances) = match workload.turbo.instances {
         Some(0) if enabled && workload.daemons > 0 => (Engine::Ctor, workload.daemons),
         Some(0) => return None,
         _ => (Engine::Arti, configured_data_cores(workload)),
     };
-    let as_written = ConfiguredCount::of(workload);
+    let daemons = (workload.turbo.instances == Some(0)).then_some(workload.daemons);
+    let as_written = ConfiguredCount::of(workload.turbo, daemons);
     Some(TurboOptions {
         engine,
         configured: (as_written, TurboSetting { enabled, instances }),
@@ -95,8 +96,8 @@ pub fn turbo_options(workload: &Workload) -> Option<TurboOptions> {
 fn data_cores(workload: &Workload) -> Option<usize> {
     match chosen_instances(workload) {
         // With `instances = 0`, the override counts C tor daemons instead.
-        Some(chosen) if workload.instances != Some(0) => Some(usize::from(chosen)),
-        _ if workload.is_turbo_enabled => requested_data_cores(workload),
+        Some(chosen) if workload.turbo.instances != Some(0) => Some(usize::from(chosen)),
+        _ if workload.turbo.enabled => requested_data_cores(workload),
         _ => Some(1),
     }
 }
@@ -106,5 +107,5 @@ fn data_cores(workload: &Workload) -> Option<usize> {
 /// The result is `None` for 0 instances too. Data cores are still needed then: they serve the
 /// listeners, the sockets on which other programs bring clients.
 fn requested_data_cores(workload: &Workload) -> Option<usize> {
-    workload.instances.filter(|instances| *instances > 0).map(usize::from)
+    workload.turbo.instances.filter(|instances| *instances > 0).map(usize::from)
 }

@@ -7,6 +7,7 @@
 //! descriptors. The forwarded methods are documented at their targets.
 
 use std::num::NonZeroU8;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
@@ -14,6 +15,7 @@ use rand::CryptoRng;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
+use rustbalance_vault::ServiceKeys;
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -156,6 +158,13 @@ forward_to_table! {
     set_given_up(local: &LocalInstance, why: Option<&'static str>) -> bool;
     set_local_percent(percent: u8);
     set_roles(roles: &[(Arc<LocalInstance>, Role)]);
+}
+
+#[doc(hidden)]
+impl Service {
+    pub fn inherit_points(&self, older: Option<&Service>, state_dir: &Path, keys: &ServiceKeys) {
+        self.inherit_masked_points(older, state_dir, crate::FileMask::default(), keys);
+    }
 }
 
 /// Defines deprecated methods that forward to their new names: `old = new(arguments) -> result;`.

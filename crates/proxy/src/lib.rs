@@ -44,6 +44,7 @@ mod activity;
 mod backend;
 pub mod buffers;
 mod circuit;
+mod compat;
 pub mod config;
 mod forward;
 #[cfg(any(test, fuzzing))]

@@ -11,10 +11,8 @@ pub struct Workload {
     pub config_file: Option<PathBuf>,
     /// The state directory.
     pub state_dir: PathBuf,
-    /// `[turbo] enabled`. If it is `false`, one instance runs.
-    pub is_turbo_enabled: bool,
-    /// `[turbo] instances`; `None` for `"auto"`.
-    pub instances: Option<u16>,
+    /// The number of instances in this process.
+    pub turbo: TurboCount,
     /// `[turbo] cores`: the CPUs that the operator has chosen for the data cores.
     pub cores: Option<Vec<usize>>,
     /// `[turbo] pin`: whether threads and C tor daemons are pinned to CPUs.
@@ -23,4 +21,13 @@ pub struct Workload {
     pub daemons: u16,
     /// The TCP ports on which RustBalance listens, and the ports of its backends on loopback.
     pub listener_ports: BTreeSet<u16>,
+}
+
+/// The keys of `[turbo]` that decide the number of instances.
+#[derive(Clone, Copy, Debug)]
+pub struct TurboCount {
+    /// If it is `false`, one instance runs.
+    pub enabled: bool,
+    /// `None` for `"auto"`.
+    pub instances: Option<u16>,
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustbalance_types::file_version;
-use rustbalance_types::workload::Workload;
+use rustbalance_types::workload::TurboCount;
 
 use crate::limits;
 
@@ -43,13 +43,11 @@ pub struct ConfiguredCount {
 }
 
 impl ConfiguredCount {
-    /// Copies the configured values from `workload`.
-    pub(super) fn of(workload: &Workload) -> ConfiguredCount {
-        ConfiguredCount {
-            enabled: workload.is_turbo_enabled,
-            instances: workload.instances,
-            daemons: (workload.instances == Some(0)).then_some(workload.daemons),
-        }
+    /// Copies the values from `[turbo]`. `daemons` is the configured number of C tor daemons, if
+    /// the choice is a number of daemons.
+    pub fn of(turbo: impl Into<TurboCount>, daemons: Option<u16>) -> ConfiguredCount {
+        let TurboCount { enabled, instances } = turbo.into();
+        ConfiguredCount { enabled, instances, daemons }
     }
 }
 

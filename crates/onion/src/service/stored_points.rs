@@ -24,7 +24,7 @@ impl Service {
     /// Takes over the points of `older`, the service before a reload. Without `older`, takes over
     /// the points stored in `state_dir`. Call it after the authorized clients were read, and before
     /// a core runs the service. `mask` is the mask of the service's files. Writes nothing. Blocks.
-    pub fn inherit_points(
+    pub fn inherit_masked_points(
         &self,
         older: Option<&Service>,
         state_dir: &Path,

@@ -39,6 +39,8 @@ OF_CORE_ALONE = ("tor_memquota",)
 # The library's macros that make public items, and what they make.
 MACROS = [(r"counter!\((?:\s*///.*)*\s*(\w+),\s*(\w+),\s*\w+\s*\);",
            r"pub fn \1(&self) {} pub fn \2(&self) -> u64 {}"),
+          (r"(?ms)^    counters! \{(.*?)^    \}", lambda found: re.sub(
+              r"(\w+) => (\w+);", r"pub fn \1(&self) {} pub fn \2(&self) -> u64 {}", found[1])),
           (r"(?ms)^pin_project! \{(.*?)^\}", r"\1"),
           (r"(?ms)^openraft::declare_raft_types!\(.*?(pub )?(\w+):\n.*?^\);", r"\1struct \2(());"),
           (r"(?ms)^defaults! \{(.*?)^\}", lambda found: "".join(

@@ -432,7 +432,7 @@ fn the_generations_of_a_reload_share_their_points() {
     let old = machine.start();
     let new = machine.prepare();
     let there = old.publish(0);
-    new.service.inherit_points(
+    new.service.inherit_masked_points(
         Some(&old.service),
         &machine.state_dir,
         FileMask::default(),
