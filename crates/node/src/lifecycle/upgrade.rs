@@ -4,7 +4,7 @@
 //! | module | runs in | job |
 //! |---|---|---|
 //! | this file | the new process | finds the old process, before any thread starts |
-//! | [`take_over`] | the new process | performs the steps from the links to the old process's exit |
+//! | [`take_over`] | the new process | performs each step until the old process has exited |
 //! | [`hand_over`] | the old process | answers the new process's requests |
 //! | [`links`] | both | shares the links to relays |
 //! | [`ration`] | both | limits new circuits if the links are not shared |

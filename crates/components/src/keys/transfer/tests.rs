@@ -113,7 +113,7 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
     let keys = keys(directory.path());
     let own = MasterKey::generate();
     take(&keys, &master(&own)).expect("it is right");
-    keys.served()[0].set_keys(Arc::new(ServiceKeys::Locked(Locked {
+    keys.registry.served()[0].set_keys(Arc::new(ServiceKeys::Locked(Locked {
         address: own.onion_address(),
         kind: KeysKind::Master,
         since: clock::wall(),

@@ -24,7 +24,7 @@ use rustbalance_types::sync::Mutex;
 use rustbalance_vault::{ServiceKeys, control_port};
 use tokio::sync::watch;
 
-use super::links::LinkOffer;
+use super::links::LentLinks;
 use super::{ration, revocations};
 use crate::added::{AddedKind, ServiceDefinition};
 use crate::lifecycle::Lifecycle;
@@ -38,7 +38,7 @@ pub(crate) struct HandOverHandler {
     components: Components,
     lifecycle: Lifecycle,
     state_dir: Arc<StateDir>,
-    links: LinkOffer,
+    links: LentLinks,
     /// The kinds of added services that the current new process has fetched.
     exported: Mutex<BTreeSet<AddedKind>>,
     /// Signals that an upgrade has failed, and that this process continues.
@@ -143,7 +143,7 @@ impl HandOverHandler {
             components: components.clone(),
             lifecycle: lifecycle.clone(),
             state_dir: Arc::clone(state_dir),
-            links: LinkOffer::new(options),
+            links: LentLinks::new(options),
             exported: Mutex::default(),
             resumed: watch::Sender::new(()),
         }

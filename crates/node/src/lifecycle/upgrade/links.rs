@@ -1,5 +1,5 @@
 //! Shares the old process's links (its TLS connections to relays) with the new process of an
-//! upgrade. The old process uses [`LinkOffer`], and the new process [`BorrowedLinks`]. The module
+//! upgrade. The old process uses [`LentLinks`], and the new process [`BorrowedLinks`]. The module
 //! [`handover`] does the transfer.
 //!
 //! At first both processes *share* the links, whose sockets stay with the old process. Once the new
@@ -31,7 +31,7 @@ use crate::options::Options;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The old process's side.
-pub(super) struct LinkOffer {
+pub(super) struct LentLinks {
     /// The settings with which this process opens links; `None` if its links cannot be handed over.
     settings: Option<String>,
     terms: LinkTerms,
@@ -80,9 +80,9 @@ fn link_terms(arti: &ArtiSettings, sources: &[Ipv4Addr]) -> LinkTerms {
     LinkTerms { padding: arti.padding().to_owned(), sources: sources.to_vec() }
 }
 
-impl LinkOffer {
-    pub(super) fn new(options: &Options) -> LinkOffer {
-        LinkOffer {
+impl LentLinks {
+    pub(super) fn new(options: &Options) -> LentLinks {
+        LentLinks {
             settings: link_settings(&options.arti, options.stacks, &options.source_addresses),
             terms: link_terms(&options.arti, &options.source_addresses),
             dial_hold: OnceLock::new(),

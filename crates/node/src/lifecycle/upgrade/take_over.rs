@@ -138,8 +138,7 @@ impl TakeOver {
             StartStep::AwaitOldExit => {
                 // A process that has closed the dialogue may still have clients and keys.
                 dialogue.ended().await;
-                poll_until(|| !self.old_process.as_ref().is_some_and(|old| old.is_connected()))
-                    .await;
+                poll_until(|| !self.is_old_connected()).await;
             }
             StartStep::Cores
             | StartStep::Links
@@ -193,7 +192,9 @@ impl TakeOver {
             self.poll_old_exit();
             if self.links.has_lost_guard() {
                 self.allow_time_for_old_exit().await;
-                if self.lifecycle.state().gives_up_without_guard_link() {
+                // Without a connection to the old process, its exit cannot be seen. Giving up could
+                // then leave the service without any process.
+                if self.lifecycle.state().gives_up_without_guard_link() && self.is_old_connected() {
                     let text = "a link to a guard has closed during the upgrade: the old process \
                                 goes on; try again";
                     return text.to_owned();
@@ -203,6 +204,10 @@ impl TakeOver {
             sleep(POLL_INTERVAL).await;
         }
         pending().await
+    }
+
+    fn is_old_connected(&self) -> bool {
+        self.old_process.as_ref().is_some_and(|old| old.is_connected())
     }
 
     /// Returns whether the old process is known to have exited, and reports that to the machine.
