@@ -66,6 +66,8 @@ const MOVED_MODULES: &[(&str, &str)] = &[
     ("node::admin_handler::revocations", "node::lifecycle::upgrade::revocations"),
     ("node::admin_handler::succession", "node::lifecycle::upgrade"),
     ("node::admin_handler::upgrade", "node::lifecycle::upgrade"),
+    ("node::launch", "node::lifecycle::service_options"),
+    ("node::start", "node::lifecycle::start"),
     ("onion::external::remote::probe", "onion::external::remote::point_probe"),
     ("onion::intro", "onion::admission"),
     ("onion::intro::points", "onion::point_manager"),

@@ -391,6 +391,11 @@ impl ServiceRegistry {
         self.served_of(|shared| !shared.is_added)
     }
 
+    /// The names of the services that [`Self::configured`] returns.
+    pub fn configured_names(&self) -> Vec<String> {
+        self.configured().iter().map(|shared| shared.name().to_owned()).collect()
+    }
+
     /// As [`Self::all`], without the services that were added at run time.
     pub fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
         self.current.borrow().iter().filter(|shared| !shared.is_added).cloned().collect()

@@ -13,8 +13,7 @@ mod dashboard;
 mod probes;
 mod services;
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,48 +28,35 @@ use rustbalance_admin::status::{
 };
 use rustbalance_admin::upgrade::Succession;
 use rustbalance_admin::{
-    AdminError, BackendRequest, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused,
-    ClusterAnswer, ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand,
-    PathState, StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused,
-    VaultAnswer, VaultCommand, VaultRefused, VerdictRequest, onionbalance,
+    BackendRequest, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer,
+    ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand, PathState,
+    StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused, VaultAnswer,
+    VaultCommand, VaultRefused, VerdictRequest, onionbalance,
 };
 use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::{circuits, clients};
-use rustbalance_config::Config;
 use rustbalance_onion::probe::ProbeReport;
 use rustbalance_onion::service::clients::ExportedClients;
 use rustbalance_onion::status::DescriptorStatus as Published;
 use rustbalance_types::clock::rfc3339;
-use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
+use rustbalance_types::log_book::{Entry, LevelRefused};
 use rustbalance_types::redact::REDACTED;
 use rustbalance_types::secret::SecretBytes;
-use rustbalance_types::socket_file;
-use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::sealed::Passphrase;
 
-pub(crate) use self::dashboard::dashboard_problem;
 use self::probes::ProbeQueue;
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::upgrade::{HandOverHandler, TakeOver, revocations};
 use crate::limits;
-use crate::options::Options;
 use crate::status::{descriptor, full_status};
 use crate::wiring::Components;
 
 /// Serves the admin socket, OnionBalance's status socket and the dashboard.
 pub(crate) struct AdminHandler {
-    components: Components,
-    lifecycle: Lifecycle,
-    admin_socket: Option<PathBuf>,
-    /// The socket that reports status in OnionBalance's format.
-    onionbalance_socket: Option<PathBuf>,
-    /// Access to the log's recent entries and its level, if `Launch::log_book` has provided it.
-    log_book: Option<Arc<dyn LogBook>>,
-    /// The dashboard's address, and its additional host names.
-    dashboard: Option<(SocketAddr, Vec<String>)>,
+    process: Arc<ProcessContext>,
     /// The connection to the old process of an upgrade, kept after that process has ended.
     old_process: Option<Arc<OldProcess>>,
     hand_over: HandOverHandler,
@@ -79,34 +65,19 @@ pub(crate) struct AdminHandler {
 }
 
 impl AdminHandler {
-    /// A handler for the sockets that `options` name. It binds nothing yet.
-    pub(crate) fn new(
-        components: &Components,
-        lifecycle: &Lifecycle,
-        state_dir: &Arc<StateDir>,
-        options: &Options,
-        take_over: Option<&TakeOver>,
-    ) -> Arc<AdminHandler> {
-        Arc::new(AdminHandler {
-            components: components.clone(),
-            lifecycle: lifecycle.clone(),
-            admin_socket: options.admin_socket.clone(),
-            onionbalance_socket: options.onionbalance_socket.clone(),
-            log_book: options.log_book.clone(),
-            dashboard: options.dashboard.map(|address| (address, options.dashboard_hosts.clone())),
+    /// Create the handler. It binds no socket yet.
+    pub(crate) fn new(process: &Arc<ProcessContext>, take_over: Option<&TakeOver>) -> AdminHandler {
+        AdminHandler {
+            process: Arc::clone(process),
             old_process: take_over.and_then(|take_over| take_over.old_process.clone()),
-            hand_over: HandOverHandler::new(components, lifecycle, state_dir, options),
+            hand_over: HandOverHandler::new(process),
             probes: ProbeQueue::default(),
-        })
+        }
     }
 
     /// Close a circuit of this process, or of the old process of an upgrade; returns whether the
     /// circuit was open.
-    pub(crate) async fn close_in_either_process(
-        &self,
-        _: &Components,
-        circuit: CircuitId,
-    ) -> Result<bool, String> {
+    pub(crate) async fn close_in_either_process(&self, circuit: CircuitId) -> Result<bool, String> {
         let closed = rustbalance_admin::revocations::close_circuit(self, circuit).await;
         closed.map_err(|error| error.to_string())
     }
@@ -114,17 +85,17 @@ impl AdminHandler {
     /// Serve the admin socket, once this process owns the state directory. Returns only with an
     /// error.
     pub(crate) async fn serve(self: &Arc<AdminHandler>) -> String {
-        let Some(path) = &self.admin_socket else { return std::future::pending().await };
-        self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
+        let Some(path) = &self.process.options.admin_socket else { return pending().await };
+        self.process.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let source = Arc::clone(self) as _;
         let resumed = self.hand_over.resumptions();
         let serve = rustbalance_admin::serve(path, self.first_path_state(), source, resumed);
         let served = tokio::select! {
             served = serve => served,
-            () = self.probes.run(&self.components) => Ok(()),
+            () = self.probes.run(&self.process.components) => Ok(()),
         };
         match served {
-            Ok(()) => std::future::pending().await,
+            Ok(()) => pending().await,
             Err(error) => error.to_string(),
         }
     }
@@ -133,8 +104,8 @@ impl AdminHandler {
     /// directory. Never returns: as in OnionBalance, a socket that cannot be bound does not stop
     /// the service. The bind is retried, since OnionBalance itself may still hold the socket.
     pub(crate) async fn serve_onionbalance(self: &Arc<AdminHandler>) {
-        let Some(path) = &self.onionbalance_socket else { return std::future::pending().await };
-        self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
+        let Some(path) = &self.process.options.onionbalance_socket else { return pending().await };
+        self.process.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let mut path_state = self.first_path_state();
         let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
         let mut logged_error = String::new();
@@ -157,7 +128,8 @@ impl AdminHandler {
     /// Returns the expected state of a socket's path at the first bind. The new process of an
     /// upgrade replaces the old process's socket.
     fn first_path_state(&self) -> PathState {
-        if self.lifecycle.state().is_successor() { PathState::Predecessor } else { PathState::Free }
+        let is_successor = self.process.lifecycle.state().is_successor();
+        if is_successor { PathState::Predecessor } else { PathState::Free }
     }
 }
 
@@ -167,15 +139,15 @@ impl StatusSource for AdminHandler {
     }
 
     fn full_status(&self) -> FullStatus {
-        full_status(&self.components)
+        full_status(&self.process.components)
     }
 
     fn descriptors(&self) -> Vec<PublishedStatus> {
-        descriptors(&self.components.registry)
+        descriptors(&self.process.components.registry)
     }
 
     fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
-        let mut services = self.components.registry.served();
+        let mut services = self.process.components.registry.served();
         services.retain(|shared| service.as_ref().is_none_or(|name| shared.name() == name));
         let checks = services.into_iter().map(|shared| async move { verify(&shared).await });
         futures::future::join_all(checks).boxed()
@@ -194,19 +166,19 @@ impl StatusSource for AdminHandler {
 
     /// Change the number of instances (sets of introduction points and circuits).
     fn order_turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
-        self.components.turbo.command(command)
+        self.process.components.turbo.command(command)
     }
 
     /// Replace a published instance of a service with a standby instance.
     fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
-        self.components.hydra.swap(&self.components.registry, request)
+        self.process.components.hydra.swap(&self.process.components.registry, request)
     }
 
     fn order_vault(
         &self,
         command: VaultCommand,
     ) -> BoxFuture<'static, Result<VaultAnswer, VaultRefused>> {
-        let vault = Arc::clone(&self.components.vault);
+        let vault = Arc::clone(&self.process.components.vault);
         let work = on_own_thread(move || command_vault(&vault, &command));
         work.map(|done| done.unwrap_or_else(|error| Err(VaultRefused(error.to_string())))).boxed()
     }
@@ -215,22 +187,22 @@ impl StatusSource for AdminHandler {
         &self,
         command: ClusterCommand,
     ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
-        self.components.cluster.command(command)
+        self.process.components.cluster.command(command)
     }
 
     fn command_cluster_vault(
         &self,
         command: ClusterVaultCommand,
     ) -> BoxFuture<'static, Result<ClusterVaultAnswer, ClusterRefused>> {
-        self.components.cluster.command_vault(command)
+        self.process.components.cluster.command_vault(command)
     }
 
     fn command_clients(
         &self,
         command: ClientsCommand,
     ) -> BoxFuture<'static, Result<ClientsAnswer, ClientsRefused>> {
-        let registry = Arc::clone(&self.components.registry);
-        let change_lock = Arc::clone(&self.components.change_lock);
+        let registry = Arc::clone(&self.process.components.registry);
+        let change_lock = Arc::clone(&self.process.components.change_lock);
         let refused = |error: &dyn std::error::Error| ClientsRefused(error.to_string());
         let is_removal = matches!(command, ClientsCommand::Remove { .. });
         let old_process = self.old_process().filter(|_| is_removal);
@@ -264,13 +236,13 @@ impl StatusSource for AdminHandler {
     }
 
     fn old_process(&self) -> Option<Arc<OldProcess>> {
-        self.old_process.clone().filter(|_| self.lifecycle.state().is_beside_old_process())
+        self.old_process.clone().filter(|_| self.process.lifecycle.state().is_beside_old_process())
     }
 
     fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {
         let update: ExportedClients = serde_json::from_value(update).ok()?;
         // During a reload the service runs in two generations; use the newest.
-        let Some(newest) = self.components.registry.generations(onion).pop() else {
+        let Some(newest) = self.process.components.registry.generations(onion).pop() else {
             return Some(false);
         };
         newest.service.import_clients(&update);
@@ -278,30 +250,31 @@ impl StatusSource for AdminHandler {
     }
 
     fn events(&self, after: u64) -> Vec<EventStatus> {
-        let entries = self.log_book.as_ref().map(|log| log.entries(after));
+        let entries = self.process.options.log_book.as_ref().map(|log| log.entries(after));
         entries.unwrap_or_default().iter().map(|entry| event(entry)).collect()
     }
 
     fn log_level(&self) -> Option<String> {
-        self.log_book.as_ref().map(|log| log.level())
+        self.process.options.log_book.as_ref().map(|log| log.level())
     }
 
     fn set_log_level(&self, directives: &str) -> Result<(), LevelRefused> {
-        self.log_book.as_ref().ok_or(LevelRefused::NoLogBook)?.set_level(directives)
+        self.process.options.log_book.as_ref().ok_or(LevelRefused::NoLogBook)?.set_level(directives)
     }
 
     fn order_backend(&self, request: &BackendRequest) -> usize {
-        command_backend(&self.components.registry, request)
+        command_backend(&self.process.components.registry, request)
     }
 
     fn set_verdict(&self, request: &VerdictRequest) -> usize {
         let VerdictRequest { circuit, verdict, lifetime } = *request;
-        let Components { registry, listeners, .. } = &self.components;
+        let Components { registry, listeners, .. } = &self.process.components;
         circuits::set_verdict(registry, listeners, circuit, verdict, lifetime)
     }
 
     fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
-        circuits::close(&self.components.registry, &self.components.listeners, circuit).boxed()
+        let Components { registry, listeners, .. } = &self.process.components;
+        circuits::close(registry, listeners, circuit).boxed()
     }
 
     fn succession(&self) -> Option<&dyn Succession> {
@@ -411,28 +384,5 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
         reason,
         alarm: status.alarm.is_some(),
         verification: status.verification.filter(|_| is_done),
-    }
-}
-
-fn is_socket_in_state_dir(config: &Config) -> bool {
-    config.admin_socket().parent() == Some(&*config.state_dir)
-}
-
-/// Check that the admin socket's path is free; the error is a sentence for the operator.
-pub(crate) fn check_socket(config: &Config) -> Result<(), String> {
-    rustbalance_admin::check(&config.admin_socket(), is_socket_in_state_dir(config))
-        .map_err(|error| error.to_string())
-}
-
-/// Returns a sentence for the operator if another process listens at the admin socket.
-pub(crate) fn running_process_problem(config: &Config) -> Option<String> {
-    let socket = config.admin_socket();
-    let in_state_dir = is_socket_in_state_dir(config);
-    match rustbalance_admin::check(&socket, in_state_dir) {
-        Err(error @ AdminError::InUse { .. }) => Some(error.to_string()),
-        Ok(()) if in_state_dir && socket_file::is_listened_on(&socket) => {
-            Some(StateDirError::InUse { path: config.state_dir.clone() }.to_string())
-        }
-        _ => None,
     }
 }

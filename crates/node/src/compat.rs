@@ -1,13 +1,16 @@
-//! The methods and the error type with which programs for earlier releases start and reload. Each
-//! method calls the current one, and converts. The documentation does not show them.
+//! The functions and the error type with which programs for earlier releases start and reload. Each
+//! function forwards to its current counterpart. The documentation does not show them.
 
 use rustbalance_admin::status::ProcessStatus;
 use rustbalance_config::{Config, FullConfig};
+use rustbalance_types::state_dir::StateDir;
 
 use crate::error::Error;
 use crate::launch::Launch;
+use crate::lifecycle::reload::Changes;
+use crate::lifecycle::start::{StartError, prepare};
 use crate::notice::Notice;
-use crate::reload::Changes;
+use crate::options::Options;
 use crate::running::Running;
 
 /// An [`Error`] without its kind and its source.
@@ -27,6 +30,19 @@ fn launch_error(error: Error) -> LaunchError {
     } else {
         LaunchError::Config(error.problems().to_vec())
     }
+}
+
+/// Start serving. Returns at once; [`Running::progress`] reports the progress.
+///
+/// # Errors
+/// [`StartError`]; nothing runs then.
+pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartError> {
+    // `cluster.1` lists the services that get their keys from another node.
+    if options.services.is_empty() && options.cluster.1.is_empty() {
+        return Err(StartError::NoService);
+    }
+    let process = prepare(state_dir, options, Default::default(), None)?;
+    Running::spawn(process, None, None, None)
 }
 
 impl Launch {

@@ -20,63 +20,50 @@ use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::{clients, link_ports, outages};
-use rustbalance_config::full::ControlKeys;
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
-use rustbalance_tor::{ArtiSettings, OnionClient, TorStack};
+use rustbalance_tor::{OnionClient, TorStack};
 use rustbalance_types::clock;
-use rustbalance_types::log_book::LogBook;
-use rustbalance_types::state_dir::StateDir;
 use tokio::sync::watch;
 
 use self::controlled_process::ControlledProcess;
 use self::services::{ServiceRunner, fetch_remotes};
 use crate::admin_handler::AdminHandler;
-use crate::control_port::ReloadQueue;
-use crate::lifecycle::Lifecycle;
-use crate::lifecycle::drain::ProcessDrain;
+use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
-use crate::lifecycle::steps::{StartStep, StepOutcome};
+use crate::lifecycle::reload::ReloadQueue;
+use crate::lifecycle::start;
+use crate::lifecycle::steps::StartStep;
 use crate::lifecycle::upgrade::{Predecessor, TakeOver};
 use crate::limits;
-use crate::progress::{self, Progress};
+use crate::progress;
 use crate::wiring::Components;
 
 /// Everything that the control thread owns.
 pub(crate) struct ControlCore {
-    pub(crate) components: Components,
-    pub(crate) admin_handler: Arc<AdminHandler>,
-    /// The CPU that the thread is pinned to, if any.
-    pub(crate) cpu: Option<usize>,
-    pub(crate) arti: ArtiSettings,
-    /// Whether the process is a node of a cluster. A node may start before it has any service,
-    /// since the keys may come from another node later.
-    pub(crate) is_node: bool,
-    /// How long open streams may continue when a service or the process ends.
-    pub(crate) drain_timeout: Duration,
-    /// Reports the process's state, such as readiness, to the `Running` handle.
-    pub(crate) progress: watch::Sender<Progress>,
-    pub(crate) lifecycle: Lifecycle,
-    /// Locked until this process ends, or until another process takes over.
-    pub(crate) state_dir: Arc<StateDir>,
+    process: Arc<ProcessContext>,
+    admin_handler: Arc<AdminHandler>,
     /// In the new process of an upgrade: performs the upgrade's steps.
-    pub(crate) take_over: Option<TakeOver>,
-    /// The dialogue with the old process, until `take_over` continues it.
-    pub(crate) predecessor: Option<Predecessor>,
-    /// The control port's settings (`[control]`), as they were at the start.
-    pub(crate) control_keys: ControlKeys,
+    take_over: Option<TakeOver>,
     /// Takes the reload requests that arrive on the control port.
-    pub(crate) reloads: ReloadQueue,
-    /// The log's newest lines, for the control port's events.
-    pub(crate) log_book: Option<Arc<dyn LogBook>>,
+    reloads: ReloadQueue,
 }
 
 impl ControlCore {
-    pub(crate) fn spawn(self) -> std::io::Result<JoinHandle<()>> {
-        std::thread::Builder::new().name("control".to_owned()).spawn(move || self.run())
+    /// Start the thread. `predecessor` is the old process of an upgrade.
+    pub(crate) fn spawn(
+        process: ProcessContext,
+        predecessor: Option<Predecessor>,
+        reloads: ReloadQueue,
+    ) -> std::io::Result<JoinHandle<()>> {
+        let process = Arc::new(process);
+        let take_over = predecessor.as_ref().map(|old| TakeOver::connect(old, &process));
+        let admin_handler = Arc::new(AdminHandler::new(&process, take_over.as_ref()));
+        let core = ControlCore { process, admin_handler, take_over, reloads };
+        std::thread::Builder::new().name("control".to_owned()).spawn(move || core.run(predecessor))
     }
 
-    fn run(mut self) {
-        if let Some(cpu) = self.cpu
+    fn run(self, predecessor: Option<Predecessor>) {
+        if let Some(cpu) = self.process.options.plan.control
             && let Err(error) = pinning::pin_current_thread(cpu)
         {
             tracing::warn!("{error}; the control core runs unpinned");
@@ -85,139 +72,114 @@ impl ControlCore {
             #[cfg(feature = "fault-injection")]
             rustbalance_components::fault::inject_into_control_core();
             match Driver::new() {
-                Ok(driver) => driver.block_on(self.serve()),
+                Ok(driver) => driver.block_on(self.serve(predecessor)),
                 Err(error) => Err(format!("cannot start the control core: {error}")),
             }
         };
         // Even after a panic, stop the data cores and report the end through `progress`.
         let ended = catch_unwind(AssertUnwindSafe(serve))
             .unwrap_or_else(|_| Err("the control core panicked".to_owned()));
-        self.lifecycle.update(LifecycleMachine::stop);
-        self.components.data_cores.join();
+        self.process.lifecycle.update(LifecycleMachine::stop);
+        self.process.components.data_cores.join();
         runtime::blocking::wait_for_disk();
-        self.components.added.erase_files_at_end();
-        tracing::debug!("released {}", self.state_dir.path().display());
-        self.progress.send_modify(|progress| {
+        self.process.components.added.erase_files_at_end();
+        tracing::debug!("released {}", self.process.state_dir.path().display());
+        self.process.progress.send_modify(|progress| {
             progress.ended = Some(ended.err().unwrap_or_default());
         });
     }
 
     /// Serve until the command to stop, or until a fatal error.
-    async fn serve(&mut self) -> Result<(), String> {
-        self.components.cores.group.enter(CoreId::CONTROL);
+    async fn serve(&self, predecessor: Option<Predecessor>) -> Result<(), String> {
+        self.process.components.cores.group.enter(CoreId::CONTROL);
         self.spawn_tasks_without_tor();
-        let predecessor = self.predecessor.take();
-        let lifecycle = &self.lifecycle;
-        let commanded_to_end = || lifecycle.wait_until(|state| !state.is_serving());
-        tokio::select! {
-            () = self.components.cores.all_up() => self.finish_step(StartStep::Cores),
-            () = commanded_to_end() => return Ok(()),
-        }
-        let mut upgrade = match self.take_over.as_ref().zip(predecessor) {
-            Some((take_over, predecessor)) => take_over.run(predecessor).boxed_local(),
-            None => {
-                link_ports::load(self.state_dir.path());
-                pending().boxed_local()
-            }
-        };
+        let lifecycle = &self.process.lifecycle;
+        let upgrade = self.take_over.as_ref().zip(predecessor);
+        let mut start_steps = start::run_steps(&self.process, upgrade).boxed_local();
         tokio::select! {
             biased;
-            error = &mut upgrade => return Err(error),
+            error = &mut start_steps => return Err(error),
             () = lifecycle.wait_until(|state| state.start_step() == StartStep::Directory) => {}
-            () = commanded_to_end() => return Ok(()),
+            () = lifecycle.wait_until(|state| !state.is_serving()) => return Ok(()),
         }
-        self.serve_with_tor(upgrade).boxed_local().await
+        self.serve_with_tor(start_steps).boxed_local().await
     }
 
-    /// Start the Tor stack, and run every task that lasts as long as the process. `upgrade` runs
-    /// the rest of an upgrade, and completes only with an error.
-    async fn serve_with_tor(&self, upgrade: LocalBoxFuture<'_, String>) -> Result<(), String> {
+    /// Start the Tor stack, and run every task that lasts as long as the process. `start_steps`
+    /// performs the remaining steps of the start, and completes only with an error.
+    async fn serve_with_tor(&self, start_steps: LocalBoxFuture<'_, String>) -> Result<(), String> {
+        let ProcessContext { components, lifecycle, options, state_dir, progress, .. } =
+            &*self.process;
         let Components { cores, stacks, registry, daemons, listeners, memory, turbo, .. } =
-            &self.components;
-        let stack = TorStack::new(&self.arti, stacks.plan(), stacks.share())
+            components;
+        let stack = TorStack::new(&options.arti, stacks.plan(), stacks.share())
             .map_err(|error| error.to_string())?;
-        let owns_dir = || self.lifecycle.state_dir_ownership();
+        let owns_dir = || lifecycle.state_dir_ownership();
         let mut admin = std::pin::pin!(self.admin_handler.serve());
         let follow_services =
-            progress::follow_services(&self.progress, &self.components, self.is_node, owns_dir());
-        let drain = ProcessDrain {
-            components: &self.components,
-            lifecycle: &self.lifecycle,
-            progress: &self.progress,
-            step_time_max: self.drain_timeout,
-            is_node: self.is_node,
-        };
+            progress::follow_services(progress, components, self.process.is_node(), owns_dir());
         let run_cluster = async {
-            let Components { cluster, hydra, .. } = &self.components;
-            self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
-            cluster.start_membership(self.lifecycle.state().is_successor());
+            let Components { cluster, hydra, .. } = components;
+            lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
+            cluster.start_membership(lifecycle.state().is_successor());
             cluster.run(registry, hydra).await;
         };
         // Start and stop managed C tor daemons when the operator changes their number.
         let follow_daemon_count = turbo.follow_daemons(listeners);
         let (end_daemons, daemons_end) = watch::channel(false);
-        let daemons = daemons.run(&stack, owns_dir(), self.components.command.clone(), daemons_end);
+        let daemons = daemons.run(&stack, owns_dir(), components.command.clone(), daemons_end);
         let mut daemons = std::pin::pin!(daemons);
         let ended = tokio::select! {
             ended = self.publish(Arc::clone(&stack)) => ended,
-            error = upgrade => Err(error),
+            error = start_steps => Err(error),
             error = stack.watch_protocols() => Err(error.to_string()),
             () = follow_services => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
             () = outages::watch(registry, cores, stacks) => Ok(()),
-            () = link_ports::keep(self.state_dir.path(), owns_dir()) => Ok(()),
+            () = link_ports::keep(state_dir.path(), owns_dir()) => Ok(()),
             () = run_cluster => Ok(()),
             () = follow_daemon_count => Ok(()),
             () = cores.group.watch_lag() => Ok(()),
             error = &mut admin => Err(error),
             () = self.admin_handler.serve_onionbalance() => Ok(()),
             () = self.admin_handler.serve_dashboard() => Ok(()),
-            () = drain.run() => Ok(()),
+            () = self.process.drain() => Ok(()),
             () = daemons.as_mut() => Ok(()),
         };
         end_daemons.send_replace(true);
         daemons.await;
         stack.store_state();
-        if self.lifecycle.state().owns_state_dir() {
-            link_ports::store_at_end(self.state_dir.path());
+        if lifecycle.state().owns_state_dir() {
+            link_ports::store_at_end(state_dir.path());
         }
         ended
-    }
-
-    /// Report a step that every start has. No action follows such a step.
-    fn finish_step(&self, step: StartStep) {
-        self.lifecycle.update(|machine| machine.start_step_ended(step, StepOutcome::Done));
     }
 
     /// Spawn the tasks that need no Tor directory.
     fn spawn_tasks_without_tor(&self) {
         self.watch_backends();
         self.watch_deadlines();
-        let Components { hostname_files, registry, .. } = self.components.clone();
+        let Components { hostname_files, registry, .. } = self.process.components.clone();
         runtime::spawn(async move { hostname_files.run(&registry).await });
-        let components = self.components.clone();
+        let components = self.process.components.clone();
         let recent = Arc::clone(&components.recent);
         runtime::spawn(recent.watch(move || crate::status::full_status(&components)));
-        let process = ControlledProcess {
-            components: self.components.clone(),
+        if self.process.control_keys.listen.is_some() {
+            let log_book = self.process.options.log_book.clone();
+            runtime::spawn(control_port::send_events(self.process.components.clone(), log_book));
+        }
+        runtime::spawn(control_port::serve(ControlledProcess {
+            process: Arc::clone(&self.process),
             admin_handler: Arc::clone(&self.admin_handler),
             reloads: self.reloads.clone(),
-            keys: self.control_keys.clone(),
-        };
-        if self.control_keys.listen.is_some() {
-            runtime::spawn(control_port::send_events(
-                self.components.clone(),
-                self.log_book.clone(),
-            ));
-        }
-        runtime::spawn(control_port::serve(process, self.lifecycle.clone()));
+        }));
     }
 
     /// Run health checks and name look-ups for each service's backends, from the moment when the
     /// service is registered. They need no Tor, so they finish before the first client can connect.
     fn watch_backends(&self) {
-        let registry = Arc::clone(&self.components.registry);
+        let registry = Arc::clone(&self.process.components.registry);
         runtime::spawn(async move {
             let watch = |service: Arc<ServiceShared>| {
                 // `plane` is the service's proxy, with its ports and backends.
@@ -232,8 +194,8 @@ impl ControlCore {
     /// keys that was made for the new process of an upgrade, once that process has had time to read
     /// it. This is a separate task, so that it runs in every state of a service or an upgrade.
     fn watch_deadlines(&self) {
-        let registry = Arc::clone(&self.components.registry);
-        let vault = Arc::clone(&self.components.vault);
+        let registry = Arc::clone(&self.process.components.registry);
+        let vault = Arc::clone(&self.process.components.vault);
         runtime::spawn(async move {
             loop {
                 clients::disconnect_due(&registry, clock::now());
@@ -246,7 +208,8 @@ impl ControlCore {
     /// Get a Tor directory, give the stack to the data cores, and publish once the life cycle
     /// allows that.
     async fn publish(&self, stack: Arc<TorStack>) -> Result<(), String> {
-        let Components { bootstrap, stacks, registry, onion_clients, .. } = &self.components;
+        let ProcessContext { components, options, .. } = &*self.process;
+        let Components { bootstrap, stacks, registry, onion_clients, .. } = components;
         let note_progress = |progress| bootstrap.note_progress(progress);
         // Several stacks must use different guards. The task that separates them has to run as soon
         // as there is a directory, since a stack requests no circuit until it knows which guards
@@ -277,24 +240,16 @@ impl ControlCore {
         // take-over from an old process, which waits for these points too.
         let externals = registry.for_each(|service| fetch_remotes(service, pool.clone()));
         let mut externals = std::pin::pin!(externals);
-        self.finish_step(StartStep::Directory);
-        if !self.lifecycle.state().may_start_publishers() {
-            bootstrap.set_waiting_for(Some("about to take over"));
-        }
         tokio::select! {
-            () = self.lifecycle.wait_until(LifecycleMachine::may_start_publishers) => {}
+            () = start::wait_until_may_publish(&self.process) => {}
             () = &mut externals => {}
             () = &mut maintenance => {}
         }
         bootstrap.set_waiting_for(None);
-        let client = OnionClient::new(&pool, &self.arti).map_err(|error| error.to_string())?;
+        let client = OnionClient::new(&pool, &options.arti).map_err(|error| error.to_string())?;
         onion_clients.register(CoreId::CONTROL, client);
-        let runner = ServiceRunner {
-            components: &self.components,
-            stack: &stack,
-            pool: &pool,
-            drain_timeout: self.drain_timeout,
-        };
+        let runner =
+            ServiceRunner { components, stack: &stack, pool: &pool, drain_timeout: options.drain };
         let services = registry.for_each(|service| runner.run(service));
         futures::future::join3(services, externals, maintenance).await;
         Ok(())

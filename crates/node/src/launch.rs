@@ -2,42 +2,38 @@
 //! code.
 //!
 //! [`Launch::spawn`] first runs the checks of [`crate::preflight`], before anything is written and
-//! before a thread runs. It then takes the state directory, loads or generates the keys, and starts
-//! the threads. In an upgrade it first finds the old process, called the predecessor.
+//! before a thread runs. It then computes the [`Options`] for this machine, and has the module
+//! `lifecycle::start` open the state directory and make the components.
 
 use std::sync::Arc;
 
 use rustbalance_components::daemons::DaemonOptions;
 use rustbalance_components::keys::vault::{SealedKeysContext, sources};
 use rustbalance_components::memory::MemoryBudget;
-use rustbalance_components::single_onion;
-use rustbalance_config::{Config, FullConfig, Service};
+use rustbalance_config::{Config, FullConfig};
 use rustbalance_host::cpus::Plan;
-use rustbalance_host::sizing::{choice, plan, turbo_options};
-use rustbalance_onion::ServiceSettings;
+use rustbalance_host::sizing::{plan, turbo_options};
 use rustbalance_onion::status::Engine;
 use rustbalance_proxy::handler::Handlers;
-use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
+use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
 use rustbalance_types::log_book::LogBook;
-use rustbalance_types::state_dir::{StateDir, StateDirError};
-use rustbalance_vault::unlock::{Found, Unlocker};
-use rustbalance_vault::{FileProtection, MasterKey};
+use rustbalance_vault::unlock::Unlocker;
 use tokio::sync::mpsc;
 
-use crate::admin_handler;
-use crate::control_port::{ReloadQueue, ReloadRequest};
-use crate::error::{Error, ErrorKind};
-use crate::lifecycle::upgrade::{self, Predecessor};
+use crate::error::Error;
+use crate::lifecycle::reload::{ReloadQueue, ReloadRequest};
+use crate::lifecycle::service_options::{cluster_keyed_services, service_options};
+use crate::lifecycle::start::{self, start_error};
+use crate::lifecycle::upgrade;
 use crate::limits;
 use crate::notice::Notice;
-use crate::options::{FromCluster, Options, ServiceOptions, TurboOptions};
+use crate::options::{Options, TurboOptions};
 pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::running::Running;
-use crate::start::{StartError, prepare};
-use crate::state_files::{full_disk_warning, is_disk_full};
+use crate::state_files::full_disk_warning;
 
 /// Starts the services of a configuration.
 ///
@@ -159,9 +155,9 @@ impl Launch {
         let workload = config.workload();
         let plan = plan(&workload);
         let turbo = turbo_options(&workload);
-        let mut warnings = crate::preflight::with_auto_counted(&config).machine_warnings(cpus);
+        let mut warnings = preflight::with_auto_counted(&config).machine_warnings(cpus);
         warnings.extend_from_slice(&plan.warnings);
-        warnings.extend(unused_socket_warnings(&sockets, &config));
+        warnings.extend(preflight::unused_socket_warnings(&sockets, &config));
         warnings.extend(full_disk_warning(&config.state_dir));
         warnings.into_iter().map(Notice::Warning).for_each(&mut notify);
         let daemons = daemon_options(&config, &plan, turbo).map_err(Error::config)?;
@@ -172,23 +168,11 @@ impl Launch {
         let memory_max = config.memory_max.bytes(memory::available_bytes());
         let arti = with_bounded_queues(arti, memory_max);
         let stacks = if in_process { stack_count(&config, &plan) } else { 1 };
-        let predecessor = find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
-        // In an upgrade the old process still holds the locks. So open the state directory without
-        // locking it, and let arti only read its state for now.
-        let (state_dir, arti) = match &predecessor {
-            Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
-            None => (StateDir::take(&config.state_dir), arti),
-        };
-        let state_dir = state_dir.map_err(state_dir_error)?;
-        if predecessor.is_none() {
-            // `rustbalance turbo` stores the operator's choice of the number of instances in a
-            // file. Log that choice if it still applies; otherwise remove the file.
-            choice::log_or_remove(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
-        }
+        let predecessor = start::find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
+        let (state_dir, arti) = start::open_state_dir(&config, arti, turbo, predecessor.as_ref())?;
         let old_services = predecessor.as_ref().map(upgrade::served_by);
         let sealed_keys = SealedKeysContext { unlocker: &unlocker, served: Vec::new() };
-        let services = service_options(&config, keys, &sealed_keys, old_services, &mut notify)
-            .map_err(|problems| Error::new(ErrorKind::Key, problems))?;
+        let services = service_options(&config, keys, &sealed_keys, old_services, &mut notify)?;
         let options = Options {
             admin_socket: Some(config.admin_socket()),
             onionbalance_socket: config.onionbalance_socket(),
@@ -219,7 +203,9 @@ impl Launch {
             drain: config.drain,
             memory: MemoryBudget { max: memory_max, trim },
         };
-        start_threads(predecessor, state_dir, options, config, self.reloads)
+        let process =
+            start::prepare_with_config(state_dir, options, &config, predecessor.as_ref())?;
+        Running::spawn(process, predecessor, self.reloads, Some(config)).map_err(start_error)
     }
 }
 
@@ -229,30 +215,6 @@ impl Launch {
 /// Returns `false`, and changes nothing, if a provider is already installed.
 pub fn install_crypto() -> bool {
     rustls::crypto::ring::default_provider().install_default().is_ok()
-}
-
-/// Make the components and start the threads. In an upgrade, this process also takes over the
-/// services that were added to the old process at run time.
-fn start_threads(
-    predecessor: Option<Predecessor>,
-    state_dir: StateDir,
-    options: Options,
-    config: FullConfig,
-    reloads: ReloadQueue,
-) -> Result<Running, Error> {
-    let refused = |text| Error::new(ErrorKind::TakeOver, vec![text]);
-    let import = |old| upgrade::import_services(old, &config, &options.handlers);
-    let imported = predecessor.as_ref().map(import).transpose().map_err(refused)?;
-    let prepared =
-        prepare(state_dir, options, config.extension.clone(), predecessor).map_err(start_error)?;
-    let added = &prepared.components.added;
-    added.set_config(&config);
-    added.import(imported.unwrap_or_default()).map_err(|error| {
-        refused(format!("cannot take over a service that was added at run time: {error}"))
-    })?;
-    let mut running = prepared.start(reloads).map_err(start_error)?;
-    running.set_started_with(config);
-    Ok(running)
 }
 
 /// Returns how many Tor stacks (sets of arti's link, guard and circuit managers) to run if each
@@ -281,177 +243,4 @@ fn daemon_options(
         daemons.instances = turbo.setting().count();
     }
     Ok(daemons)
-}
-
-/// Returns a warning for each passed socket that no listener uses. A passed socket is one that the
-/// caller or systemd has bound for this process.
-pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &Config) -> Vec<String> {
-    let warning = |socket: &PassedSocket| {
-        format!(
-            "no listener uses the socket that was passed for {socket}: write a [[listen]] \
-             with this address, or stop the socket unit"
-        )
-    };
-    sockets.unused(&config.listens).map(warning).collect()
-}
-
-/// Returns the error for a state directory that has passed the checks, and cannot be taken.
-fn state_dir_error(error: StateDirError) -> Error {
-    match &error {
-        // The lock's holder does not listen on the admin socket: it may be about to end.
-        StateDirError::InUse { .. } => {
-            Error::from_cause(ErrorKind::AlreadyRunning, error).transient()
-        }
-        _ if is_disk_full(&error) => Error::from_cause(ErrorKind::StateDir, error).transient(),
-        _ => Error::from_cause(ErrorKind::StateDir, error),
-    }
-}
-
-/// Returns the error for a start that has passed the checks, and has then failed.
-fn start_error(error: StartError) -> Error {
-    let kind = match error {
-        StartError::StateDir(_) | StartError::Revisions(_) | StartError::Daemons(_) => {
-            ErrorKind::StateDir
-        }
-        StartError::NoService => ErrorKind::Config,
-        StartError::Listen(_) => ErrorKind::Address,
-        StartError::Cluster(_) | StartError::Thread(_) => ErrorKind::Other,
-    };
-    Error::from_cause(kind, error).transient()
-}
-
-/// Returns the old process, if an upgrade was requested and such a process runs. Otherwise checks
-/// that the admin socket's path is free.
-fn find_predecessor(
-    config: &Config,
-    arti: &ArtiSettings,
-    stacks: u16,
-    take_over: bool,
-    notify: &mut impl FnMut(Notice),
-) -> Result<Option<Predecessor>, Error> {
-    if take_over {
-        let found = upgrade::find_predecessor(config, arti, stacks);
-        if let Some(predecessor) =
-            found.map_err(|text| Error::new(ErrorKind::TakeOver, vec![text]))?
-        {
-            return Ok(Some(predecessor));
-        }
-        notify(Notice::Warning("no process to take over from: starting normally".into()));
-    }
-    admin_handler::check_socket(config)
-        .map_err(|text| Error::new(ErrorKind::Address, vec![text]))?;
-    Ok(None)
-}
-
-/// Returns the services that get their keys from another node of the cluster.
-pub(crate) fn cluster_keyed_services(config: &Config) -> Vec<FromCluster> {
-    let services = config.services.iter().filter(|service| service.has_clusters_key);
-    services
-        .map(|service| FromCluster {
-            settings: service_settings(service),
-            ports: service.ports.clone(),
-            circuit_limits: service.circuit_limits.clone(),
-            key_file: config.key_file(service),
-            credentials_file: config.clusters_credentials_file(service),
-            warn_before: config.vault.warn_before,
-        })
-        .collect()
-}
-
-/// Returns the options of each service, and generates missing keys. `loaded_keys` has one entry for
-/// each configured service, `None` if it has no key yet. `sealed_keys` decides whether a service
-/// can run although its encrypted key file could not be opened. Omits services that still wait for
-/// keys from another node.
-///
-/// In an upgrade, `old_services` has the names of the old process's services. This process must be
-/// able to publish those.
-pub(crate) fn service_options(
-    config: &Config,
-    loaded_keys: Vec<Option<Found>>,
-    sealed_keys: &SealedKeysContext<'_>,
-    old_services: Option<&[String]>,
-    notify: &mut impl FnMut(Notice),
-) -> Result<Vec<ServiceOptions>, Vec<String>> {
-    let mut options_of = |(service, found): (&Service, Option<Found>)| {
-        let keys = match found {
-            None if old_services.is_some_and(|old| may_have_served(old, config, service)) => {
-                return Err(vec![format!(
-                    "service {:?} has no keys, and the running process may serve it: restore the \
-                     key file, or rename the file if the service was renamed; for a new service, \
-                     reload the configuration (SIGHUP) first",
-                    service.settings.name
-                )]);
-            }
-            None if service.has_clusters_key => {
-                notify(Notice::Warning(format!(
-                    "service {:?} has no key yet: it comes with `rustbalance cluster join`",
-                    service.settings.name
-                )));
-                return Ok(None);
-            }
-            Some(found) => {
-                log_protection(&service.settings.name, found.guard());
-                if old_services.is_some() && matches!(found, Found::Sealed(_)) {
-                    return Err(vec![format!(
-                        "service {:?}: its keys are sealed, and a process that takes over has to \
-                         open them: unlock the running process (`rustbalance vault unlock`), or \
-                         give --passphrase-fd",
-                        service.settings.name
-                    )]);
-                }
-                sealed_keys.keys(config, service, found).map_err(|error| vec![error])?
-            }
-            None => {
-                let path = config.key_file(service);
-                let (key, _) =
-                    MasterKey::load_or_create(&path).map_err(|error| vec![error.to_string()])?;
-                notify(Notice::NewKey(path));
-                Arc::new(key.into())
-            }
-        };
-        // The address of a sealed key is known only now.
-        let onion = keys.onion_address().to_string();
-        if let Some(text) = single_onion::refusal(&config.state_dir, &service.settings, &onion) {
-            return Err(vec![text]);
-        }
-        Ok(Some(ServiceOptions {
-            settings: service_settings(service),
-            ports: service.ports.clone(),
-            circuit_limits: service.circuit_limits.clone(),
-            keys,
-        }))
-    };
-    let services = config.services.iter().zip(loaded_keys);
-    services.filter_map(|pair| options_of(pair).transpose()).collect()
-}
-
-/// Whether `service` may be one of the `old` process's services. A service with `key = "cluster"`
-/// may have been renamed, so it counts if any of the old names is no longer configured.
-fn may_have_served(old: &[String], config: &Config, service: &Service) -> bool {
-    let is_gone =
-        |name: &String| config.services.iter().all(|service| service.settings.name != *name);
-    old.contains(&service.settings.name) || service.has_clusters_key && old.iter().any(is_gone)
-}
-
-/// Log how a key file is protected; at debug level if only its file permissions protect it.
-fn log_protection(service: &str, protection: Option<FileProtection>) {
-    match protection {
-        None => {}
-        Some(protection @ FileProtection::Permissions) => {
-            tracing::debug!("service {service:?}: key protection: {protection}");
-        }
-        Some(protection) => tracing::info!("service {service:?}: key protection: {protection}"),
-    }
-}
-
-/// Returns the service's settings. A test with fault injection can override how many rendezvous
-/// circuits are built at a time.
-fn service_settings(service: &Service) -> ServiceSettings {
-    #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
-    let mut settings = service.settings.clone();
-    #[cfg(feature = "fault-injection")]
-    if let Some(slots) = rustbalance_components::fault::rendezvous_slots() {
-        settings.rendezvous_building_max = slots;
-    }
-    settings
 }

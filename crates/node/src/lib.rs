@@ -3,15 +3,13 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `launch` | runs the checks of `preflight`, then calls `start` |
-//! | `start` | makes the components, which all threads share, and starts the threads |
+//! | `launch` | runs the checks of `preflight`, then starts the process |
 //! | `wiring` | groups the components for the other modules |
-//! | `lifecycle` | decides and performs the start, changes, an upgrade and the drain |
+//! | `lifecycle` | decides and performs the start, a reload, an upgrade and the drain |
 //! | `control_core` | the thread `control`: Tor directory, descriptors, health checks |
 //! | `admin_handler` | answers requests from the admin socket, on the same thread |
 //! | `data_core` | a thread `data-N`: carries clients' circuits, and proxies their streams |
 //! | `running` | the handle with which a program controls the running services |
-//! | `reload` | applies a changed configuration |
 //! | `added` | adds and removes services at run time |
 //! | `status` | builds the status document |
 //! | `standalone_probe` | visits an onion service with a Tor stack of its own |
@@ -28,7 +26,6 @@ mod admin_handler;
 mod admin_handler;
 mod compat;
 mod control_core;
-mod control_port;
 mod control_socket;
 mod data_core;
 mod data_cores;
@@ -41,10 +38,8 @@ mod notice;
 pub mod options;
 pub mod preflight;
 mod progress;
-mod reload;
 mod running;
 pub mod standalone_probe;
-mod start;
 pub mod state_files;
 mod status;
 mod thread_slots;
@@ -55,13 +50,12 @@ pub use rustbalance_components::keys::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
 pub use self::added::{AddedService, NewService, ServiceError};
-pub use self::compat::LaunchError;
-pub use self::control_port::ReloadRequest;
+pub use self::compat::{LaunchError, start};
 pub use self::error::{Error, ErrorKind};
 pub use self::launch::{Launch, install_crypto};
+pub use self::lifecycle::reload::{Changes, ReloadRequest};
+pub use self::lifecycle::start::StartError;
 pub use self::notice::Notice;
 pub use self::options::{Options, ServiceOptions};
 pub use self::progress::Progress;
-pub use self::reload::Changes;
 pub use self::running::{Running, UnknownService};
-pub use self::start::{StartError, start};

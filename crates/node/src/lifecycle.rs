@@ -5,6 +5,10 @@
 //! |---|---|
 //! | [`machine`] | decides; has no I/O |
 //! | [`steps`] | names the machine's steps, inputs and actions |
+//! | [`context`] | holds the parts of the process on which the steps act |
+//! | [`start`] | opens the state directory, makes the components, and performs a start's steps |
+//! | [`reload`] | applies a changed configuration |
+//! | [`service_options`] | decides with which keys a service runs after a start or a reload |
 //! | [`upgrade`] | performs the steps of an upgrade, in the old and in the new process |
 //! | [`passed_connections`] | sends the control port's connections to the new process |
 //! | [`drain`] | performs the steps of an orderly end |
@@ -12,10 +16,14 @@
 //! The crates below this one do not see the machine. They follow its [`RunCommand`], and ask a
 //! [`ChangeLock`] before they change anything.
 
-pub(crate) mod drain;
+pub(crate) mod context;
+mod drain;
 #[cfg_attr(not(any(feature = "admin", test)), expect(dead_code, reason = "there is no upgrade"))]
 pub(crate) mod machine;
 pub(crate) mod passed_connections;
+pub(crate) mod reload;
+pub(crate) mod service_options;
+pub(crate) mod start;
 #[cfg_attr(not(any(feature = "admin", test)), expect(dead_code, reason = "there is no upgrade"))]
 pub(crate) mod steps;
 #[cfg(feature = "admin")]
@@ -34,7 +42,8 @@ use self::machine::LifecycleMachine;
 #[derive(Clone)]
 pub(crate) struct Lifecycle {
     machine: watch::Sender<LifecycleMachine>,
-    /// Two values of the machine, for the components. Only [`Lifecycle::update`] writes them.
+    /// This field and the next are copies of the machine's values, for the components to watch.
+    /// Only [`Lifecycle::update`] writes them.
     command: watch::Sender<RunCommand>,
     owns_state_dir: watch::Sender<bool>,
 }

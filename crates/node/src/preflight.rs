@@ -14,6 +14,12 @@
 //! 5. whether another process already runs the service
 //! 6. the source addresses of links to relays, and the addresses of `[[listen]]` sockets
 
+#[cfg(feature = "admin")]
+pub(crate) mod admin_sockets;
+#[cfg(not(feature = "admin"))]
+#[path = "preflight/no_admin_sockets.rs"]
+pub(crate) mod admin_sockets;
+
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
@@ -28,7 +34,7 @@ use rustbalance_link::stream::check_source;
 use rustbalance_onion::service::clients::ClientList;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
-use rustbalance_proxy::passed::PassedSockets;
+use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 use rustbalance_tor::{ArtiSettings, stored_files};
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::authorized_clients::AuthorizedClients;
@@ -36,10 +42,10 @@ use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
 use rustbalance_vault::{KeyError, Protection, memory};
 
+use crate::control_socket;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::handlers::missing_handlers;
 use crate::state_files::{FileProblems, full_disk_warning, is_disk_full};
-use crate::{admin_handler, control_socket};
 
 /// How long a problem lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -234,9 +240,9 @@ fn find_problems(
     // In an upgrade, the old process has the admin socket and the other addresses.
     let needs_free_addresses = start_kind != StartKind::Upgrade;
     if needs_free_addresses {
-        if let Some(text) = admin_handler::running_process_problem(config) {
+        if let Some(text) = admin_sockets::running_process_problem(config) {
             problems.add(SOCKET, text, Lasts::Running);
-        } else if let Err(text) = admin_handler::check_socket(config) {
+        } else if let Err(text) = admin_sockets::check_socket(config) {
             problems.add(SOCKET, text, Lasts::Always);
         }
     }
@@ -249,8 +255,8 @@ fn find_problems(
                 problems.add_address(LISTENER, error.into(), start_kind);
             }
         }
-        if let Some(error) = admin_handler::dashboard_problem(config) {
-            problems.add_address(DASHBOARD, error.into(), start_kind);
+        if let Some(error) = admin_sockets::dashboard_problem(config) {
+            problems.add_address(DASHBOARD, error, start_kind);
         }
     }
     let inputs = arti.zip(keys).map(|(arti, keys)| CheckedInputs { arti, keys });
@@ -376,6 +382,18 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
     let missing: Vec<_> =
         services.flat_map(|service| missing_handlers(service, handlers)).collect();
     if missing.is_empty() { Ok(()) } else { Err(missing) }
+}
+
+/// Returns a warning for each passed socket that no listener uses. A passed socket is one that the
+/// caller or systemd has bound for this process.
+pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &Config) -> Vec<String> {
+    let warning = |socket: &PassedSocket| {
+        format!(
+            "no listener uses the socket that was passed for {socket}: write a [[listen]] \
+             with this address, or stop the socket unit"
+        )
+    };
+    sockets.unused(&config.listens).map(warning).collect()
 }
 
 /// Returns the configuration with `instances = "auto"` replaced by the number for this machine.

@@ -11,9 +11,10 @@ use rustbalance_admin::{
     ClusterAnswer, ClusterCommand, ClusterRefused, SwapAnswer, SwapRefused, SwapRequest,
     TurboCommand, TurboRefused,
 };
+use rustbalance_components::change_lock::ChangeError;
 use rustbalance_components::circuits;
 use rustbalance_components::keys::vault::VaultError;
-use rustbalance_config::FullConfig;
+use rustbalance_config::{FullConfig, restart};
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
@@ -22,9 +23,17 @@ use rustbalance_vault::sealed::Passphrase;
 use tokio::sync::watch;
 
 use crate::added::{AddedService, NewService, ServiceError};
+use crate::control_core::ControlCore;
+use crate::error::Error;
 use crate::lifecycle::Lifecycle;
+use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
+use crate::lifecycle::reload::{Changes, ReloadQueue, set_services};
+use crate::lifecycle::start::{StartError, start_data_cores};
+use crate::lifecycle::upgrade::Predecessor;
 use crate::limits;
+use crate::notice::Notice;
+use crate::options::ServiceOptions;
 use crate::progress::Progress;
 use crate::status::full_status;
 use crate::wiring::Components;
@@ -40,27 +49,30 @@ pub struct UnknownService(String);
 /// [`Running::drain`], await [`Running::ended`], and call [`Running::join`]. Dropping the handle
 /// stops the services at once, and blocks until their threads have ended.
 pub struct Running {
-    pub(crate) progress: watch::Receiver<Progress>,
-    pub(crate) lifecycle: Lifecycle,
+    progress: watch::Receiver<Progress>,
+    lifecycle: Lifecycle,
     pub(crate) components: Components,
-    /// The path of the state directory.
-    pub(crate) state_path: PathBuf,
     /// The configuration at the start, if the process was started from a configuration.
-    pub(crate) started_with: Option<Box<FullConfig>>,
+    started_with: Option<Box<FullConfig>>,
     /// The thread of the control core. It ends only after the threads of the data cores.
-    pub(crate) control: Option<JoinHandle<()>>,
+    control: Option<JoinHandle<()>>,
 }
 
 impl Running {
-    /// Store the configuration with which the process was started, and record the path of its file
-    /// for the status.
-    pub(crate) fn set_started_with(&mut self, config: FullConfig) {
-        let file = config.file.as_ref().filter(|file| file.is_file());
-        let file = file.and_then(|file| std::path::absolute(file).ok());
-        if let Some(file) = file.and_then(|file| file.into_os_string().into_string().ok()) {
-            self.components.config_file.get_or_init(|| file);
-        }
-        self.started_with = Some(Box::new(config));
+    /// Start the threads of a prepared process. `predecessor` is the old process of an upgrade.
+    pub(crate) fn spawn(
+        process: ProcessContext,
+        predecessor: Option<Predecessor>,
+        reloads: ReloadQueue,
+        config: Option<FullConfig>,
+    ) -> Result<Running, StartError> {
+        start_data_cores(&process)?;
+        let progress = process.progress.subscribe();
+        let lifecycle = process.lifecycle.clone();
+        let components = process.components.clone();
+        let control = ControlCore::spawn(process, predecessor, reloads);
+        let control = Some(control.map_err(StartError::Thread)?);
+        Ok(Running { progress, lifecycle, components, control, started_with: config.map(Box::new) })
     }
 
     /// A receiver of the current [`Progress`]. Its `changed` and `wait_for` await the next update.
@@ -95,6 +107,47 @@ impl Running {
     /// A snapshot of all states and counters, as `rustbalance status --json` prints it.
     pub fn full_status(&self) -> FullStatus {
         full_status(&self.components)
+    }
+
+    /// Change to another configuration without a restart, as SIGHUP does for the binary.
+    ///
+    /// A service is identified by its onion address:
+    ///
+    /// * A new service establishes introduction points and publishes.
+    /// * A removed service closes its points, and serves open streams for the drain time.
+    /// * Changed ports and backends apply from the next stream on.
+    /// * After a change of name or other settings, the old introduction points stay until new ones
+    ///   are published. Open streams are not cut, unless a public service becomes private.
+    ///
+    /// Blocks while it reads keys, and returns before anything is published. `notify` receives a
+    /// [`Notice`] for each new key, and for each changed setting that needs a restart.
+    ///
+    /// # Errors
+    /// [`Error`]; the services stay as they were. Only a failure of the last step, which
+    /// opens the listeners' sockets, comes after the services have changed.
+    pub fn reconfigure(
+        &self,
+        config: &FullConfig,
+        mut notify: impl FnMut(Notice),
+    ) -> Result<Changes, Error> {
+        let changes = self.components.reload(config, &mut notify)?;
+        if let Some(start_config) = &self.started_with {
+            for key in restart::differences(start_config, config) {
+                let text = format!("{key}: the change takes effect after a restart");
+                notify(Notice::Warning(text));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Serve these services from now on, as [`Running::reconfigure`] does for a configuration.
+    ///
+    /// # Errors
+    /// [`ChangeError`]; nothing has changed then.
+    #[doc(hidden)]
+    pub fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
+        let components = &self.components;
+        set_services(&components.registry, &components.change_lock, wanted, &components.extension)
     }
 
     /// Replace a published instance with a standby instance, as `rustbalance hydra swap` does. An
@@ -224,8 +277,7 @@ impl Running {
 
     /// The names of the configured services, oldest first, without those that drain.
     pub fn services(&self) -> Vec<String> {
-        let services = self.components.registry.configured();
-        services.iter().map(|shared| shared.name().to_owned()).collect()
+        self.components.registry.configured_names()
     }
 
     /// Add a service at run time. It has three introduction points by default, and is served on all

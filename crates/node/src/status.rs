@@ -49,7 +49,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
         Vec::from_iter(served.iter().map(|shared| serving::of_service(components, shared)));
     let mut status = FullStatus::from(process_status(components, &served, &answers));
     activity::add_activity(&mut status, components, &served);
-    status.extension.config_file = components.config_file.get().cloned();
+    status.extension.config_file = components.config_file.clone();
     status.extension.disk = disk_status(&components.registry.common().state_dir);
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;

@@ -2,7 +2,7 @@
 //! and for the status, which reports on all of them. Other code gets just the components that it
 //! needs.
 //!
-//! In the table, `start` and `reload` are modules of this crate. A *data core* is a thread that
+//! In the table, `start` and `reload` are parts of `lifecycle`. A *data core* is a thread that
 //! carries clients, and the *control core* is the thread that publishes. An *instance* is a set of
 //! introduction points and circuits that carries part of a service. A *standby* instance is kept
 //! out of the descriptors, ready to replace a flooded one.
@@ -14,7 +14,6 @@
 //! | [`ConfigExtension`] | the settings for which `Options` has no field | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
 //! | [`RecentCounts`] | samples of the counters from the last five minutes | control core |
-//! | [`ControlPort`] | its events; the streams of an upgrade | publishers; `lifecycle` |
 //! | [`Hydra`] | which instances are flooded or standby | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances should run | `reload`; admin handler |
 //! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; `lifecycle` |
@@ -30,7 +29,7 @@
 //! | [`Vault`] | the key files, and which keys are locked | control core; admin handler |
 //! | [`OnionClients`] | each core's Tor client for backends at onion addresses | each core |
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use rustbalance_components::bootstrap::Bootstrap;
 use rustbalance_components::change_lock::ChangeLock;
@@ -50,10 +49,10 @@ use rustbalance_components::stacks::Stacks;
 use rustbalance_components::turbo::Turbo;
 use rustbalance_config::full::ConfigExtension;
 use rustbalance_onion::Instances;
-use tokio::sync::watch;
+use rustbalance_torcontrol::ControlEvent;
+use tokio::sync::{broadcast, watch};
 
 use crate::added::AddedServices;
-use crate::control_port::ControlPort;
 use crate::data_cores::DataCores;
 
 #[derive(Clone)]
@@ -77,9 +76,10 @@ pub(crate) struct Components {
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) recent: Arc<RecentCounts>,
-    pub(crate) control_port: Arc<ControlPort>,
-    /// The path of the configuration file, if there is one; set by `launch`.
-    pub(crate) config_file: Arc<OnceLock<String>>,
+    /// The events for the control port's connections.
+    pub(crate) control_events: broadcast::Sender<ControlEvent>,
+    /// The path of the configuration file, if there is one.
+    pub(crate) config_file: Option<String>,
     /// Whether the whole process is to serve, drain or stop.
     pub(crate) command: watch::Receiver<RunCommand>,
 }

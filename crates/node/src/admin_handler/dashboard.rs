@@ -7,9 +7,10 @@ use std::time::Duration;
 use rustbalance_admin::http::token::{Token, TokenError};
 use rustbalance_admin::{StatusSource, http};
 use rustbalance_components::command::RunCommand;
-use rustbalance_config::{Config, DASHBOARD_SOCKET};
+use rustbalance_config::DASHBOARD_SOCKET;
 
 use super::AdminHandler;
+use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::limits;
 
@@ -18,26 +19,26 @@ impl AdminHandler {
     /// address cannot be bound, the onion services keep running, and the bind is retried. In an
     /// upgrade, the old process keeps the dashboard's port until the new one is ready.
     pub(crate) async fn serve_dashboard(self: &Arc<AdminHandler>) {
-        let Some((address, hosts)) = self.dashboard.clone() else {
+        let ProcessContext { lifecycle, options, .. } = &*self.process;
+        let Some(address) = options.dashboard else {
             return std::future::pending().await;
         };
-        self.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
+        lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let shared_token = self.shared_metrics_token();
         let serve_with_retries = async {
             let mut last_logged = (String::new(), false);
             loop {
                 let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
-                let draining =
-                    self.lifecycle.wait_until(|state| state.command() >= RunCommand::Drain);
+                let draining = lifecycle.wait_until(|state| state.command() >= RunCommand::Drain);
                 let listen = (address, DASHBOARD_SOCKET);
-                let state_dir = &self.components.registry.common().state_dir;
+                let state_dir = self.process.state_dir.path();
+                let hosts = options.dashboard_hosts.clone();
                 let token = shared_token.clone();
-                let ended =
-                    http::serve(hosts.clone(), token, listen, state_dir, source, draining).await;
+                let ended = http::serve(hosts, token, listen, state_dir, source, draining).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // While the old process runs, an error is expected and is logged at debug level.
                 // If it persists after that process has ended, it is logged again as an error.
-                let old_process_runs = self.lifecycle.state().is_beside_old_process();
+                let old_process_runs = lifecycle.state().is_beside_old_process();
                 if last_logged != (error.clone(), old_process_runs) {
                     if old_process_runs {
                         tracing::debug!("the old process has the dashboard: {error}");
@@ -55,7 +56,7 @@ impl AdminHandler {
         tokio::select! {
             () = serve_with_retries => {}
             // Stop serving: the new process is waiting to bind the address.
-            () = self.lifecycle.wait_until(is_replaced) => {}
+            () = lifecycle.wait_until(is_replaced) => {}
         }
         std::future::pending().await
     }
@@ -63,7 +64,7 @@ impl AdminHandler {
     /// Reads the token of `[admin] metrics_token_file`. A bad file is logged as an error, and does
     /// not keep the server from starting.
     fn shared_metrics_token(&self) -> Option<Arc<Token>> {
-        let path = self.components.extension.borrow().metrics_token_file.clone()?;
+        let path = self.process.components.extension.borrow().metrics_token_file.clone()?;
         // The texts of `TokenError` have advice for the files in the state directory.
         let problem = match Token::load_shared(&path) {
             Ok(token) => return Some(Arc::new(token)),
@@ -77,11 +78,4 @@ impl AdminHandler {
         tracing::error!("cannot use metrics_token_file {}: {problem}", path.display());
         None
     }
-}
-
-/// Returns the reason why the dashboard cannot bind its address, if there is one.
-pub(crate) fn dashboard_problem(
-    config: &Config,
-) -> Option<impl std::error::Error + Send + Sync + 'static> {
-    http::check(config.admin.listen?).err()
 }

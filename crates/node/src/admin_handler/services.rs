@@ -19,7 +19,7 @@ impl ServiceCommands for AdminHandler {
         &self,
         request: AddRequest,
     ) -> BoxFuture<'static, Result<ListedService, ServiceRefused>> {
-        let added = Arc::clone(&self.components.added);
+        let added = Arc::clone(&self.process.components.added);
         let work = on_own_thread(move || {
             let mut service =
                 added.add(parse_request(request).map_err(refused)?).map_err(refused)?;
@@ -30,13 +30,13 @@ impl ServiceCommands for AdminHandler {
     }
 
     fn remove(&self, service: String) -> BoxFuture<'static, Result<(), ServiceRefused>> {
-        let added = Arc::clone(&self.components.added);
+        let added = Arc::clone(&self.process.components.added);
         let work = on_own_thread(move || added.remove(&service).map_err(refused));
         work.map(|done| done.map_err(refused)?).boxed()
     }
 
     fn list(&self) -> Vec<ListedService> {
-        self.components.added.list().iter().map(listed).collect()
+        self.process.components.added.list().iter().map(listed).collect()
     }
 
     fn hand_over(&self, is_bound: bool) -> Result<Vec<InheritedService>, ServiceRefused> {

@@ -1,29 +1,29 @@
 //! Serves the control port while this process holds the lock on the state directory. The control
 //! core runs [`serve`] as a task.
 //!
-//! In an upgrade the new process opens the port when it gets the state directory, and the old
-//! process stops accepting a moment later. The old process keeps its open connections until the new
-//! process has published its descriptors, so a failed upgrade disconnects no controller. Then the
-//! connections [pass](passed_connections) to the new process.
+//! [`passed_connections`] decides when the port and its connections go to another process.
 
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_components::command::RunCommand;
 use rustbalance_config::full::{ControlAddress, ControlKeys};
+use rustbalance_onion::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
-use rustbalance_torcontrol::{ControlEvent, ControlSecrets, ControlServer};
+use rustbalance_torcontrol::{
+    ControlEvent, ControlSecrets, ControlServer, UploadEvent, UploadStage,
+};
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::repeats::Repeats;
+use rustbalance_vault::OnionAddress;
 use tokio::sync::{broadcast, mpsc};
 use zeroize::Zeroizing;
 
 use super::controlled_process::{ControlledProcess, network_state};
 use crate::control_socket::{self, ControlListener, ControllerStream};
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::passed_connections::{self, PassedConnection};
 use crate::limits;
@@ -41,11 +41,11 @@ struct ControlConnections {
 
 /// Serve the control port, if one is configured, once this process owns the state directory. Never
 /// returns.
-pub(super) async fn serve(process: ControlledProcess, lifecycle: Lifecycle) {
-    let port = Arc::clone(&process.components.control_port);
-    let keys = process.keys.clone();
+pub(super) async fn serve(controlled: ControlledProcess) {
+    let process = Arc::clone(&controlled.process);
+    let ProcessContext { lifecycle, controllers, control_keys: keys, .. } = &*process;
     let Some(address) = &keys.listen else { return std::future::pending().await };
-    let server = Arc::new(ControlServer::new(process));
+    let server = Arc::new(ControlServer::new(controlled));
     let (paused, paused_connections) = mpsc::channel(CONTROL_CONNECTIONS_MAX);
     let connections_with = |secrets: Arc<ControlSecrets>| ControlConnections {
         server: Arc::clone(&server),
@@ -54,10 +54,10 @@ pub(super) async fn serve(process: ControlledProcess, lifecycle: Lifecycle) {
     };
     // Whether the other process of an upgrade may still listen at the port.
     let mut is_upgrade = lifecycle.state().is_successor();
-    let events_since_start = is_upgrade.then(|| port.events.subscribe());
+    let events_since_start = is_upgrade.then(|| process.components.control_events.subscribe());
     lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
-    port.has_connections.send_replace(true);
-    let first_attempt = ControlListener::open(address, &keys, is_upgrade).ok();
+    controllers.has_connections.send_replace(true);
+    let first_attempt = ControlListener::open(address, keys, is_upgrade).ok();
     let mut opened = first_attempt.map(|(listener, secrets)| (listener, Arc::new(secrets)));
     if let Some(events) = events_since_start {
         // The old process's connections have logged in, so they do not wait for the port to open.
@@ -65,46 +65,33 @@ pub(super) async fn serve(process: ControlledProcess, lifecycle: Lifecycle) {
             Some((_, secrets)) => Arc::clone(secrets),
             None => Arc::new(ControlSecrets { cookie: None, password: None }),
         };
-        runtime::spawn(connections_with(secrets).inherit(port.old_process.replace(None), events));
+        let old_process = controllers.old_process.lock().take();
+        runtime::spawn(connections_with(secrets).inherit(old_process, events));
     }
     loop {
         let open_and_accept = async {
             let (listener, secrets) = match opened.take() {
                 Some(opened) => opened,
-                None => open(address, &keys, is_upgrade).await,
+                None => open(address, keys, is_upgrade).await,
             };
             tracing::info!("the control port is at {address}");
             connections_with(secrets).accept(listener).await;
         };
-        // Completes a moment after this process has released the port to a new process.
-        let overlap_ended = async {
-            lifecycle.wait_until(LifecycleMachine::has_released).await;
-            tokio::time::sleep(Duration::from_millis(limits::CONTROL_OVERLAP_MS)).await;
-        };
         tokio::select! {
             () = open_and_accept => {}
-            () = overlap_ended => {}
+            () = passed_connections::wait_until_port_released(lifecycle) => {}
         }
-        // The new process has the port now. Open it again if the upgrade fails.
-        tokio::select! {
-            biased;
-            () = lifecycle.wait_until(LifecycleMachine::owns_state_dir) => is_upgrade = true,
-            () = lifecycle.wait_until(|state| state.command() >= RunCommand::HandedOver) => break,
+        if !passed_connections::is_port_returned(lifecycle).await {
+            break;
         }
+        is_upgrade = true;
     }
     server.pause();
     drop(paused);
-    match port.new_process.replace(None) {
-        Some(new_process) => {
-            if let Err(error) = passed_connections::send_all(new_process, paused_connections).await
-            {
-                tracing::warn!("not all connections of the control port have passed: {error}");
-            }
-        }
-        // The new process takes no connection, so each closes when it pauses.
-        None => drop(paused_connections),
+    if let Err(error) = controllers.send_all(paused_connections).await {
+        tracing::warn!("not all connections of the control port have passed: {error}");
     }
-    port.has_connections.send_replace(false);
+    controllers.has_connections.send_replace(false);
     std::future::pending().await
 }
 
@@ -121,9 +108,25 @@ pub(super) async fn send_events(components: Components, log_book: Option<Arc<dyn
         let log = entries.into_iter().map(ControlEvent::Log);
         for event in network.events_since(before).into_iter().chain(log) {
             // Fails if no controller listens.
-            let _ = components.control_port.events.send(event);
+            let _ = components.control_events.send(event);
         }
     }
+}
+
+/// Returns an observer that passes the upload events of this address to subscribed controllers.
+pub(super) fn upload_observer(components: &Components, address: OnionAddress) -> UploadObserver {
+    let events = components.control_events.clone();
+    Arc::new(move |UploadNotice { hsdir, blinded_key, step }| {
+        let stage = match step {
+            UploadStep::Begun => UploadStage::Begun,
+            UploadStep::Taken => UploadStage::Accepted,
+            UploadStep::Refused => UploadStage::Refused,
+            UploadStep::Failed => UploadStage::Failed,
+        };
+        let upload = UploadEvent { address, hsdir, blinded_key, stage };
+        // Fails if no controller listens.
+        let _ = events.send(ControlEvent::Upload(upload));
+    })
 }
 
 impl ControlConnections {

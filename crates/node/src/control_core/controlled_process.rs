@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::on_own_thread;
-use rustbalance_config::full::ControlKeys;
 use rustbalance_torcontrol::{
     AddOnionError, AddedOnion, ControlEvent, Controlled, ListedOnion, NetworkState, OnionRequest,
 };
@@ -18,7 +17,8 @@ use tokio::sync::{broadcast, oneshot};
 use super::add_onion::new_service;
 use crate::added::{AddedKind, ServiceError};
 use crate::admin_handler::AdminHandler;
-use crate::control_port::ReloadQueue;
+use crate::lifecycle::context::ProcessContext;
+use crate::lifecycle::reload::ReloadQueue;
 use crate::wiring::Components;
 
 /// Why a command of the control port was not carried out.
@@ -37,11 +37,9 @@ pub(super) enum ControlCommandError {
 
 /// The parts of this process on which the control port's commands act.
 pub(super) struct ControlledProcess {
-    pub(super) components: Components,
+    pub(super) process: Arc<ProcessContext>,
     pub(super) admin_handler: Arc<AdminHandler>,
     pub(super) reloads: ReloadQueue,
-    /// The table `[control]`, as it was at the start.
-    pub(super) keys: ControlKeys,
 }
 
 /// Returns the state of the network, as the control core's Tor stack sees it.
@@ -55,21 +53,21 @@ impl Controlled for ControlledProcess {
     type Error = ControlCommandError;
 
     fn is_single_onion(&self) -> bool {
-        self.components.registry.common().is_single_onion
+        self.process.components.registry.common().is_single_onion
     }
 
     fn is_frozen(&self) -> bool {
-        !self.components.change_lock.allows(ChangeKind::Removal)
+        !self.process.components.change_lock.allows(ChangeKind::Removal)
     }
 
     fn host_names(&self) -> &[String] {
-        &self.keys.host_names
+        &self.process.control_keys.host_names
     }
 
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
         let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
-        let service = new_service(request, &self.keys.defaults);
-        let added_services = Arc::clone(&self.components.added);
+        let service = new_service(request, &self.process.control_keys.defaults);
+        let added_services = Arc::clone(&self.process.components.added);
         let result = on_own_thread(move || added_services.add(service)).await;
         match result.map_err(|error| refused(&error))? {
             Ok(mut service) => {
@@ -90,11 +88,11 @@ impl Controlled for ControlledProcess {
             address,
             is_detached: kind == AddedKind::Detached,
         };
-        self.components.added.addresses().into_iter().map(listed).collect()
+        self.process.components.added.addresses().into_iter().map(listed).collect()
     }
 
     async fn remove(&self, address: OnionAddress) -> Result<(), ControlCommandError> {
-        let added_services = Arc::clone(&self.components.added);
+        let added_services = Arc::clone(&self.process.components.added);
         Ok(on_own_thread(move || added_services.remove_after_streams(&address.to_string()))
             .await??)
     }
@@ -102,7 +100,7 @@ impl Controlled for ControlledProcess {
     async fn close_circuit(&self, number: u32) -> Result<bool, ControlCommandError> {
         let circuit = circuit_number::id(number);
         // During an upgrade the circuit may belong to the old process.
-        let closed = self.admin_handler.close_in_either_process(&self.components, circuit).await;
+        let closed = self.admin_handler.close_in_either_process(circuit).await;
         closed.map_err(ControlCommandError::OldProcess)
     }
 
@@ -125,14 +123,14 @@ impl Controlled for ControlledProcess {
     }
 
     fn network(&self) -> NetworkState {
-        network_state(&self.components)
+        network_state(&self.process.components)
     }
 
     fn socks_address(&self) -> Option<SocketAddr> {
-        self.keys.socks_address
+        self.process.control_keys.socks_address
     }
 
     fn events(&self) -> broadcast::Receiver<ControlEvent> {
-        self.components.control_port.events.subscribe()
+        self.process.components.control_events.subscribe()
     }
 }

@@ -20,6 +20,7 @@ use rustbalance_types::clock;
 use rustbalance_vault::ServiceKeys;
 use tokio::time::{sleep, timeout};
 
+use super::control_port::upload_observer;
 use crate::limits;
 use crate::wiring::Components;
 
@@ -92,7 +93,7 @@ impl ServiceRunner<'_> {
         }
         let onion = Arc::clone(&service.service);
         let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
-        let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
+        let observer = upload_observer(self.components, service.keys.borrow().onion_address());
         let stacks = Arc::clone(&self.components.stacks);
         // The key of a service that was added at run time may have been used elsewhere before. So
         // the publisher has no history of the descriptors that the HSDirs may hold.

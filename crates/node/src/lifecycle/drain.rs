@@ -1,6 +1,6 @@
 //! Ends the process in order: lets open streams finish, and closes the introduction points. The
-//! control core runs [`ProcessDrain::run`], which performs the [`DrainStep`] that the state machine
-//! names.
+//! control core runs [`ProcessContext::drain`], which performs the [`DrainStep`] that the state
+//! machine names.
 //!
 //! The table gives the longest time of each step. A step ends early once it has nothing to wait
 //! for. `drain_s` and `drain_serves_new` are configuration keys.
@@ -18,38 +18,25 @@ use std::time::Duration;
 use rustbalance_components::command::RunCommand;
 use rustbalance_config::DASHBOARD_SERVICE;
 use rustbalance_types::clock;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::Lifecycle;
+use super::context::ProcessContext;
 use super::machine::LifecycleMachine;
 use super::steps::{DrainAction, DrainFacts, DrainStep};
 use crate::limits;
-use crate::progress::Progress;
 use crate::wiring::Components;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the links to relays must be almost idle before the last cells count as sent.
 const QUIET_TIME: Duration = Duration::from_millis(limits::DRAIN_QUIET_MS);
 
-/// The parts of the process that a drain uses.
-pub(crate) struct ProcessDrain<'a> {
-    pub(crate) components: &'a Components,
-    pub(crate) lifecycle: &'a Lifecycle,
-    pub(crate) progress: &'a watch::Sender<Progress>,
-    /// The configuration key `drain_s`.
-    pub(crate) step_time_max: Duration,
-    /// Whether the process is configured as a node of a cluster.
-    pub(crate) is_node: bool,
-}
-
-impl ProcessDrain<'_> {
+impl ProcessContext {
     /// Waits until the process is commanded to end. Then drains the clients, and leaves the
     /// cluster.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn drain(&self) {
         let drain_clients = async {
             tokio::select! {
-                () = self.run_steps() => {}
+                () = self.run_drain_steps() => {}
                 () = self.lifecycle.wait_until(|state| state.command() == RunCommand::Stop) => {}
             }
         };
@@ -62,7 +49,7 @@ impl ProcessDrain<'_> {
         futures::future::join(drain_clients, leave_cluster).await;
     }
 
-    async fn run_steps(&self) {
+    async fn run_drain_steps(&self) {
         loop {
             let step = self.lifecycle.state().drain_step();
             if step == DrainStep::Finished {
@@ -73,7 +60,7 @@ impl ProcessDrain<'_> {
                 () = self.perform(step) => {}
             }
             let facts = DrainFacts {
-                is_node: self.components.cluster.status().is_some(),
+                is_node: self.is_node(),
                 other_nodes_serve: self.do_other_nodes_serve(),
             };
             for action in self.lifecycle.update(|machine| machine.drain_step_ended(facts)) {
@@ -83,7 +70,7 @@ impl ProcessDrain<'_> {
     }
 
     async fn perform(&self, step: DrainStep) {
-        let time_max = self.step_time_max;
+        let time_max = self.options.drain;
         match step {
             DrainStep::NotBegun | DrainStep::Finished => std::future::pending().await,
             DrainStep::OpenStreams => at_most(time_max, self.wait_for_open_streams()).await,
@@ -99,14 +86,14 @@ impl ProcessDrain<'_> {
                     sleep(QUIET_TIME).await;
                 }
                 if self.lifecycle.state().has_released() {
-                    self.components.control_port.wait_until_passed().await;
+                    self.controllers.wait_until_passed().await;
                 }
             }
         }
     }
 
     fn act(&self, action: DrainAction) {
-        let Components { listeners, registry, .. } = self.components;
+        let Components { listeners, registry, .. } = &self.components;
         match action {
             DrainAction::MarkOpenStreams => listeners.handoff.begin_drain(),
             DrainAction::CloseListeners => listeners.end(),
@@ -123,13 +110,13 @@ impl ProcessDrain<'_> {
     fn do_other_nodes_serve(&self) -> bool {
         let services = self.components.registry.configured();
         let mut cluster_wide = services.iter().filter(|shared| shared.name() != DASHBOARD_SERVICE);
-        self.is_node && cluster_wide.all(|shared| shared.service.best_percent_elsewhere() == 100)
+        self.is_node() && cluster_wide.all(|shared| shared.service.best_percent_elsewhere() == 100)
     }
 
     /// Waits until the streams that were open when the drain began have ended, and their cells are
     /// acknowledged.
     async fn wait_for_open_streams(&self) {
-        let Components { listeners, registry, .. } = self.components;
+        let Components { listeners, registry, .. } = &self.components;
         while listeners.handoff.has_early_streams() || self.lifecycle.state().carries_old_streams()
         {
             sleep(POLL_INTERVAL).await;

@@ -7,29 +7,17 @@ use std::sync::Arc;
 use rustbalance_config::{Config, FullConfig};
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
-use rustbalance_types::state_dir::StateDir;
-use tokio::sync::watch;
 
-use super::Lifecycle;
+use super::context::ProcessContext;
 use super::machine::LifecycleMachine;
 use crate::added::CheckedService;
-use crate::options::Options;
-use crate::progress::Progress;
-use crate::wiring::Components;
 
 pub(crate) type Predecessor = Infallible;
 
 pub(crate) enum TakeOver {}
 
 impl TakeOver {
-    pub(crate) fn connect(
-        predecessor: &Predecessor,
-        _: &Components,
-        _: &Lifecycle,
-        _: &Arc<StateDir>,
-        _: &Options,
-        _: &watch::Sender<Progress>,
-    ) -> TakeOver {
+    pub(crate) fn connect(predecessor: &Predecessor, _: &Arc<ProcessContext>) -> TakeOver {
         match *predecessor {}
     }
 

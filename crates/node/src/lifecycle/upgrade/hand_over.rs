@@ -19,7 +19,6 @@ use rustbalance_link::handover;
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::GuardShare;
-use rustbalance_types::state_dir::StateDir;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::{ServiceKeys, control_port};
 use tokio::sync::watch;
@@ -27,17 +26,14 @@ use tokio::sync::watch;
 use super::links::LentLinks;
 use super::{ration, revocations};
 use crate::added::{AddedKind, ServiceDefinition};
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{HandOverAction, HandOverEvent, OfferFacts, OfferRefusal};
-use crate::options::Options;
 use crate::wiring::Components;
 
 /// Hands this process's services over to a new process.
 pub(crate) struct HandOverHandler {
-    components: Components,
-    lifecycle: Lifecycle,
-    state_dir: Arc<StateDir>,
+    process: Arc<ProcessContext>,
     links: LentLinks,
     /// The kinds of added services that the current new process has fetched.
     exported: Mutex<BTreeSet<AddedKind>>,
@@ -47,7 +43,7 @@ pub(crate) struct HandOverHandler {
 
 impl LinkSuccession for HandOverHandler {
     fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError> {
-        let Components { change_lock, registry, stacks, .. } = &self.components;
+        let Components { change_lock, registry, stacks, .. } = &self.process.components;
         // Wait for a change that is in progress.
         let _no_change = change_lock.lock();
         let link_obstacle = self.links.obstacle(settings);
@@ -66,7 +62,7 @@ impl LinkSuccession for HandOverHandler {
         let configured = registry.configured();
         let names = configured.iter().map(|shared| shared.name().to_owned());
         Ok(HandoverTerms {
-            state_dir: self.state_dir.path().to_owned(),
+            state_dir: self.process.state_dir.path().to_owned(),
             creates: shares.new_burst,
             rest_ms: shares.new_rest_ms,
             // Leave out the dashboard's onion service, which has its own key on each machine.
@@ -76,7 +72,7 @@ impl LinkSuccession for HandOverHandler {
     }
 
     fn shares_links(&self) -> bool {
-        self.lifecycle.state().shares_links()
+        self.process.lifecycle.state().shares_links()
     }
 
     fn send_links(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>> {
@@ -98,8 +94,8 @@ impl Succession for HandOverHandler {
     }
 
     fn keep_controllers_stream(&self, stream: UnixStream) {
-        if self.lifecycle.state().is_handing_over() {
-            self.components.control_port.new_process.replace(Some(stream));
+        if self.process.lifecycle.state().is_handing_over() {
+            *self.process.controllers.new_process.lock() = Some(stream);
         }
     }
 
@@ -113,8 +109,8 @@ impl Succession for HandOverHandler {
     }
 
     fn drains(&self) -> BoxFuture<'static, ()> {
-        let stacks = Arc::clone(&self.components.stacks);
-        let lifecycle = self.lifecycle.clone();
+        let stacks = Arc::clone(&self.process.components.stacks);
+        let lifecycle = self.process.lifecycle.clone();
         let share = (!self.shares_links()).then_some(GuardShare::Leaving);
         async move {
             lifecycle.wait_until(|state| state.command() >= RunCommand::Drain).await;
@@ -125,25 +121,18 @@ impl Succession for HandOverHandler {
 
     fn go_on(&self) -> Result<(), SuccessionError> {
         // The new process may publish for as long as it has the lock.
-        self.state_dir.lock()?;
+        self.process.state_dir.lock()?;
         // Changes are admitted again, but wait until this process has resumed.
-        let _no_change = self.components.change_lock.lock();
+        let _no_change = self.process.components.change_lock.lock();
         self.apply(HandOverEvent::Failed)
     }
 }
 
 impl HandOverHandler {
-    pub(crate) fn new(
-        components: &Components,
-        lifecycle: &Lifecycle,
-        state_dir: &Arc<StateDir>,
-        options: &Options,
-    ) -> HandOverHandler {
+    pub(crate) fn new(process: &Arc<ProcessContext>) -> HandOverHandler {
         HandOverHandler {
-            components: components.clone(),
-            lifecycle: lifecycle.clone(),
-            state_dir: Arc::clone(state_dir),
-            links: LentLinks::new(options),
+            process: Arc::clone(process),
+            links: LentLinks::new(&process.options),
             exported: Mutex::default(),
             resumed: watch::Sender::new(()),
         }
@@ -161,7 +150,7 @@ impl HandOverHandler {
         kind: AddedKind,
     ) -> Result<Vec<InheritedService>, ServiceRefused> {
         let refused = |text: &str| ServiceRefused(text.to_owned());
-        if !self.lifecycle.state().is_handing_over() {
+        if !self.process.lifecycle.state().is_handing_over() {
             return Err(refused("only the new process of an upgrade gets the added services"));
         }
         let encode = |(definition, keys): (ServiceDefinition, Arc<ServiceKeys>)| {
@@ -170,14 +159,14 @@ impl HandOverHandler {
             Some(InheritedService { definition, key: control_port::print(key) })
         };
         let services: Option<Vec<_>> =
-            self.components.added.export(kind).into_iter().map(encode).collect();
+            self.process.components.added.export(kind).into_iter().map(encode).collect();
         let services = services.ok_or_else(|| refused("an added service cannot be sent"))?;
         self.exported.lock().insert(kind);
         Ok(services)
     }
 
     fn ask_machine_for_offer(&self, can_share_links: bool) -> Result<(), OfferRefusal> {
-        let Components { vault, registry, .. } = &self.components;
+        let Components { vault, registry, .. } = &self.process.components;
         // While this guard lives, the operator cannot lock the keys.
         let key_locks = vault.lock_count();
         let is_locked =
@@ -189,15 +178,15 @@ impl HandOverHandler {
                 && registry.served().iter().any(is_locked),
             can_share_links,
         };
-        self.lifecycle.update(|machine| machine.offer(facts))
+        self.process.lifecycle.update(|machine| machine.offer(facts))
     }
 
     /// Passes an event to the machine, and performs the resulting actions.
     fn apply(&self, event: HandOverEvent) -> Result<(), SuccessionError> {
-        for action in self.lifecycle.update(|machine| machine.hand_over(event)) {
+        for action in self.process.lifecycle.update(|machine| machine.hand_over(event)) {
             match action {
                 HandOverAction::StopPublishing => self.stop_publishing(),
-                HandOverAction::UnlockStateDir => self.state_dir.give_up()?,
+                HandOverAction::UnlockStateDir => self.process.state_dir.give_up()?,
                 HandOverAction::Retire => self.retire(),
                 HandOverAction::StopDialling => self.stop_dialling(),
                 HandOverAction::Resume => self.resume(),
@@ -207,7 +196,7 @@ impl HandOverHandler {
     }
 
     fn stop_publishing(&self) {
-        let Components { cluster, registry, .. } = &self.components;
+        let Components { cluster, registry, .. } = &self.process.components;
         // End this process's membership, so that the new process can join the cluster.
         cluster.stop_membership();
         for shared in serving(registry) {
@@ -221,29 +210,28 @@ impl HandOverHandler {
         // A process of an earlier release fetches no added service. A process without a control
         // port does not fetch the services that are bound to a connection.
         for kind in [AddedKind::Detached, AddedKind::Bound] {
-            let count = self.components.added.export(kind).len();
+            let count = self.process.components.added.export(kind).len();
             if count > 0 && !self.exported.lock().contains(&kind) {
                 tracing::warn!("{count} added services end: the new process has not taken them");
             }
         }
         // The new process may run a release whose lock and wipe commands do not reach this process.
-        self.components.vault.drop_keys_for_good();
+        self.process.components.vault.drop_keys_for_good();
     }
 
     fn stop_dialling(&self) {
         self.links.stop_dialling();
         if !handover::shares_all_guards() {
-            self.lifecycle.update(LifecycleMachine::unshared_link_found);
+            self.process.lifecycle.update(LifecycleMachine::unshared_link_found);
             self.limit_circuits(0, "a link to a guard has opened during the upgrade");
         }
     }
 
     fn resume(&self) {
-        let Components { cluster, control_port, listeners, registry, stacks, .. } =
-            &self.components;
+        let Components { cluster, listeners, registry, .. } = &self.process.components;
         // Close the circuits that the new process has built on this process's links.
         handover::remove_guests();
-        control_port.new_process.replace(None);
+        *self.process.controllers.new_process.lock() = None;
         // The new process may have changed the authorized clients: read them before the next
         // descriptor is built.
         clients::read_all(registry);
@@ -253,7 +241,7 @@ impl HandOverHandler {
         // The new process may have been the node in between.
         cluster.start_membership(true);
         // Keep the limit on new circuits for a while: the new process's links may still be open.
-        runtime::spawn(ration::lift_limit_later(Arc::clone(stacks), self.lifecycle.clone()));
+        runtime::spawn(ration::lift_limit_later(Arc::clone(&self.process)));
         self.resumed.send_replace(());
         for error in listeners.rebind(&listeners.configs()) {
             tracing::error!("{error}; free the address, and SIGHUP tries again");
@@ -265,7 +253,7 @@ impl HandOverHandler {
     /// says why the links cannot be shared.
     fn limit_circuits(&self, burst: u64, reason: &str) {
         tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
-        ration::set_guard_share(&self.components.stacks, Some(GuardShare::Old(burst)));
+        ration::set_guard_share(&self.process.components.stacks, Some(GuardShare::Old(burst)));
     }
 }
 

@@ -13,7 +13,7 @@ use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::stacks::Stacks;
 use rustbalance_tor::{GuardShare, TorStack};
 
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::context::ProcessContext;
 use crate::limits;
 
 /// The two processes' parts of a guard's allowance. A burst is the number of circuits that a
@@ -65,10 +65,10 @@ pub(super) fn set_guard_share(stacks: &Stacks, share: Option<GuardShare>) {
 }
 
 /// Lift the limit once the links of the other process are gone, unless another upgrade has begun.
-pub(super) async fn lift_limit_later(stacks: Arc<Stacks>, lifecycle: Lifecycle) {
+pub(super) async fn lift_limit_later(process: Arc<ProcessContext>) {
     tokio::time::sleep(Duration::from_millis(limits::SHARE_AFTER_MS)).await;
-    if !lifecycle.state().is_handing_over() {
-        set_guard_share(&stacks, None);
+    if !process.lifecycle.state().is_handing_over() {
+        set_guard_share(&process.components.stacks, None);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The new process's side of an upgrade. [`TakeOver::run`] performs the [`StartStep`] that the
 //! state machine names, reports the step's outcome, and performs the resulting actions. It runs on
-//! the control thread. The control core itself performs the two steps of every start, `Cores` and
+//! the control thread. The module `start` performs the two steps of every start, `Cores` and
 //! `Directory`.
 
 use std::future::pending;
@@ -11,22 +11,17 @@ use futures::future::join_all;
 use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::upgrade::{Predecessor, Successor};
 use rustbalance_components::clients;
-use rustbalance_proxy::config::ListenConfig;
 use rustbalance_tor::GuardShare;
-use rustbalance_types::state_dir::StateDir;
 use rustbalance_types::{circuit_number, clock};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::links::BorrowedLinks;
 use super::{ration, revocations};
 use crate::added::AddedService;
-use crate::lifecycle::Lifecycle;
+use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{StartAction, StartStep, StepOutcome};
 use crate::limits;
-use crate::options::Options;
-use crate::progress::Progress;
 use crate::wiring::Components;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -36,12 +31,7 @@ type TakeOverResult = Result<(), String>;
 
 /// Takes the services over from an old process.
 pub(crate) struct TakeOver {
-    components: Components,
-    lifecycle: Lifecycle,
-    state_dir: Arc<StateDir>,
-    /// The listeners to open once the old process has released the state directory.
-    listens: Vec<ListenConfig>,
-    progress: watch::Sender<Progress>,
+    process: Arc<ProcessContext>,
     links: BorrowedLinks,
     /// The connection that carries revocations to the old process. It closes when that process
     /// exits.
@@ -51,38 +41,24 @@ pub(crate) struct TakeOver {
 impl TakeOver {
     /// Opens the further connections to the old process. Call it before this process accepts a
     /// command or a client. Blocks.
-    pub(crate) fn connect(
-        predecessor: &Predecessor,
-        components: &Components,
-        lifecycle: &Lifecycle,
-        state_dir: &Arc<StateDir>,
-        options: &Options,
-        progress: &watch::Sender<Progress>,
-    ) -> TakeOver {
-        if components.extension.borrow().control.listen.is_some() {
+    pub(crate) fn connect(predecessor: &Predecessor, process: &Arc<ProcessContext>) -> TakeOver {
+        let options = &process.options;
+        if process.control_keys.listen.is_some() {
             // Without the stream, the controllers lose their connections and services.
-            components.control_port.old_process.replace(predecessor.ask_for_controllers().ok());
+            *process.controllers.old_process.lock() = predecessor.ask_for_controllers().ok();
         }
         let old_process = options.admin_socket.as_deref().map(OldProcess::connect);
         if let Some(old_process) = &old_process {
             // Keep the circuit numbers of the two processes distinct.
             circuit_number::begin_apart_from(old_process.next_serial());
         }
-        TakeOver {
-            components: components.clone(),
-            lifecycle: lifecycle.clone(),
-            state_dir: Arc::clone(state_dir),
-            listens: options.listens.clone(),
-            progress: progress.clone(),
-            links: BorrowedLinks::new(options),
-            old_process,
-        }
+        TakeOver { process: Arc::clone(process), links: BorrowedLinks::new(options), old_process }
     }
 
     /// Runs the upgrade, once the data cores run. Returns only if this process has to give up, with
     /// the reason.
     pub(crate) async fn run(&self, predecessor: Predecessor) -> String {
-        self.progress.send_modify(|progress| progress.takes_over = true);
+        self.process.progress.send_modify(|progress| progress.takes_over = true);
         let result = tokio::select! {
             biased;
             error = self.watch_old_process() => Err(error),
@@ -92,7 +68,7 @@ impl TakeOver {
         if let Err(error) = result {
             return error;
         }
-        ration::lift_limit_later(Arc::clone(&self.components.stacks), self.lifecycle.clone()).await;
+        ration::lift_limit_later(Arc::clone(&self.process)).await;
         tracing::info!("the old process has ended");
         pending().await
     }
@@ -104,14 +80,14 @@ impl TakeOver {
         let mut dialogue =
             predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
         loop {
-            let step = self.lifecycle.state().start_step();
+            let step = self.process.lifecycle.state().start_step();
             if step == StartStep::Finished {
                 return Ok(());
             }
             tokio::select! {
                 biased;
                 // The machine skips some steps when the old process exits.
-                () = self.lifecycle.wait_until(|state| state.start_step() != step) => {}
+                () = self.process.lifecycle.wait_until(|state| state.start_step() != step) => {}
                 result = self.perform(step, &mut dialogue) => self.end_step(step, result)?,
             }
         }
@@ -128,7 +104,7 @@ impl TakeOver {
                 })?;
             }
             StartStep::LockStateDir => {
-                let locked = self.state_dir.lock_soon().await;
+                let locked = self.process.state_dir.lock_soon().await;
                 locked.map_err(|error| format!("cannot take over: {error}"))?;
             }
             StartStep::Publish => self.wait_until_published(dialogue.offer.stands_by).await?,
@@ -152,11 +128,13 @@ impl TakeOver {
     /// Reports the end of a step to the machine, and performs the resulting actions. Fails if this
     /// process has to give up.
     fn end_step(&self, step: StartStep, result: TakeOverResult) -> TakeOverResult {
-        let Components { added, listeners, registry, .. } = &self.components;
+        let Components { added, listeners, registry, .. } = &self.process.components;
         self.poll_old_exit();
         let outcome = if result.is_ok() { StepOutcome::Done } else { StepOutcome::Failed };
         let error = result.err().unwrap_or_default();
-        for action in self.lifecycle.update(|machine| machine.start_step_ended(step, outcome)) {
+        for action in
+            self.process.lifecycle.update(|machine| machine.start_step_ended(step, outcome))
+        {
             let services = registry.all();
             match action {
                 StartAction::GiveUp => return Err(error),
@@ -166,7 +144,7 @@ impl TakeOver {
                 }
                 StartAction::UseStateDir => {
                     clients::read_all(registry);
-                    for error in listeners.rebind(&self.listens) {
+                    for error in listeners.rebind(&self.process.options.listens) {
                         // Not fatal: clients still come over Tor and through the other listeners.
                         tracing::error!("{error}; free the address, and SIGHUP tries again");
                     }
@@ -178,7 +156,7 @@ impl TakeOver {
                     services.iter().for_each(|shared| shared.service.set_points_deferred(false));
                     registry.erase_unused_points();
                     added.erase_unused_files();
-                    self.progress.send_modify(|progress| progress.takes_over = false);
+                    self.process.progress.send_modify(|progress| progress.takes_over = false);
                 }
             }
         }
@@ -188,13 +166,14 @@ impl TakeOver {
     /// Reports the old process's exit to the machine, and watches the shared links to guards.
     /// Returns only if this process has to give up, with the reason.
     async fn watch_old_process(&self) -> String {
-        while self.lifecycle.state().is_taking_over() {
+        while self.process.lifecycle.state().is_taking_over() {
             self.poll_old_exit();
             if self.links.has_lost_guard() {
                 self.allow_time_for_old_exit().await;
                 // Without a connection to the old process, its exit cannot be seen. Giving up could
                 // then leave the service without any process.
-                if self.lifecycle.state().gives_up_without_guard_link() && self.is_old_connected() {
+                let state = self.process.lifecycle.state();
+                if state.gives_up_without_guard_link() && self.is_old_connected() {
                     let text = "a link to a guard has closed during the upgrade: the old process \
                                 goes on; try again";
                     return text.to_owned();
@@ -213,8 +192,8 @@ impl TakeOver {
     /// Returns whether the old process is known to have exited, and reports that to the machine.
     fn poll_old_exit(&self) -> bool {
         let has_exited = self.old_process.as_ref().is_some_and(|old| old.has_ended());
-        if has_exited && !self.lifecycle.state().has_old_process_exited() {
-            self.lifecycle.update(LifecycleMachine::old_process_exited);
+        if has_exited && !self.process.lifecycle.state().has_old_process_exited() {
+            self.process.lifecycle.update(LifecycleMachine::old_process_exited);
         }
         has_exited
     }
@@ -229,8 +208,8 @@ impl TakeOver {
     /// Sends the revocations of this process's services to the old process. Never returns.
     async fn send_revocations(&self) {
         let Some(old_process) = &self.old_process else { return pending().await };
-        self.lifecycle.wait_until(LifecycleMachine::may_start_publishers).await;
-        revocations::send_changes(old_process, &self.components.registry).await;
+        self.process.lifecycle.wait_until(LifecycleMachine::may_start_publishers).await;
+        revocations::send_changes(old_process, &self.process.components.registry).await;
     }
 
     /// Begins to use the old process's links. If the old process offers none, the guards will see
@@ -239,7 +218,7 @@ impl TakeOver {
         let borrowed = match predecessor.ask_for_links() {
             Ok(Some(stream)) => self.links.receive(stream).await,
             Ok(None) => {
-                ration::begin_new_share(&self.components.stacks, &predecessor.offer).await;
+                ration::begin_new_share(&self.process.components.stacks, &predecessor.offer).await;
                 Ok(())
             }
             Err(error) => Err(error),
@@ -252,7 +231,7 @@ impl TakeOver {
 
     /// Waits until some instance has an introduction point. Returns at once if none needs one.
     async fn wait_for_first_point(&self) -> TakeOverResult {
-        let Components { registry, stacks, cores, .. } = &self.components;
+        let Components { registry, stacks, cores, .. } = &self.process.components;
         let has_point = || {
             let services = registry.all();
             let holders: Vec<_> =
@@ -278,7 +257,7 @@ impl TakeOver {
     /// Waits until each instance has a point, and the rate limit delays no circuit. If there are
     /// more instances than a descriptor has room for points, the surplus instances are not awaited.
     async fn wait_for_points(&self) -> TakeOverResult {
-        let Components { registry, stacks, .. } = &self.components;
+        let Components { registry, stacks, .. } = &self.process.components;
         let are_ready = || {
             registry.all().iter().all(|shared| shared.service.has_essential_points())
                 && !ration::is_throttled(stacks)
@@ -291,10 +270,10 @@ impl TakeOver {
     /// Waits until this process has published its descriptors. With `allows_standby`, it is enough
     /// that a service waits only for its cluster.
     async fn wait_until_published(&self, allows_standby: bool) -> TakeOverResult {
-        let Components { registry, stacks, .. } = &self.components;
+        let Components { registry, stacks, .. } = &self.process.components;
         let wait_max = ration::extended_timeout(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
         let began = clock::now();
-        let mut updates = self.progress.subscribe();
+        let mut updates = self.process.progress.subscribe();
         let ready = updates.wait_for(|latest| latest.ready || (allows_standby && latest.stands_by));
         let is_ready = timeout(wait_max, ready).await.is_ok();
         let time_left = wait_max.saturating_sub(clock::since(began));
@@ -317,15 +296,15 @@ impl TakeOver {
     /// services, and none of them is published after `wait_max`. In all other cases a late service
     /// is tolerated, since the old process's descriptors and introduction points still work.
     async fn wait_for_added_services(&self, wait_max: Duration) -> bool {
-        let services = self.components.added.list();
+        let services = self.process.components.added.list();
         let published = join_all(services.iter().map(AddedService::reachable));
         timeout(wait_max, published).await.is_ok()
             || services.iter().any(AddedService::is_reachable)
-            || !self.components.registry.configured().is_empty()
+            || !self.process.components.registry.configured().is_empty()
     }
 
     async fn notify_old_process(&self, dialogue: &mut Successor) -> TakeOverResult {
-        let stacks = &self.components.stacks;
+        let stacks = &self.process.components.stacks;
         let notified = dialogue.published().await;
         // The answer may report a link that the two processes do not share.
         if self.needs_rationing(dialogue) && stacks.share().is_none() {
@@ -345,7 +324,7 @@ impl TakeOver {
         tracing::info!("took over: the old process ends soon");
         let share = self.needs_rationing(dialogue).then_some(GuardShare::Serving);
         dialogue.drains().await;
-        ration::set_guard_share(&self.components.stacks, share);
+        ration::set_guard_share(&self.process.components.stacks, share);
         tracing::info!("the old process takes no new clients, and drains");
     }
 

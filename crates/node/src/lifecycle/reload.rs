@@ -1,5 +1,5 @@
 //! Applies a changed configuration: adds, changes and removes services while the other services
-//! keep running. SIGHUP and [`Running::reconfigure`] lead here.
+//! keep running. SIGHUP and `Running::reconfigure` lead here.
 //!
 //! A service is identified by its onion address. When its name or its settings change, a new
 //! generation of the service starts while the old generation keeps running. The
@@ -7,6 +7,7 @@
 //! close its points. The old generation's open streams run to their end. The newest generation's
 //! list of authorized clients applies to all generations at once.
 
+use std::path::absolute;
 use std::sync::Arc;
 
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
@@ -14,22 +15,30 @@ use rustbalance_components::command::{ChangeKind, RunCommand};
 use rustbalance_components::keys::vault::{SealedKeysContext, VaultError};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared, reconfigure};
 use rustbalance_config::full::ConfigExtension;
-use rustbalance_config::{Config, FullConfig, Service, restart};
+use rustbalance_config::{Config, FullConfig, Service};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
 use rustbalance_proxy::listener::Occupied;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
+use super::service_options::{cluster_keyed_services, service_options};
 use crate::error::{Cause, Error, ErrorKind};
-use crate::launch::{cluster_keyed_services, service_options, unused_socket_warnings};
 use crate::notice::Notice;
 use crate::options::{FromCluster, ServiceOptions};
-use crate::preflight::{check_handlers, check_standby, existing_keys};
-use crate::running::Running;
+use crate::preflight::{check_handlers, check_standby, existing_keys, unused_socket_warnings};
+use crate::wiring::Components;
 
-/// The changes that [`Running::reconfigure`] has begun, by service name.
+/// A controller's `SIGNAL RELOAD`. The program that receives it reloads its configuration, and
+/// sends on this channel whether the reload has succeeded.
+pub type ReloadRequest = oneshot::Sender<bool>;
+
+/// The queue for the control port's reload requests; `None` in a program without a configuration
+/// file to reload.
+pub(crate) type ReloadQueue = Option<mpsc::Sender<ReloadRequest>>;
+
+/// The changes that [`crate::Running::reconfigure`] has begun, by service name.
 ///
 /// A service is in no list if only its ports, backends or circuit limits have changed. A service
 /// that keeps its name and gets another key is in both `added` and `removed`.
@@ -45,41 +54,16 @@ pub struct Changes {
     pub listeners: bool,
 }
 
-impl Running {
-    /// Serve these services from now on, as [`Running::reconfigure`] does for a configuration.
-    ///
-    /// # Errors
-    /// [`ChangeError`]; nothing has changed then.
-    #[doc(hidden)]
-    pub fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
-        let components = &self.components;
-        set_services(&components.registry, &components.change_lock, wanted, &components.extension)
-    }
-
-    /// Change to another configuration without a restart, as SIGHUP does for the binary.
-    ///
-    /// A service is identified by its onion address:
-    ///
-    /// * A new service establishes introduction points and publishes.
-    /// * A removed service closes its points, and serves open streams for the drain time.
-    /// * Changed ports and backends apply from the next stream on.
-    /// * After a change of name or other settings, the old introduction points stay until new ones
-    ///   are published. Open streams are not cut, unless a public service becomes private.
-    ///
-    /// Blocks while it reads keys, and returns before anything is published. `notify` receives a
-    /// [`Notice`] for each new key, and for each changed setting that needs a restart.
-    ///
-    /// # Errors
-    /// [`Error`]; the services stay as they were. Only a failure of the last step, which
-    /// opens the listeners' sockets, comes after the services have changed.
-    pub fn reconfigure(
+impl Components {
+    /// Applies `config`. `Running::reconfigure` documents the effects.
+    pub(crate) fn reload(
         &self,
         config: &FullConfig,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
         self.check_reloadable(config)?;
-        let lock_count = *self.components.vault.lock_count();
-        let unlocker = self.components.vault.unlocker();
+        let lock_count = *self.vault.lock_count();
+        let unlocker = self.vault.unlocker();
         // Encrypted key files are opened as the new `[vault] unlock` says.
         unlocker.follow(&config.vault.unlock);
         let keys = existing_keys(config, unlocker).map_err(|problems| {
@@ -96,38 +80,31 @@ impl Running {
         // change.
         notices.into_iter().for_each(&mut notify);
         let changes = result?;
-        for warning in unused_socket_warnings(self.components.listeners.sockets(), config) {
+        for warning in unused_socket_warnings(self.listeners.sockets(), config) {
             notify(Notice::Warning(warning));
         }
-        let served = self.components.registry.configured();
+        let served = self.registry.configured();
         if let Some(warning) = served.iter().find_map(|generation| generation.why_change_waits()) {
             notify(Notice::Warning(warning.to_owned()));
-        }
-        if let Some(start_config) = &self.started_with {
-            for key in restart::differences(start_config, config) {
-                let text = format!("{key}: the change takes effect after a restart");
-                notify(Notice::Warning(text));
-            }
         }
         Ok(changes)
     }
 
     /// Check that this process can apply `config` without a restart.
     fn check_reloadable(&self, config: &FullConfig) -> Result<(), Error> {
-        if std::path::absolute(&config.state_dir).ok() != std::path::absolute(&self.state_path).ok()
-        {
+        let common = self.registry.common();
+        if absolute(&config.state_dir).ok() != absolute(&common.state_dir).ok() {
             let error = "state_dir cannot change while the service runs: restart to change it";
             return Err(Error::config(vec![error.to_owned()]));
         }
-        if config.single_onion().is_some() != self.components.registry.common().is_single_onion {
+        if config.single_onion().is_some() != common.is_single_onion {
             let error = "[single_onion] cannot change while the service runs: restart to change it";
             return Err(Error::config(vec![error.to_owned()]));
         }
-        check_handlers(config, &self.components.registry.common().handlers)
-            .map_err(Error::config)?;
+        check_handlers(config, &common.handlers).map_err(Error::config)?;
         check_standby(config).map_err(Error::config)?;
         let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
-        if has_pow && !self.components.registry.common().daemons.borrow().is_empty() {
+        if has_pow && !common.daemons.borrow().is_empty() {
             let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
                          solve a puzzle; restart to apply this change";
             return Err(Error::config(vec![error.to_owned()]));
@@ -138,7 +115,7 @@ impl Running {
     /// Returns an error message for each running service that has lost its key file. A new key
     /// would change the service's address.
     fn lost_key_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
-        let served = self.services();
+        let served = self.registry.configured_names();
         let mut errors = Vec::new();
         for (service, key) in config.services.iter().zip(keys) {
             let name = &service.settings.name;
@@ -157,7 +134,7 @@ impl Running {
     /// without the master key) now belongs to another onion address. Most likely the wrong file was
     /// copied, and the clients of the old address would lose the service.
     fn address_change_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
-        let served = self.components.registry.configured();
+        let served = self.registry.configured();
         let error_message = |(service, keys): (&Service, &Option<Found>)| {
             let Some(Found::Keys(keys)) = keys else { return None };
             if matches!(**keys, ServiceKeys::Master(_)) {
@@ -176,7 +153,7 @@ impl Running {
         config.services.iter().zip(keys).filter_map(error_message).collect()
     }
 
-    /// The part of [`Running::reconfigure`] that runs under the [`ChangeLock`], which allows one
+    /// The part of [`Self::reload`] that runs under the [`ChangeLock`], which allows one
     /// change at a time. It changes nothing until its checks have passed.
     ///
     /// Locking the vault wipes the decrypted keys from memory. `lock_count` is how often the vault
@@ -189,11 +166,9 @@ impl Running {
         lock_count: u64,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
-        let registry = &self.components.registry;
-        let listeners = &self.components.listeners;
-        let change_lock = &self.components.change_lock;
+        let Components { registry, listeners, change_lock, added, turbo, .. } = self;
         let _one_at_a_time = change_lock.begin().map_err(change_error)?;
-        let served = self.services();
+        let served = self.registry.configured_names();
         let mut keyless = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
         if keyless.any(|(service, _)| served.contains(&service.settings.name)) {
             // The keys have arrived from another node since the files were read.
@@ -201,16 +176,14 @@ impl Running {
             return Err(Error::new(ErrorKind::Busy, vec![text.to_owned()]).transient());
         }
         let listens = listeners.plan(&config.listens, Occupied::Refuse).map_err(listen_error)?;
-        let lock_count_guard = self.components.vault.lock_count();
+        let lock_count_guard = self.vault.lock_count();
         if *lock_count_guard != lock_count {
             return Err(Error::from_cause(ErrorKind::Busy, VaultError::LockedMeanwhile).transient());
         }
-        let unlocker = self.components.vault.unlocker();
+        let unlocker = self.vault.unlocker();
         let sealed_keys = SealedKeysContext { unlocker, served: registry.configured() };
-        let wanted = service_options(config, keys, &sealed_keys, None, &mut notify)
-            .map_err(|problems| Error::new(ErrorKind::Key, problems))?;
+        let wanted = service_options(config, keys, &sealed_keys, None, &mut notify)?;
         let from_cluster = cluster_keyed_services(config);
-        let added = &self.components.added;
         let is_none_left = wanted.is_empty() && from_cluster.is_empty() && added.list().is_empty();
         if is_none_left && (!served.is_empty() || config.cluster.enabled) {
             return Err(change_error(ChangeError::NoService));
@@ -222,17 +195,16 @@ impl Running {
         let extension = &config.extension;
         let mut changes =
             change_services(registry, change_lock, wanted, extension).map_err(change_error)?;
-        self.components.extension.send_replace(extension.clone());
-        self.components.hostname_files.refresh();
+        self.extension.send_replace(extension.clone());
+        self.hostname_files.refresh();
         let resolve = |service: FromCluster| service.resolve(extension);
-        self.components.cluster.reconfigure(from_cluster.into_iter().map(resolve).collect());
-        self.components.vault.reconfigure(config);
-        self.components.hydra.configure(config.hydra);
+        self.cluster.reconfigure(from_cluster.into_iter().map(resolve).collect());
+        self.vault.reconfigure(config);
+        self.hydra.configure(config.hydra);
         added.set_config(config);
         drop(lock_count_guard);
         // `turbo` changes the number of instances at run time. Its engine is the kind of instance
         // whose number it changes: in-process instances, or C tor daemons (`Engine::Ctor`).
-        let turbo = &self.components.turbo;
         let options = turbo_options(&config.workload());
         if turbo.engine() != options.map(|options| options.engine) {
             let text = "[turbo] instances: a change from or to 0 takes effect after a restart";
@@ -241,7 +213,7 @@ impl Running {
             turbo.configure(options);
         }
         let has_fixed_daemons = turbo.engine() != Some(Engine::Ctor);
-        if has_fixed_daemons && !self.components.daemons.set_wanted_count(config.ctor.instances) {
+        if has_fixed_daemons && !self.daemons.set_wanted_count(config.ctor.instances) {
             let text = "[ctor] instances: a change from 0 takes effect after a restart";
             notify(Notice::Warning(text.to_owned()));
         }
@@ -265,7 +237,8 @@ fn listen_error(error: impl Into<Cause>) -> Error {
     Error::from_cause(ErrorKind::Address, error).transient()
 }
 
-fn set_services(
+/// Takes `change_lock`, and changes the registry's services to `wanted`.
+pub(crate) fn set_services(
     registry: &ServiceRegistry,
     change_lock: &ChangeLock,
     wanted: Vec<ServiceOptions>,

@@ -1,0 +1,38 @@
+//! Defines [`ProcessContext`], on which the steps of the life cycle act. The module `start` makes
+//! the context, and the tasks of the control thread share it.
+
+use rustbalance_config::full::ControlKeys;
+use rustbalance_types::state_dir::StateDir;
+use tokio::sync::watch;
+
+use super::Lifecycle;
+use super::passed_connections::ConnectionHandOver;
+use crate::options::Options;
+use crate::progress::Progress;
+use crate::wiring::Components;
+
+/// A process's components, its life cycle, and the settings that only a restart changes.
+///
+/// Dropping the context unlocks the state directory. That has to happen when the control thread
+/// ends, so no other thread keeps the context.
+pub(crate) struct ProcessContext {
+    pub(crate) components: Components,
+    pub(crate) lifecycle: Lifecycle,
+    pub(crate) state_dir: StateDir,
+    /// The options of the start. The fields `services`, `key_files` and `unlocker` are empty,
+    /// because the components have taken their values.
+    pub(crate) options: Options,
+    /// The control port's settings (`[control]`), as they were at the start.
+    pub(crate) control_keys: ControlKeys,
+    /// Reports the process's state, such as readiness, to the `Running` handle.
+    pub(crate) progress: watch::Sender<Progress>,
+    /// Carries the control port's connections through an upgrade.
+    pub(crate) controllers: ConnectionHandOver,
+}
+
+impl ProcessContext {
+    /// Whether the process is configured as a node of a cluster.
+    pub(crate) fn is_node(&self) -> bool {
+        self.options.cluster.0.enabled
+    }
+}

@@ -1,0 +1,127 @@
+//! Turns the configured services and their keys into [`ServiceOptions`], for a start or a reload.
+//! A service without a key gets a new key here.
+
+use std::sync::Arc;
+
+use rustbalance_components::keys::vault::SealedKeysContext;
+use rustbalance_components::single_onion;
+use rustbalance_config::{Config, Service};
+use rustbalance_onion::ServiceSettings;
+use rustbalance_vault::unlock::Found;
+use rustbalance_vault::{FileProtection, MasterKey};
+
+use crate::error::{Error, ErrorKind};
+use crate::notice::Notice;
+use crate::options::{FromCluster, ServiceOptions};
+
+/// Returns the services that get their keys from another node of the cluster.
+pub(crate) fn cluster_keyed_services(config: &Config) -> Vec<FromCluster> {
+    let services = config.services.iter().filter(|service| service.has_clusters_key);
+    services
+        .map(|service| FromCluster {
+            settings: service_settings(service),
+            ports: service.ports.clone(),
+            circuit_limits: service.circuit_limits.clone(),
+            key_file: config.key_file(service),
+            credentials_file: config.clusters_credentials_file(service),
+            warn_before: config.vault.warn_before,
+        })
+        .collect()
+}
+
+/// Returns the options of each service, and generates missing keys. `loaded_keys` has one entry for
+/// each configured service, `None` if it has no key yet. `sealed_keys` decides whether a service
+/// can run although its encrypted key file could not be opened. Omits services that still wait for
+/// keys from another node.
+///
+/// In an upgrade, `old_services` has the names of the old process's services. This process must be
+/// able to publish those.
+pub(crate) fn service_options(
+    config: &Config,
+    loaded_keys: Vec<Option<Found>>,
+    sealed_keys: &SealedKeysContext<'_>,
+    old_services: Option<&[String]>,
+    notify: &mut impl FnMut(Notice),
+) -> Result<Vec<ServiceOptions>, Error> {
+    let refused = |text: String| Error::new(ErrorKind::Key, vec![text]);
+    let mut options = Vec::new();
+    for (service, found) in config.services.iter().zip(loaded_keys) {
+        let name = &service.settings.name;
+        let keys = match found {
+            None if old_services.is_some_and(|old| may_have_served(old, config, service)) => {
+                return Err(refused(format!(
+                    "service {name:?} has no keys, and the running process may serve it: restore \
+                     the key file, or rename the file if the service was renamed; for a new \
+                     service, reload the configuration (SIGHUP) first"
+                )));
+            }
+            None if service.has_clusters_key => {
+                notify(Notice::Warning(format!(
+                    "service {name:?} has no key yet: it comes with `rustbalance cluster join`"
+                )));
+                continue;
+            }
+            Some(found) => {
+                log_protection(name, found.guard());
+                if old_services.is_some() && matches!(found, Found::Sealed(_)) {
+                    return Err(refused(format!(
+                        "service {name:?}: its keys are sealed, and a process that takes over has \
+                         to open them: unlock the running process (`rustbalance vault unlock`), or \
+                         give --passphrase-fd"
+                    )));
+                }
+                sealed_keys.keys(config, service, found).map_err(refused)?
+            }
+            None => {
+                let path = config.key_file(service);
+                let (key, _) =
+                    MasterKey::load_or_create(&path).map_err(|error| refused(error.to_string()))?;
+                notify(Notice::NewKey(path));
+                Arc::new(key.into())
+            }
+        };
+        // The address of a sealed key is known only now.
+        let onion = keys.onion_address().to_string();
+        if let Some(text) = single_onion::refusal(&config.state_dir, &service.settings, &onion) {
+            return Err(refused(text));
+        }
+        options.push(ServiceOptions {
+            settings: service_settings(service),
+            ports: service.ports.clone(),
+            circuit_limits: service.circuit_limits.clone(),
+            keys,
+        });
+    }
+    Ok(options)
+}
+
+/// Whether `service` may be one of the `old` process's services. A service with `key = "cluster"`
+/// may have been renamed, so it counts if any of the old names is no longer configured.
+fn may_have_served(old: &[String], config: &Config, service: &Service) -> bool {
+    let is_gone =
+        |name: &String| config.services.iter().all(|service| service.settings.name != *name);
+    old.contains(&service.settings.name) || service.has_clusters_key && old.iter().any(is_gone)
+}
+
+/// Log how a key file is protected; at debug level if only its file permissions protect it.
+fn log_protection(service: &str, protection: Option<FileProtection>) {
+    match protection {
+        None => {}
+        Some(protection @ FileProtection::Permissions) => {
+            tracing::debug!("service {service:?}: key protection: {protection}");
+        }
+        Some(protection) => tracing::info!("service {service:?}: key protection: {protection}"),
+    }
+}
+
+/// Returns the service's settings. A test with fault injection can override how many rendezvous
+/// circuits are built at a time.
+fn service_settings(service: &Service) -> ServiceSettings {
+    #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
+    let mut settings = service.settings.clone();
+    #[cfg(feature = "fault-injection")]
+    if let Some(slots) = rustbalance_components::fault::rendezvous_slots() {
+        settings.rendezvous_building_max = slots;
+    }
+    settings
+}

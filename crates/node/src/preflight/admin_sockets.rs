@@ -1,0 +1,38 @@
+//! Checks the addresses of the admin socket and of the dashboard before a start.
+//!
+//! Compiled with the feature `admin`; otherwise `no_admin_sockets.rs` replaces it.
+
+use rustbalance_admin::{AdminError, http};
+use rustbalance_config::Config;
+use rustbalance_types::socket_file;
+use rustbalance_types::state_dir::StateDirError;
+
+use crate::error::Cause;
+
+fn is_socket_in_state_dir(config: &Config) -> bool {
+    config.admin_socket().parent() == Some(&*config.state_dir)
+}
+
+/// Check that the admin socket's path is free; the error is a sentence for the operator.
+pub(crate) fn check_socket(config: &Config) -> Result<(), String> {
+    rustbalance_admin::check(&config.admin_socket(), is_socket_in_state_dir(config))
+        .map_err(|error| error.to_string())
+}
+
+/// Returns a sentence for the operator if another process listens at the admin socket.
+pub(crate) fn running_process_problem(config: &Config) -> Option<String> {
+    let socket = config.admin_socket();
+    let in_state_dir = is_socket_in_state_dir(config);
+    match rustbalance_admin::check(&socket, in_state_dir) {
+        Err(error @ AdminError::InUse { .. }) => Some(error.to_string()),
+        Ok(()) if in_state_dir && socket_file::is_listened_on(&socket) => {
+            Some(StateDirError::InUse { path: config.state_dir.clone() }.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// Returns the reason why the dashboard cannot bind its address, if there is one.
+pub(crate) fn dashboard_problem(config: &Config) -> Option<Cause> {
+    http::check(config.admin.listen?).err().map(Cause::from)
+}
