@@ -39,7 +39,7 @@ impl Bootstrap {
             Some(trouble) => format!("{trouble}; tried again every {seconds} s ({step})"),
             None => step,
         };
-        self.set_trouble(trouble.map(|trouble| (trouble, next_try)));
+        *self.trouble.lock() = trouble.map(|trouble| (trouble, next_try));
         self.waiting_for.send_if_modified(|before| {
             let changed = before.as_ref() != Some(&text);
             *before = Some(text);
@@ -49,7 +49,7 @@ impl Bootstrap {
 
     /// Record that the directory has arrived.
     pub fn note_directory(&self) {
-        self.set_trouble(None);
+        *self.trouble.lock() = None;
     }
 
     /// Record what the process is waiting for; `None` once services can be published.
@@ -78,9 +78,5 @@ impl Bootstrap {
     /// Why the directory download is failing, and the time of the next attempt.
     pub fn trouble(&self) -> Option<(String, SystemTime)> {
         self.trouble.lock().clone()
-    }
-
-    fn set_trouble(&self, trouble: Option<(String, SystemTime)>) {
-        *self.trouble.lock() = trouble;
     }
 }

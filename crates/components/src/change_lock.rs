@@ -9,7 +9,7 @@ use std::sync::MutexGuard;
 use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_types::sync::Mutex;
 
-use crate::command::{ChangeKind, ChangeRefusal};
+use crate::command::ChangeKind;
 
 /// Why the set of services was not changed.
 #[derive(Debug, thiserror::Error)]
@@ -29,26 +29,17 @@ pub enum ChangeError {
     Revisions(#[from] RevisionError),
 }
 
-impl From<ChangeRefusal> for ChangeError {
-    fn from(refusal: ChangeRefusal) -> ChangeError {
-        match refusal {
-            ChangeRefusal::Ending => ChangeError::Ending,
-            ChangeRefusal::OtherProcess => ChangeError::HandingOver,
-        }
-    }
-}
-
 /// The lock on changes of services.
 pub struct ChangeLock {
     /// Held while services change.
     one_at_a_time: Mutex<()>,
-    rule: Box<dyn Fn(ChangeKind) -> Result<(), ChangeRefusal> + Send + Sync>,
+    rule: Box<dyn Fn(ChangeKind) -> Result<(), ChangeError> + Send + Sync>,
 }
 
 impl ChangeLock {
     /// Creates the lock. `rule` says whether a change is allowed now, and must not block.
     pub fn new(
-        rule: impl Fn(ChangeKind) -> Result<(), ChangeRefusal> + Send + Sync + 'static,
+        rule: impl Fn(ChangeKind) -> Result<(), ChangeError> + Send + Sync + 'static,
     ) -> ChangeLock {
         ChangeLock { one_at_a_time: Mutex::default(), rule: Box::new(rule) }
     }

@@ -19,7 +19,6 @@
 //! A *cluster-wide* service is one that all nodes serve. That is every service but the dashboard's.
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -101,8 +100,7 @@ impl Cluster {
     /// A message that says why this machine cannot be a node.
     pub fn new(
         config: &Config,
-        receiving: &[ReceivingService],
-        state_dir: &Path,
+        receiving: Vec<ReceivingService>,
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
         listeners: &Arc<Listeners>,
@@ -111,6 +109,7 @@ impl Cluster {
         let Some(listen) = config.listen.filter(|_| config.enabled) else {
             return Ok(Cluster(None));
         };
+        let state_dir = registry.common().state_dir.as_path();
         let identity = identity(state_dir).map_err(|error| error.to_string())?;
         let arrival = Arrival {
             ticket: None,
@@ -130,7 +129,7 @@ impl Cluster {
             refound: config.refound_after,
             naming: selection::rules(config),
         };
-        let keys = Arc::new(Keys::new(registry, change_lock, listeners, vault, receiving.to_vec()));
+        let keys = Arc::new(Keys::new(registry, change_lock, listeners, vault, receiving));
 
         let vault_host = VaultHost {
             identity: identity.clone(),

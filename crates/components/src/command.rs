@@ -43,12 +43,3 @@ pub enum ChangeKind {
     /// Lock or wipe the keys.
     KeyLock,
 }
-
-/// Why a change is not allowed now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChangeRefusal {
-    /// The process is ending.
-    Ending,
-    /// Another process has the same services, and would miss the change.
-    OtherProcess,
-}

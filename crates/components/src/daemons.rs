@@ -128,7 +128,6 @@ pub fn make_directories(
 /// The daemons of this process.
 pub struct Daemons {
     options: DaemonOptions,
-    state_dir: PathBuf,
     /// Each daemon's guards, and its queue of circuits to close.
     known: KnownDaemons,
     registry: Arc<ServiceRegistry>,
@@ -138,15 +137,10 @@ pub struct Daemons {
 
 impl Daemons {
     /// Create the manager. No daemon runs before [`Self::run`].
-    pub fn new(
-        options: DaemonOptions,
-        state_dir: &Path,
-        registry: &Arc<ServiceRegistry>,
-    ) -> Daemons {
+    pub fn new(options: DaemonOptions, registry: &Arc<ServiceRegistry>) -> Daemons {
         let wanted_count = watch::channel(options.instances).0;
-        let state_dir = state_dir.to_owned();
         let registry = Arc::clone(registry);
-        Daemons { options, state_dir, known: KnownDaemons::default(), registry, wanted_count }
+        Daemons { options, known: KnownDaemons::default(), registry, wanted_count }
     }
 
     /// Set the wanted number of daemons. Returns `false`, and changes nothing, if daemons are
@@ -184,7 +178,7 @@ impl Daemons {
     }
 
     fn directory(&self, number: u16) -> PathBuf {
-        Ctor::daemon_dir(&self.state_dir, number)
+        Ctor::daemon_dir(&self.registry.common().state_dir, number)
     }
 
     /// The configurations of the daemons' listeners: one for each pair of daemon and service.
@@ -225,10 +219,9 @@ impl Daemons {
 
     /// The status of each daemon: its name, and the guards to which it has links.
     pub fn status(&self) -> Vec<DaemonStatus> {
-        let daemon = |number| {
-            let name = daemon_config(number).label;
-            let guards = self.known.guards(number);
-            DaemonStatus { name, guards }
+        let daemon = |number| DaemonStatus {
+            name: daemon_config(number).label,
+            guards: self.known.guards(number),
         };
         self.numbers().into_iter().map(daemon).collect()
     }
@@ -240,7 +233,7 @@ impl Daemons {
         stack: &TorStack,
         mut holds_state_dir: watch::Receiver<bool>,
         command: watch::Receiver<RunCommand>,
-        stop: watch::Receiver<bool>,
+        mut stop: watch::Receiver<bool>,
     ) {
         if !*holds_state_dir.borrow() {
             // Another process still holds the directory and runs its daemons.
@@ -248,13 +241,11 @@ impl Daemons {
                 self.on_report(number, &DaemonReport::WITH_PREDECESSOR, &mut HashMap::new(), stack);
             }
         }
-        let mut stopped = stop.clone();
         tokio::select! {
             _ = holds_state_dir.wait_for(|holds| *holds) => {}
-            _ = stopped.wait_for(|stop| *stop) => return,
+            _ = stop.wait_for(|stop| *stop) => return,
         }
         let mut numbers = self.numbers_channel().subscribe();
-        let mut stop = stop;
         let request_stop = |sender: &watch::Sender<bool>| {
             sender.send_replace(true);
         };
@@ -307,13 +298,9 @@ impl Daemons {
                 // A draining process keeps the daemon's services as they are.
                 if *command.borrow() == RunCommand::Serve {
                     let current = self.services_for(&settings);
-                    services.send_if_modified(|before| {
-                        let differs = *before != current;
-                        if differs {
-                            *before = current;
-                        }
-                        differs
-                    });
+                    if *services.borrow() != current {
+                        services.send_replace(current);
+                    }
                 }
             }
         };

@@ -35,7 +35,7 @@ use tokio::sync::watch;
 use crate::command::RunCommand;
 use crate::limits;
 use crate::registry::ServiceShared;
-use crate::serving::{self, ServingContext};
+use crate::serving;
 use crate::stacks::Stacks;
 
 /// The reason shown for an instance whose guards are unreachable, silent, or refuse circuits.
@@ -143,7 +143,7 @@ pub async fn watch(
     let mut logged = None;
     loop {
         let command = *command.borrow();
-        let state = serving::check(service, ServingContext { stacks, overload, command });
+        let state = serving::check(service, stacks, overload, command);
         let now = clock::now();
         log_change(service, &state, &mut logged);
         let others_percent = service.service.best_percent_elsewhere();

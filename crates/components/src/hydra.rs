@@ -30,7 +30,6 @@ use rustbalance_types::repeats::Repeats;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
 use rustbalance_types::sync::Mutex;
-use tokio::sync::watch;
 
 use crate::change_lock::ChangeLock;
 use crate::cores::Cores;
@@ -41,7 +40,7 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 /// Detects floods and swaps instances, for all services.
 pub struct Hydra {
     /// The rules from `[hydra]`.
-    rules: watch::Sender<Rules>,
+    rules: Mutex<Rules>,
     /// The in-process instances. Hydra sets whether new instances begin as standbys.
     instances: Arc<Instances>,
     /// The data cores, whose CPU time the detectors read.
@@ -84,7 +83,7 @@ impl Hydra {
         change_lock: &Arc<ChangeLock>,
     ) -> Hydra {
         let hydra = Hydra {
-            rules: watch::channel(rules).0,
+            rules: Mutex::new(rules),
             instances: Arc::clone(instances),
             cores: Arc::clone(cores),
             change_lock: Arc::clone(change_lock),
@@ -97,7 +96,7 @@ impl Hydra {
     /// Use these `[hydra]` rules from now on.
     pub fn configure(&self, rules: Rules) {
         self.instances.set_stand_by(rules.mode != HydraMode::Off && rules.standby > 0);
-        self.rules.send_replace(rules);
+        *self.rules.lock() = rules;
     }
 
     /// Call `action` with a service's state, which is made on first use.
@@ -115,7 +114,7 @@ impl Hydra {
     /// the state of services that have ended.
     pub fn assign_first_roles(&self, service: &Arc<ServiceShared>) {
         self.services.lock().retain(|_, (service, _)| service.strong_count() > 0);
-        let rules = *self.rules.borrow();
+        let rules = *self.rules.lock();
         self.with_watch(service, |watch| watch.poll(service, &self.cores, &rules, clock::now()));
     }
 
@@ -124,7 +123,7 @@ impl Hydra {
         loop {
             #[cfg(feature = "fault-injection")]
             crate::fault::leak(&service.service);
-            let rules = *self.rules.borrow();
+            let rules = *self.rules.lock();
             let state = self.with_watch(service, |watch| {
                 watch.poll(service, &self.cores, &rules, clock::now());
                 watch.state
@@ -156,7 +155,7 @@ impl Hydra {
         if services.is_empty() {
             return Err(SwapRefused::Unknown);
         }
-        let rules = *self.rules.borrow();
+        let rules = *self.rules.lock();
         let now = clock::now();
         let number = usize::from(request.instance);
         let refused = |service: &ServiceShared, why: Refused| match why {
@@ -206,7 +205,7 @@ impl Hydra {
 
     /// Hydra's status of a service.
     pub fn status(&self, service: &Arc<ServiceShared>) -> HydraStatus {
-        let rules = *self.rules.borrow();
+        let rules = *self.rules.lock();
         let locals = service.service.point_holders();
         let with_role = |roles: &[Role]| {
             let matching = locals.iter().filter(|local| roles.contains(&local.role()));

@@ -10,7 +10,6 @@ use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 use rustbalance_proxy::handoff::Handoff;
 use rustbalance_proxy::listener::{ClientListener, FindProxy, ListenerError, Occupied, Prepared};
 use rustbalance_proxy::passed::PassedSockets;
-use rustbalance_types::overload::Overload;
 use tokio::sync::watch;
 
 use crate::daemons::Daemons;
@@ -27,8 +26,6 @@ pub struct Listeners {
     registry: Arc<ServiceRegistry>,
     /// The managed C tor daemons. Each daemon has listeners of its own.
     daemons: Arc<Daemons>,
-    /// Whether memory is short, so that new connections are refused.
-    overload: Arc<Overload>,
 }
 
 /// The next set of listeners, already bound while the current set still serves. Dropping a plan
@@ -47,7 +44,6 @@ impl Listeners {
         sockets: PassedSockets,
         registry: &Arc<ServiceRegistry>,
         daemons: &Arc<Daemons>,
-        overload: &Arc<Overload>,
     ) -> Listeners {
         Listeners {
             current: watch::channel(Vec::new()).0,
@@ -55,7 +51,6 @@ impl Listeners {
             sockets,
             registry: Arc::clone(registry),
             daemons: Arc::clone(daemons),
-            overload: Arc::clone(overload),
         }
     }
 
@@ -98,21 +93,18 @@ impl Listeners {
         }
     }
 
-    /// Bind the listeners of `configs`, and those of the C tor daemons. `occupied` says what to do
-    /// if another process listens at one of the addresses: fail (`Refuse`), or take the address
-    /// over (`Replace`). The current listeners stay as they are until [`Listeners::apply`].
+    /// Bind the listeners of `configs`, and those of the C tor daemons. The current listeners
+    /// stay as they are until [`Listeners::apply`].
     ///
     /// # Errors
     /// When a listener cannot be opened.
-    pub fn plan(
-        &self,
-        configs: &[ListenConfig],
-        occupied: Occupied,
-    ) -> Result<Planned, ListenerError> {
-        self.plan_each(configs, occupied).into_iter().collect::<Result<_, _>>().map(Planned)
+    pub fn plan(&self, configs: &[ListenConfig]) -> Result<Planned, ListenerError> {
+        let planned = self.plan_each(configs, Occupied::Refuse);
+        planned.into_iter().collect::<Result<_, _>>().map(Planned)
     }
 
-    /// As [`Listeners::plan`], but returns one result for each listener.
+    /// As [`Listeners::plan`], but returns one result for each listener. `occupied` says what to do
+    /// if another process listens at an address: fail (`Refuse`), or take the address (`Replace`).
     fn plan_each(
         &self,
         configs: &[ListenConfig],
@@ -120,11 +112,10 @@ impl Listeners {
     ) -> Vec<Result<PlannedListener, ListenerError>> {
         let existing = self.all();
         let registry = Arc::clone(&self.registry);
-        let overload = Arc::clone(&self.overload);
         // Finds the proxy of the named service (its `plane`), for a new connection.
         let find_proxy: Arc<FindProxy> = Arc::new(move |service: &str| {
             // Memory is short: new connections are refused, as at introduction points.
-            if overload.refuses() {
+            if registry.common().overload.refuses() {
                 return None;
             }
             // `served` lacks a service that was renamed or that drains. So also search
@@ -247,7 +238,7 @@ impl Listeners {
     /// # Errors
     /// As [`Listeners::set`].
     pub fn update_daemon_listeners(&self) -> Result<bool, ListenerError> {
-        self.set(&self.configs(), Occupied::Refuse)
+        self.set(&self.configs())
     }
 
     /// Change the listeners in one call: [`Listeners::plan`], then [`Listeners::apply`].
@@ -255,7 +246,7 @@ impl Listeners {
     /// # Errors
     /// When a listener cannot be opened. Nothing has changed then, unless [`Listeners::apply`]
     /// failed.
-    pub fn set(&self, configs: &[ListenConfig], occupied: Occupied) -> Result<bool, ListenerError> {
-        self.plan(configs, occupied).and_then(|planned| self.apply(planned))
+    pub fn set(&self, configs: &[ListenConfig]) -> Result<bool, ListenerError> {
+        self.plan(configs).and_then(|planned| self.apply(planned))
     }
 }

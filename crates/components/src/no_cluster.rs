@@ -1,7 +1,6 @@
 //! Replaces `cluster.rs` in a build without the feature `cluster`. It has the same functions, so
 //! that callers need no `cfg`, but the process never joins a cluster.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -36,8 +35,7 @@ impl Cluster {
     /// Ignores its arguments, and always succeeds.
     pub fn new(
         _: &Config,
-        _: &[ReceivingService],
-        _: &Path,
+        _: Vec<ReceivingService>,
         _: &Arc<ServiceRegistry>,
         _: &Arc<ChangeLock>,
         _: &Arc<Listeners>,
@@ -61,9 +59,7 @@ impl Cluster {
     pub fn stop_membership(&self) {}
 
     /// Returns at once: there is no other node to hand publishing over to.
-    pub async fn end(&self) {
-        self.stop_membership();
-    }
+    pub async fn end(&self) {}
 
     /// Never returns.
     pub async fn run(&self, _: &ServiceRegistry, _: &Hydra) {

@@ -23,9 +23,7 @@ pub struct OnionClients {
 impl OnionClients {
     /// Register a core's client.
     pub fn register(&self, core: CoreId, client: OnionClient) {
-        let mut clients = self.clients.write();
-        clients.insert(core, Arc::new(client));
-        drop(clients);
+        self.clients.write().insert(core, Arc::new(client));
         self.client_added.notify_waiters();
     }
 

@@ -50,8 +50,7 @@ pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
         if let Some(outage) = recovery.check(has_link, points_established, clock::now()) {
             tracing::info!("clients are served again, after an outage of {} s", outage.as_secs());
         }
-        let running = (0..stacks.count()).filter_map(|number| stacks.get(number));
-        let path_bias: u64 = running.map(|stack| path_bias_total(&stack)).sum();
+        let path_bias: u64 = stacks.running().map(|stack| path_bias_total(&stack)).sum();
         // Report one finding for each case of path bias since the previous check.
         for _ in std::mem::replace(&mut path_bias_reported, path_bias)..path_bias {
             defence.note(DefenceFinding::PathBias);

@@ -60,14 +60,6 @@ pub struct Common {
     pub onion_clients: Arc<OnionClients>,
 }
 
-impl Common {
-    /// The named service's access to backends that are not sockets: handlers and onion services.
-    fn reach(&self, service: &str) -> Reach {
-        let onions: Arc<dyn OpenOnion> = Arc::clone(&self.onion_clients) as _;
-        Reach { handlers: self.handlers.for_service(service), onions: Some(onions) }
-    }
-}
-
 /// Where a service comes from.
 enum ServiceSource {
     /// The service is in the configuration. Holds the earlier generations that the service
@@ -116,7 +108,7 @@ pub struct ServiceShared {
     /// Whether a new client gets through. Written by [`crate::serving::check`].
     pub(crate) serving: Mutex<ServingState>,
     /// The service's configuration, as the start or the last reload has set it.
-    resolved: Mutex<ResolvedService>,
+    pub(crate) resolved: Mutex<ResolvedService>,
     command: watch::Sender<RunCommand>,
     /// The control core's part, until [`Self::take_control_part`] takes it.
     control_part: Mutex<Option<ControlPart>>,
@@ -158,7 +150,11 @@ impl ServiceShared {
             // caller calls `reconfigure` once nothing can fail any more.
             Some(older) => Arc::clone(&older.plane),
             None => {
-                let plane = ServiceProxy::with_reach(Vec::new(), common.reach(&settings.name));
+                // `Reach` leads to the backends that are not sockets: handlers and onion services.
+                let onions: Arc<dyn OpenOnion> = Arc::clone(&common.onion_clients) as _;
+                let handlers = common.handlers.for_service(&settings.name);
+                let reach = Reach { handlers, onions: Some(onions) };
+                let plane = ServiceProxy::with_reach(Vec::new(), reach);
                 configure_proxy(&plane, &resolved);
                 plane
             }
@@ -192,6 +188,11 @@ impl ServiceShared {
         }))
     }
 
+    /// Whether the service's keys are locked.
+    pub fn is_locked(&self) -> bool {
+        matches!(**self.keys.borrow(), ServiceKeys::Locked(_))
+    }
+
     /// Publish with these keys from now on; they must belong to the same address.
     pub fn set_keys(&self, keys: Arc<ServiceKeys>) {
         self.keys.send_if_modified(|current| {
@@ -207,11 +208,6 @@ impl ServiceShared {
     pub fn set_ports(&self, ports: &[PortConfig]) {
         let ports = self.resolved.lock().resolve_ports(ports);
         self.plane.set_resolved_ports(ports);
-    }
-
-    /// The file to which the onion address is to be written.
-    pub(crate) fn hostname_file(&self) -> Option<PathBuf> {
-        self.resolved.lock().hostname_file.clone()
     }
 
     /// Take the control core's part of the service. Later calls return `None`.

@@ -30,28 +30,23 @@ use crate::command::RunCommand;
 use crate::registry::ServiceShared;
 use crate::stacks::Stacks;
 
-/// The parts of the process on which all services depend.
-#[derive(Clone, Copy)]
-pub struct ServingContext<'a> {
-    /// The Tor stacks.
-    pub stacks: &'a Stacks,
-    /// Whether memory is short.
-    pub overload: &'a Overload,
-    /// The command of the whole process.
-    pub command: RunCommand,
-}
-
-/// Checks every step now, and returns the service's new state.
-pub fn check(service: &ServiceShared, context: ServingContext<'_>) -> ServingState {
+/// Checks every step now, and returns the service's new state. `command` is that of the whole
+/// process.
+pub fn check(
+    service: &ServiceShared,
+    stacks: &Stacks,
+    overload: &Overload,
+    command: RunCommand,
+) -> ServingState {
     let ports = service.plane.port_states();
     let mut faults = Vec::new();
-    if context.command.is_draining() {
+    if command.is_draining() {
         faults.push(fault(ServingStep::Process, FaultScope::All, "the process is stopping"));
     }
-    faults.extend(guard_fault(service, context.stacks));
+    faults.extend(guard_fault(service, stacks));
     faults.extend(publishing_fault(service));
     faults.extend(ports.iter().filter_map(|(port, state)| port_fault(service, *port, *state)));
-    if context.overload.is_short() {
+    if overload.is_short() {
         let cause = "memory is short, so new clients are refused: raise memory_max";
         faults.push(fault(ServingStep::Memory, FaultScope::All, cause));
     }
@@ -59,12 +54,6 @@ pub fn check(service: &ServiceShared, context: ServingContext<'_>) -> ServingSta
     let mut state = service.serving.lock();
     state.note(faults, ports, clock::now(), clock::wall());
     state.clone()
-}
-
-/// Returns the service's state at the last check.
-#[cfg(feature = "cluster")]
-pub(crate) fn last_state(service: &ServiceShared) -> ServingState {
-    service.serving.lock().clone()
 }
 
 /// Whether the step `directory` fails now. `publisher` is the service's own.

@@ -8,7 +8,7 @@
 //! the same guards, this module also holds this process's *share* of that limit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use rustbalance_config::CircuitEngine;
 use rustbalance_runtime::CoreId;
@@ -59,6 +59,11 @@ impl Stacks {
         self.slots.get(usize::from(number))?.borrow().clone()
     }
 
+    /// Returns the stacks that are up.
+    pub fn running(&self) -> impl Iterator<Item = Arc<TorStack>> {
+        (0..self.count()).filter_map(|number| self.get(number))
+    }
+
     /// Wait until stack `number` is up, and return it.
     pub async fn wait_for(&self, number: u16) -> Arc<TorStack> {
         let Some(slot) = self.slots.get(usize::from(number)) else {
@@ -89,7 +94,7 @@ impl Stacks {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
         slot.send_replace(Some(Arc::clone(stack)));
         // The share may have changed while the stack started. Hold the lock while applying it.
-        let share = self.lock_share();
+        let share = self.share.lock();
         stack.share_guards(*share);
     }
 
@@ -103,13 +108,16 @@ impl Stacks {
     /// This process's share of the new circuits that guards allow. It is set while two processes
     /// use the same guards.
     pub fn share(&self) -> Option<GuardShare> {
-        *self.lock_share()
+        *self.share.lock()
     }
 
-    /// Lock the value of [`Self::share`]. A caller that changes it holds the lock until it has
-    /// updated every stack, so a stack that starts meanwhile gets the newest value.
-    pub fn lock_share(&self) -> MutexGuard<'_, Option<GuardShare>> {
-        self.share.lock()
+    /// Limit every stack to this share; `None` lifts the limit.
+    pub fn set_share(&self, share: Option<GuardShare>) {
+        // The lock is held until every stack has the limit, so a stack that starts meanwhile gets
+        // the new value.
+        let mut in_force = self.share.lock();
+        *in_force = share;
+        self.running().for_each(|stack| stack.share_guards(share));
     }
 
     /// Returns why no guard of stack `number` builds circuits; `None` if one does, or if the stack

@@ -14,7 +14,6 @@
 mod daemons;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -67,7 +66,6 @@ pub enum AddError {
 pub struct Turbo {
     /// The target; `None` if the number of instances cannot change.
     target: Option<watch::Sender<TurboOptions>>,
-    state_dir: PathBuf,
     instances: Arc<Instances>,
     daemons: Arc<Daemons>,
     threads: Arc<dyn InstanceThreads>,
@@ -85,7 +83,6 @@ impl Turbo {
     /// instances cannot change.
     pub fn new(
         options: Option<TurboOptions>,
-        state_dir: &Path,
         threads: Arc<dyn InstanceThreads>,
         cores: &Arc<Cores>,
         daemons: &Arc<Daemons>,
@@ -94,7 +91,6 @@ impl Turbo {
     ) -> Turbo {
         Turbo {
             target: options.map(|options| watch::channel(options).0),
-            state_dir: state_dir.to_owned(),
             instances: Arc::clone(&registry.common().instances),
             daemons: Arc::clone(daemons),
             threads,
@@ -134,7 +130,7 @@ impl Turbo {
             }
             TurboCommand::Reset => None,
         };
-        let path = choice::path(&self.state_dir);
+        let path = choice::path(&self.registry.common().state_dir);
         // `configured.0` is the number of instances as written in `[turbo]`. The stored choice
         // holds only while that number stays the same.
         choice::save(&path, chosen, before.configured.0)
@@ -150,7 +146,7 @@ impl Turbo {
         if sender.borrow().configured.0 == options.configured.0 {
             return;
         }
-        choice::forget(&self.state_dir);
+        choice::forget(&self.registry.common().state_dir);
         self.set_target(TurboOptions { chosen: None, ..options });
     }
 
@@ -254,7 +250,7 @@ impl Turbo {
         // Another process on this state directory may have accepted a command after this process
         // read the stored choice.
         let before = *sender.borrow();
-        let chosen = choice::load(&self.state_dir, before.configured.0);
+        let chosen = choice::load(&self.registry.common().state_dir, before.configured.0);
         if chosen != before.chosen {
             self.set_target(TurboOptions { chosen, ..before });
         }

@@ -27,13 +27,13 @@ use rustbalance_config::FullConfig;
 use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::FileMask;
 use rustbalance_proxy::handler::Handlers;
+use rustbalance_torcontrol::ListedOnion;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::limits::CLIENTS_MAX;
-use rustbalance_vault::{MasterKey, OnionAddress, Protection, ServiceKeys};
+use rustbalance_vault::{MasterKey, Protection, ServiceKeys};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-pub(crate) use self::request::AddedKind;
 pub use self::request::{AddedService, NewService, ServiceError};
 use self::request::{change_refused, invalid};
 use crate::handlers::missing_handlers;
@@ -88,10 +88,6 @@ pub(crate) struct CheckedService {
 }
 
 impl ServiceDefinition {
-    fn kind(&self) -> AddedKind {
-        if self.is_bound { AddedKind::Bound } else { AddedKind::Detached }
-    }
-
     /// Check that a process with this configuration can serve the service. `handlers` are the
     /// in-process backends that an embedding program has registered.
     pub(crate) fn check(
@@ -257,19 +253,21 @@ impl AddedServices {
         entries.iter().map(|entry| AddedService::new(&entry.shared, &self.command)).collect()
     }
 
-    /// Returns the address and the kind of each added service.
-    pub(crate) fn addresses(&self) -> Vec<(OnionAddress, AddedKind)> {
-        let describe = |entry: &AddedEntry| {
-            (entry.shared.keys.borrow().onion_address(), entry.definition.kind())
+    /// Returns the added services as the control port lists them.
+    pub(crate) fn addresses(&self) -> Vec<ListedOnion> {
+        let describe = |entry: &AddedEntry| ListedOnion {
+            address: entry.shared.keys.borrow().onion_address(),
+            is_detached: !entry.definition.is_bound,
         };
         self.entries.lock().iter().map(describe).collect()
     }
 
-    /// Returns the definition and the keys of each added service of this kind.
+    /// Returns the definition and the keys of added services. With `is_bound`, these are the
+    /// services that end with a controller's connection; otherwise they are all the others.
     #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "there is no upgrade"))]
-    pub(crate) fn export(&self, kind: AddedKind) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
+    pub(crate) fn export(&self, is_bound: bool) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
         let entries = self.entries.lock();
-        let of_kind = entries.iter().filter(|entry| entry.definition.kind() == kind);
+        let of_kind = entries.iter().filter(|entry| entry.definition.is_bound == is_bound);
         let keys = |entry: &AddedEntry| Arc::clone(&entry.shared.keys.borrow());
         of_kind.map(|entry| (entry.definition.clone(), keys(entry))).collect()
     }

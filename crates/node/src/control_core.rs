@@ -209,7 +209,7 @@ impl ControlCore {
     /// allows that.
     async fn publish(&self, stack: Arc<TorStack>) -> Result<(), String> {
         let ProcessContext { components, options, .. } = &*self.process;
-        let Components { bootstrap, stacks, registry, onion_clients, .. } = components;
+        let Components { bootstrap, stacks, registry, .. } = components;
         let note_progress = |progress| bootstrap.note_progress(progress);
         // Several stacks must use different guards. The task that separates them has to run as soon
         // as there is a directory, since a stack requests no circuit until it knows which guards
@@ -220,13 +220,11 @@ impl ControlCore {
             }
             pending::<()>().await;
         };
-        let maintenance = async {
-            futures::future::join(separate_guards, stack.keep_directory()).await;
-        };
+        let maintenance = futures::future::join(separate_guards, stack.keep_directory());
         let mut maintenance = std::pin::pin!(maintenance);
         tokio::select! {
             () = stack.watch_bootstrap(note_progress) => {}
-            () = &mut maintenance => {}
+            _ = &mut maintenance => {}
             done = stack.bootstrap() => done.map_err(|error| error.to_string())?,
         }
         bootstrap.note_directory();
@@ -243,11 +241,11 @@ impl ControlCore {
         tokio::select! {
             () = start::wait_until_may_publish(&self.process) => {}
             () = &mut externals => {}
-            () = &mut maintenance => {}
+            _ = &mut maintenance => {}
         }
         bootstrap.set_waiting_for(None);
         let client = OnionClient::new(&pool, &options.arti).map_err(|error| error.to_string())?;
-        onion_clients.register(CoreId::CONTROL, client);
+        registry.common().onion_clients.register(CoreId::CONTROL, client);
         let runner =
             ServiceRunner { components, stack: &stack, pool: &pool, drain_timeout: options.drain };
         let services = registry.for_each(|service| runner.run(service));

@@ -8,6 +8,7 @@
 //! Circuits are built through a Tor stack, which is arti's link, guard and circuit managers. The
 //! core either runs a stack of its own, or uses the stack of another core.
 
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,9 +17,10 @@ use std::time::Duration;
 
 use rustbalance_components::command::RunCommand;
 use rustbalance_components::cores::Cores;
+#[cfg(feature = "fault-injection")]
+use rustbalance_components::fault::inject_into_data_core;
 use rustbalance_components::list_tasks::for_each;
 use rustbalance_components::listeners::Listeners;
-use rustbalance_components::onion_clients::OnionClients;
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::stacks::Stacks;
 use rustbalance_link::LinkRecord;
@@ -32,9 +34,8 @@ use rustbalance_tor::{ArtiSettings, OnionClient, StackError, TorStack};
 use rustbalance_types::clock;
 use rustbalance_types::stage::Stage;
 use rustbalance_types::stream::{CircuitId, EndReason, IncomingStream as _};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
-
-use crate::thread_slots::ThreadSlots;
 
 /// Everything that a data core's thread owns.
 #[derive(Clone)]
@@ -48,13 +49,12 @@ pub(crate) struct DataCore {
     pub(crate) registry: Arc<ServiceRegistry>,
     /// All local instances; this core runs some of them.
     pub(crate) instances: Arc<Instances>,
-    /// Records which data cores have a thread.
-    pub(crate) thread_slots: Arc<ThreadSlots>,
+    /// The data cores that have a thread. This lock is held while an instance is added, and while a
+    /// thread decides to end. So no instance is assigned to a thread that is ending.
+    pub(crate) cores_with_thread: Arc<Mutex<BTreeSet<u16>>>,
     /// Whether the core runs without an instance, to serve listeners only.
     pub(crate) serves_listeners_only: bool,
     pub(crate) listeners: Arc<Listeners>,
-    /// Each core's Tor client, for backends that are onion services.
-    pub(crate) onion_clients: Arc<OnionClients>,
     /// arti's configuration, used if this core owns a Tor stack.
     pub(crate) arti: ArtiSettings,
     pub(crate) command: watch::Receiver<RunCommand>,
@@ -82,15 +82,10 @@ enum CoreError {
     StackEnded,
 }
 
-/// Panics when a test has injected a fault; otherwise never returns.
-async fn injected_fault(core: u16) {
-    #[cfg(feature = "fault-injection")]
-    rustbalance_components::fault::inject_into_data_core(core).await;
-    #[cfg(not(feature = "fault-injection"))]
-    {
-        let _ = core;
-        std::future::pending().await
-    }
+/// Stands in for the faults that tests inject. Never returns.
+#[cfg(not(feature = "fault-injection"))]
+async fn inject_into_data_core(_: u16) {
+    std::future::pending().await
 }
 
 /// Proxies one service's streams to its backends, on one core.
@@ -189,7 +184,7 @@ impl DataCore {
     fn notify_core_down(&self) {
         self.cores.group.leave(CoreId::data(self.number));
         self.listeners.handoff.set_up(usize::from(self.number), false);
-        self.onion_clients.unregister(CoreId::data(self.number));
+        self.registry.common().onion_clients.unregister(CoreId::data(self.number));
         self.stacks.set_owners_pool(self.number, None);
         for service in self.registry.all() {
             service.service.note_core_down(self.number);
@@ -217,7 +212,7 @@ impl DataCore {
                 }
             }
             () = self.listeners.run(usize::from(self.number)) => {}
-            () = injected_fault(self.number) => {}
+            () = inject_into_data_core(self.number) => {}
             _ = command.wait_for(|command| *command == RunCommand::Stop) => {}
         }
         // Open circuits run in tasks of their own, which end when this function returns.
@@ -226,7 +221,7 @@ impl DataCore {
     }
 
     /// Run this core's instances whenever it has some. Returns once the core has no work left, and
-    /// has recorded in `thread_slots` that its thread ends.
+    /// has recorded in `cores_with_thread` that its thread ends.
     async fn run_while_needed(&self) -> Result<(), CoreError> {
         loop {
             tokio::select! {
@@ -263,7 +258,7 @@ impl DataCore {
     }
 
     /// Wait until this core carries no link and no stream, and the process has no listener. Then
-    /// release the core's thread slot, and return `true`. Returns `false` if the core gets an
+    /// record that the core's thread ends, and return `true`. Returns `false` if the core gets an
     /// instance first.
     async fn wait_until_empty(&self) -> bool {
         let mut was_empty = false;
@@ -273,10 +268,10 @@ impl DataCore {
                 && self.listeners.handoff.live(usize::from(self.number)) == 0
                 && self.listeners.all().is_empty();
             // Require two checks in a row: a link may have been about to open at the first check.
-            if is_empty && was_empty && self.thread_slots.try_release(self.number) {
+            if is_empty && was_empty && self.try_release_thread() {
                 return true;
             }
-            if self.thread_slots.has_instance(self.number) {
+            if self.has_instance() {
                 return false;
             }
             was_empty = is_empty;
@@ -284,12 +279,23 @@ impl DataCore {
         }
     }
 
+    fn has_instance(&self) -> bool {
+        self.instances.all().iter().any(|entry| entry.core == self.number)
+    }
+
+    /// Record that this core's thread ends. Returns `false`, and records nothing, if the core has
+    /// got an instance meanwhile.
+    fn try_release_thread(&self) -> bool {
+        let mut cores_with_thread = self.cores_with_thread.lock();
+        !self.has_instance() && cores_with_thread.remove(&self.number)
+    }
+
     /// Run this core's instances of every service, for as long as the future is polled.
     async fn run_instances(&self) -> Result<(), CoreError> {
         let stack = self.stack().await?;
         let pool = stack.circuit_pool()?;
         let client = OnionClient::new(&pool, &self.arti)?;
-        self.onion_clients.register(CoreId::data(self.number), client);
+        self.registry.common().onion_clients.register(CoreId::data(self.number), client);
         if self.owns_stack() {
             self.stacks.set_owners_pool(self.number, Some(pool.clone()));
         }
@@ -312,30 +318,26 @@ impl DataCore {
 
     /// Run this core's instances of one service until the service gets the command to stop.
     async fn run_service(&self, service: Arc<ServiceShared>, pool: CircuitPool) {
-        let run = |entry: Arc<InstanceEntry>| {
-            let service = Arc::clone(&service);
-            let pool = pool.clone();
-            async move {
-                if entry.core == self.number {
-                    self.run_instance(&service, &entry, pool).await;
-                }
-            }
-        };
+        let run = |entry| self.run_instance(&service, entry, pool.clone());
         tokio::select! {
             () = for_each(self.instances.subscribe(), run) => {}
             () = service.wait_until(RunCommand::Stop) => {}
         }
     }
 
-    /// Run one instance of a service until the instance is removed.
+    /// Run one instance of a service until the instance is removed. Returns at once if the instance
+    /// belongs to another core.
     async fn run_instance(
         &self,
         service: &ServiceShared,
-        entry: &Arc<InstanceEntry>,
+        entry: Arc<InstanceEntry>,
         pool: CircuitPool,
     ) {
+        if entry.core != self.number {
+            return;
+        }
         // `None` means that the instance has been removed meanwhile.
-        let Some(local) = service.service.local_instance_of(entry) else { return };
+        let Some(local) = service.service.local_instance_of(&entry) else { return };
         let proxy = SharedStreamProxy(Arc::new(StreamProxy {
             plane: Arc::clone(&service.plane),
             service: Arc::clone(&service.service),

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, MutexGuard};
 use std::thread::JoinHandle;
 
 use rustbalance_components::turbo::{AddError, InstanceThreads};
@@ -16,7 +15,6 @@ use rustbalance_runtime::pinning;
 use rustbalance_types::sync::Mutex;
 
 use crate::data_core::DataCore;
-use crate::thread_slots::ThreadSlots;
 
 /// Starts and joins the data cores' threads.
 pub(crate) struct DataCores {
@@ -26,23 +24,20 @@ pub(crate) struct DataCores {
     plan: Plan,
     /// How many CPUs the threads may run on.
     cpu_count: usize,
-    /// Records which cores have a thread.
-    thread_slots: Arc<ThreadSlots>,
     /// The threads by core number, including threads that have ended.
     threads: Mutex<BTreeMap<u16, JoinHandle<()>>>,
 }
 
 impl DataCores {
     pub(crate) fn new(template: DataCore, plan: Plan) -> DataCores {
-        let thread_slots = Arc::clone(&template.thread_slots);
         let cpu_count =
             if plan.is_pinned() { plan.cpus.len() } else { pinning::available_cores().len() };
-        DataCores { template, plan, cpu_count, thread_slots, threads: Mutex::default() }
+        DataCores { template, plan, cpu_count, threads: Mutex::default() }
     }
 
     /// Start one thread for each data core of the plan.
     pub(crate) fn start(&self) -> io::Result<()> {
-        let mut cores_with_thread = self.thread_slots.lock();
+        let mut cores_with_thread = self.template.cores_with_thread.lock();
         for (core, _) in (0..).zip(&self.plan.data) {
             self.start_core(core)?;
             cores_with_thread.insert(core);
@@ -52,7 +47,7 @@ impl DataCores {
 
     /// Wait until all threads have ended. The caller has commanded them to stop.
     pub(crate) fn join(&self) {
-        for (_, thread) in std::mem::take(&mut *self.threads()) {
+        for (_, thread) in std::mem::take(&mut *self.threads.lock()) {
             // Each data core catches and logs its own panics.
             let _ = thread.join();
         }
@@ -61,16 +56,12 @@ impl DataCores {
     /// Start the thread of a core. The new thread first waits for the core's previous thread to
     /// end.
     fn start_core(&self, core: u16) -> io::Result<()> {
-        let mut threads = self.threads();
+        let mut threads = self.threads.lock();
         let cpu = self.plan.is_pinned().then(|| self.plan.cpu_of(core));
         let data_core = DataCore { number: core, cpu, ..self.template.clone() };
         let thread = data_core.spawn(threads.remove(&core))?;
         threads.insert(core, thread);
         Ok(())
-    }
-
-    fn threads(&self) -> MutexGuard<'_, BTreeMap<u16, JoinHandle<()>>> {
-        self.threads.lock()
     }
 }
 
@@ -80,7 +71,7 @@ impl InstanceThreads for DataCores {
     }
 
     fn add_instance(&self, core: u16) -> Result<u16, AddError> {
-        let mut cores_with_thread = self.thread_slots.lock();
+        let mut cores_with_thread = self.template.cores_with_thread.lock();
         let number = self.template.instances.add(core)?;
         if !cores_with_thread.contains(&core) {
             if let Err(error) = self.start_core(core) {

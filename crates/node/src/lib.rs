@@ -42,7 +42,6 @@ mod running;
 pub mod standalone_probe;
 pub mod state_files;
 mod status;
-mod thread_slots;
 mod wiring;
 
 pub use rustbalance_components::change_lock::ChangeError;

@@ -214,13 +214,12 @@ fn find_problems(
                     the limit (LimitMEMLOCK= of the unit, `ulimit -l`), or write \"auto\"";
         problems.add(KEY, text.to_owned(), start_kind.lack_lasts());
     }
-    let checked = StateDir::check(&config.state_dir);
-    let keys = match checked {
+    let keys = match StateDir::check(&config.state_dir) {
         Ok(()) => {
             if let Some(arti) = &arti {
                 problems.add_all(STATE_DIR, check_arti_files(arti, &config.state_dir));
             }
-            problems.add_all::<()>(STATE_DIR, Err(FileProblems::find(config).refusals));
+            problems.add_permanent(STATE_DIR, FileProblems::find(config).refusals);
             let add = |found: Vec<StartProblem>| {
                 problems.0.extend(found.into_iter().map(|problem| (problem, None)));
             };
@@ -233,10 +232,8 @@ fn find_problems(
             None
         }
     };
-    if let Some(text) = cluster::problem(&config.cluster) {
-        problems.add("cluster", text, Lasts::Always);
-    }
-    problems.add_all::<()>("daemons", Err(daemons::check(config)));
+    problems.add_permanent("cluster", cluster::problem(&config.cluster));
+    problems.add_permanent("daemons", daemons::check(config));
     // In an upgrade, the old process has the admin socket and the other addresses.
     let needs_free_addresses = start_kind != StartKind::Upgrade;
     if needs_free_addresses {
@@ -280,12 +277,11 @@ impl Problems {
     /// Add each error of `checked` as a problem with [`Lasts::Always`]. Returns the value if
     /// `checked` is `Ok`.
     fn add_all<T>(&mut self, what: &'static str, checked: Result<T, Vec<String>>) -> Option<T> {
-        let errors = match checked {
-            Ok(value) => return Some(value),
-            Err(errors) => errors,
-        };
-        errors.into_iter().for_each(|text| self.add(what, text, Lasts::Always));
-        None
+        checked.map_err(|errors| self.add_permanent(what, errors)).ok()
+    }
+
+    fn add_permanent(&mut self, what: &'static str, texts: impl IntoIterator<Item = String>) {
+        texts.into_iter().for_each(|text| self.add(what, text, Lasts::Always));
     }
 
     /// Returns the error for a refused start: the permanent problems if there are any, otherwise

@@ -120,7 +120,6 @@ fn process_status(
 fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStatus {
     let attempts = cores.group.attempts();
     let (bytes_in_total, bytes_out_total) = cores.group.link_bytes();
-    let running_stacks = (0..stacks.count()).filter_map(|number| stacks.get(number));
     let (trouble, next_try) = match bootstrap.trouble() {
         Some((trouble, next_try)) => (Some(trouble), Some(next_try)),
         None => {
@@ -131,7 +130,7 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
     };
     let mut circuits_closed_total = Default::default();
     let mut begins_refused_total = Default::default();
-    for stack in running_stacks.clone() {
+    for stack in stacks.running() {
         native::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
     }
     NetworkStatus {
@@ -143,7 +142,7 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
         failed_total: attempts.failed_total,
         bytes_in_total,
         bytes_out_total,
-        creates_refused_total: running_stacks.map(|stack| stack.creates_refused_total()).sum(),
+        creates_refused_total: stacks.running().map(|stack| stack.creates_refused_total()).sum(),
         guards_last_day: cores.group.guards_last_day() as u64,
     }
 }

@@ -27,7 +27,6 @@
 //! | [`Listeners`] | the `[[listen]]` sockets | `start`, `reload`, `lifecycle`; control core |
 //! | [`Memory`] | the memory budget, and whether memory is short | control core |
 //! | [`Vault`] | the key files, and which keys are locked | control core; admin handler |
-//! | [`OnionClients`] | each core's Tor client for backends at onion addresses | each core |
 
 use std::sync::Arc;
 
@@ -42,7 +41,6 @@ use rustbalance_components::hydra::Hydra;
 use rustbalance_components::keys::vault::Vault;
 use rustbalance_components::listeners::Listeners;
 use rustbalance_components::memory::Memory;
-use rustbalance_components::onion_clients::OnionClients;
 use rustbalance_components::recent::RecentCounts;
 use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_components::stacks::Stacks;
@@ -72,7 +70,6 @@ pub(crate) struct Components {
     pub(crate) daemons: Arc<Daemons>,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) memory: Arc<Memory>,
-    pub(crate) onion_clients: Arc<OnionClients>,
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) recent: Arc<RecentCounts>,

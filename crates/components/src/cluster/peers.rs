@@ -61,8 +61,9 @@ impl LocalNode {
         node: Option<&Node>,
         externals: &mut PeerNodes,
     ) -> Option<String> {
-        // Tell the service whether this node itself is selected.
-        selection::apply(&service.service, node, None);
+        let is_selected =
+            |node: &Node| selection::is_selected(&node.member().current(), node.member().id());
+        service.service.set_selected_here(node.is_none_or(is_selected));
         let peers = node.map(Node::live_peers).unwrap_or_default();
         let state = node.map(|node| node.member().current());
         let blinded_keys = service.publisher.borrow().live_keys.clone();
@@ -120,7 +121,8 @@ impl LocalNode {
             let external = &peer.external;
             // Apply the selection before the points are set: the points of a node that is not
             // selected must not wake the publisher.
-            selection::apply(&service.service, node, Some((id, external)));
+            let is_selected = node.is_none_or(|node| selection::is_peer_selected(node, id));
+            service.service.set_external_selected(external, is_selected);
             if Arc::ptr_eq(&peer.last_report, report) {
                 continue;
             }

@@ -76,7 +76,7 @@ pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
 
 /// Returns why this node cannot publish a service's descriptors; `None` if it can.
 fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
-    let state = serving::last_state(service);
+    let state = service.serving.lock().clone();
     let publisher = service.publisher.borrow();
     // The last check can be a second old. For a service that has just started, it would still say
     // that the publisher has no directory, and the cluster would drop this node's points.

@@ -18,7 +18,6 @@ use rustbalance_cluster::node::{Node, SeenSwap};
 use rustbalance_cluster::state::State;
 use rustbalance_config::{Cluster as Config, HydraMode, RouletteLevel as ConfiguredLevel};
 use rustbalance_onion::status::DescriptorStatus;
-use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::roulette::grace::{Grace, Visibility};
 use rustbalance_policy::roulette::{Kept, Level, Rules};
@@ -66,24 +65,13 @@ pub(super) fn level_of(level: RouletteLevel) -> Level {
     }
 }
 
-/// Mark one node as selected or not in `service`, according to the current selection. `external` is
-/// another node, with the instance that represents it in the service; `None` means this node.
-pub(super) fn apply(
-    service: &Service,
-    node: Option<&Node>,
-    external: Option<(MemberId, &ExternalInstance)>,
-) {
-    let state = node.map(|node| node.member().current());
-    let selected = |id| state.as_ref().is_none_or(|state| is_selected(state, id));
-    match external {
-        Some((id, external)) => {
-            // This node's log may not have the member yet, or no longer. It may be a standby.
-            let may_be_standby = state.as_ref().is_some_and(|state| {
-                !state.members().contains_key(&id) && !state.selection().named.is_empty()
-            });
-            service.set_external_selected(external, selected(id) && !may_be_standby);
-        }
-        None => service.set_selected_here(node.is_none_or(|node| selected(node.member().id()))),
+/// Whether another node is selected. A node that is missing from this node's copy of the Raft log
+/// may be a standby. So it counts as selected only if the selection leaves no node out.
+pub(super) fn is_peer_selected(node: &Node, id: MemberId) -> bool {
+    let state = node.member().current();
+    match state.members().get(&id) {
+        Some(member) => state.selection().names(member.machine),
+        None => state.selection().named.is_empty(),
     }
 }
 
@@ -195,16 +183,19 @@ impl LocalNode {
     /// upload. In addition, `also` must return true for each such service's address.
     fn has_announced_after(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
         let state = node.member().current();
-        let mut services = self.keys.live_keys();
         let ledger = state.published();
-        // Keep the services for which descriptors were announced, and those whose current blinded
-        // keys this node does not know.
-        services.retain(|(_, keys)| {
-            keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some())
-        });
-        // `all` is true for an empty list, but without a published service nothing was announced.
-        !services.is_empty()
-            && services.iter().all(|(onion, keys)| ledger.last_round(keys) > index && also(onion))
+        let mut has_published_service = false;
+        for service in self.keys.registry.cluster_wide() {
+            // The service's blinded keys. The list is empty if this node does not know them.
+            let keys = service.publisher.borrow().live_keys.clone();
+            if keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some()) {
+                if ledger.last_round(&keys) <= index || !also(&service.onion) {
+                    return false;
+                }
+                has_published_service = true;
+            }
+        }
+        has_published_service
     }
 
     /// Hydra's status for the cluster: which `members` are standbys, and which were replaced after

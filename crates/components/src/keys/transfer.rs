@@ -216,7 +216,7 @@ impl LocalKeys for Keys {
     }
 
     fn merge_clients(&self, onion: &str, entries: &ClientEntries) {
-        for shared in self.registry.all().iter().filter(|shared| shared.onion == onion) {
+        for shared in self.registry.generations(onion) {
             if let Err(error) = shared.service.merge_clients(entries) {
                 tracing::error!(
                     service = shared.name(),
@@ -236,8 +236,13 @@ impl HostServices for Keys {
         self.cluster_vault.get()?.upgrade()
     }
 
+    /// Serve a client whose introduction another node has received and passed on. Returns whether
+    /// the client was accepted. A process that is ending accepts no client.
     fn serve(&self, onion: &str, client: &str) -> bool {
-        serve_referred_client(&self.registry, &self.change_lock, onion, client)
+        let served = self.registry.cluster_wide();
+        let Some(shared) = served.iter().find(|shared| shared.onion == onion) else { return false };
+        self.change_lock.allows(ChangeKind::Settings)
+            && shared.service.take_referral(client) != Taken::Unable
     }
 
     fn services(&self) -> Vec<Configured> {
@@ -337,15 +342,6 @@ impl Keys {
     /// Replace the list of services with `key = "cluster"`.
     pub(crate) fn set_receiving_services(&self, services: Vec<ReceivingService>) {
         *self.receiving_services.lock() = services;
-    }
-
-    /// The onion address of each service, and the blinded keys under which it is published now.
-    pub(crate) fn live_keys(&self) -> Vec<(String, Vec<[u8; 32]>)> {
-        let served = self.registry.cluster_wide();
-        served
-            .iter()
-            .map(|shared| (shared.onion.clone(), shared.publisher.borrow().live_keys.clone()))
-            .collect()
     }
 
     /// Returns the keys that a new ticket grants, as the operator has `requested`. Fails if the
@@ -450,8 +446,8 @@ impl Keys {
         let Some((keys, how)) = installed else { return Ok(None) };
         tracing::info!(service = name, "keys have come from another node: {how}");
         // While a service is reconfigured, the registry has its old and its new generation.
-        let generations = self.registry.all().into_iter().filter(|shared| shared.onion == onion);
-        generations.for_each(|shared| shared.set_keys(Arc::clone(&keys)));
+        let generations = self.registry.generations(&onion);
+        generations.iter().for_each(|shared| shared.set_keys(Arc::clone(&keys)));
         if existing.is_none()
             && let Some(receiver) = receiver
         {
@@ -460,20 +456,6 @@ impl Keys {
         }
         Ok(Some(format!("service {name:?}: {how}")))
     }
-}
-
-/// Serve a client whose introduction another node has received and passed on. Returns whether the
-/// client was accepted. A process that is ending accepts no client.
-fn serve_referred_client(
-    registry: &ServiceRegistry,
-    change_lock: &ChangeLock,
-    onion: &str,
-    client: &str,
-) -> bool {
-    let served = registry.cluster_wide();
-    let Some(shared) = served.iter().find(|shared| shared.onion == onion) else { return false };
-    change_lock.allows(ChangeKind::Settings)
-        && shared.service.take_referral(client) != Taken::Unable
 }
 
 #[cfg(test)]

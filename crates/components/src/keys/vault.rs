@@ -106,7 +106,7 @@ pub struct Vault {
     /// The times of recent passphrase attempts, for the rate limit.
     attempts: Mutex<Vec<Instant>>,
     /// The number of time periods for which a service with sealed keys stores credentials.
-    pub stored_periods: watch::Sender<u32>,
+    stored_periods: watch::Sender<u32>,
     /// The number of times that keys were locked. The mutex is held while open keys are put in use,
     /// and while credentials derived from them are written.
     lock_count: Mutex<u64>,
@@ -154,13 +154,6 @@ pub fn sources(config: &Config) -> Vec<(String, KeySource)> {
 /// The file that stores the address of a service with sealed keys.
 pub fn address_file(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("address-{service}"))
-}
-
-/// The two files that may hold the onion address of sealed keys: the one that `rustbalance key
-/// seal` writes next to the keys, and the one in the state directory.
-fn address_files(config: &Config, service: &Service) -> [PathBuf; 2] {
-    let next_to_keys = sealed_address_file(source(config, service).path());
-    [next_to_keys, address_file(&config.state_dir, &service.settings.name)]
 }
 
 /// Store the onion address of the key file `sealed`, for a later start that cannot open it. If an
@@ -218,7 +211,11 @@ impl SealedKeysContext<'_> {
                 )),
             };
         }
-        let stored_address = address_files(config, service)
+        let key_source = source(config, service);
+        // Two files may hold the address: `rustbalance key seal` writes one next to the keys, and
+        // `save_address` writes one to the state directory.
+        let next_to_keys = sealed_address_file(key_source.path());
+        let stored_address = [next_to_keys.clone(), address_file(&config.state_dir, name)]
             .into_iter()
             .find_map(|path| read_text(&path, LINE_FILE_BYTES_MAX).ok()?.trim().parse().ok());
         let Some(address): Option<OnionAddress> = stored_address else {
@@ -226,7 +223,7 @@ impl SealedKeysContext<'_> {
                 "service {name:?}: its keys are sealed, and its address is not known: put the file \
                  beside them that `rustbalance key seal` has made ({}), or start it once with its \
                  passphrase (at a terminal, or with --passphrase-fd)",
-                sealed_address_file(source(config, service).path()).display()
+                next_to_keys.display()
             ));
         };
         // A running service with this address and another name is the same service, renamed.
@@ -241,7 +238,7 @@ impl SealedKeysContext<'_> {
             0 => None,
             _ => stored_credentials::load(&config.state_dir, name, address),
         };
-        let kind = match source(config, service) {
+        let kind = match key_source {
             KeySource::Credentials(..) => KeysKind::Credentials,
             KeySource::Master(_) => KeysKind::Master,
         };
@@ -319,7 +316,7 @@ impl Vault {
     }
 
     /// The state directory.
-    pub fn state_dir(&self) -> &Path {
+    fn state_dir(&self) -> &Path {
         &self.registry.common().state_dir
     }
 
@@ -424,9 +421,8 @@ impl Vault {
     /// [`VaultError`], if no service's keys were opened.
     pub fn unlock(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
         let locks = *self.lock_count();
-        let is_locked =
-            |shared: &Arc<ServiceShared>| matches!(**shared.keys.borrow(), ServiceKeys::Locked(_));
-        let locked: Vec<_> = self.registry.all().into_iter().filter(is_locked).collect();
+        let mut locked = self.registry.all();
+        locked.retain(|shared| shared.is_locked());
         // If the keys were locked again meanwhile, that lock wins, and the observer is not
         // notified.
         let notify = || {

@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use rustbalance_proxy::listener::Occupied;
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
@@ -143,11 +142,11 @@ impl Turbo {
     /// listeners and each service's list of external instances.
     fn set_daemons(&self, after: BTreeSet<u16>, listeners: &Listeners) -> Result<(), String> {
         let before = self.daemons.numbers();
-        make_directories(&self.state_dir, after.difference(&before).copied())?;
+        make_directories(&self.registry.common().state_dir, after.difference(&before).copied())?;
         let mut configured = listeners.configs();
         configured.retain(|config| self.daemons.number_of(&config.address).is_none());
         self.daemons.numbers_channel().send_replace(after.clone());
-        if let Err(error) = listeners.set(&configured, Occupied::Refuse) {
+        if let Err(error) = listeners.set(&configured) {
             self.daemons.numbers_channel().send_replace(before);
             return Err(error.to_string());
         }

@@ -36,15 +36,6 @@ pub struct AddedService {
     commands: [watch::Receiver<RunCommand>; 2],
 }
 
-/// The two kinds of added service, which an upgrade passes on separately.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum AddedKind {
-    /// The service runs until it is removed.
-    Detached,
-    /// The service ends with the connection of the controller that has added it.
-    Bound,
-}
-
 /// Why a service was not added or removed; nothing has changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -12,7 +12,7 @@ use rustbalance_vault::client_keys::ClientKey;
 use rustbalance_vault::control_port;
 
 use super::AdminHandler;
-use crate::added::{AddedKind, AddedService, NewService};
+use crate::added::{AddedService, NewService};
 
 impl ServiceCommands for AdminHandler {
     fn add(
@@ -40,11 +40,7 @@ impl ServiceCommands for AdminHandler {
     }
 
     fn hand_over(&self, is_bound: bool) -> Result<Vec<InheritedService>, ServiceRefused> {
-        self.hand_over.export_services(if is_bound {
-            AddedKind::Bound
-        } else {
-            AddedKind::Detached
-        })
+        self.hand_over.export_services(is_bound)
     }
 }
 

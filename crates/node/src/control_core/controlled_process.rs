@@ -15,7 +15,7 @@ use rustbalance_vault::OnionAddress;
 use tokio::sync::{broadcast, oneshot};
 
 use super::add_onion::new_service;
-use crate::added::{AddedKind, ServiceError};
+use crate::added::ServiceError;
 use crate::admin_handler::AdminHandler;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::reload::ReloadQueue;
@@ -84,11 +84,7 @@ impl Controlled for ControlledProcess {
 
     /// Lists the services that were added at run time.
     fn added(&self) -> Vec<ListedOnion> {
-        let listed = |(address, kind): (OnionAddress, AddedKind)| ListedOnion {
-            address,
-            is_detached: kind == AddedKind::Detached,
-        };
-        self.process.components.added.addresses().into_iter().map(listed).collect()
+        self.process.components.added.addresses()
     }
 
     async fn remove(&self, address: OnionAddress) -> Result<(), ControlCommandError> {

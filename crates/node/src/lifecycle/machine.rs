@@ -12,7 +12,8 @@
 //! | [`HandOverStage`] | how far it has handed over to a new process | `offer`, `hand_over` |
 //! | [`DrainStep`] | how far it has ended | `drain_step_ended` |
 
-use rustbalance_components::command::{ChangeKind, ChangeRefusal, RunCommand};
+use rustbalance_components::change_lock::ChangeError;
+use rustbalance_components::command::{ChangeKind, RunCommand};
 
 use super::steps::{
     DrainAction, DrainFacts, DrainStep, HandOverAction, HandOverEvent, HandOverStage, OfferFacts,
@@ -187,7 +188,7 @@ impl LifecycleMachine {
 
 impl LifecycleMachine {
     /// Decides whether a change may run now.
-    pub(crate) fn admit(&self, change: ChangeKind) -> Result<(), ChangeRefusal> {
+    pub(crate) fn admit(&self, change: ChangeKind) -> Result<(), ChangeError> {
         let last_command = match change {
             ChangeKind::Settings | ChangeKind::AddedServices => RunCommand::Serve,
             // A process that is `Stopping` still accepts clients, so it still revokes them.
@@ -206,9 +207,9 @@ impl LifecycleMachine {
                 ChangeKind::KeyLock => self.is_beside_old_process(),
             };
         if self.command > last_command {
-            Err(ChangeRefusal::Ending)
+            Err(ChangeError::Ending)
         } else if is_blocked {
-            Err(ChangeRefusal::OtherProcess)
+            Err(ChangeError::HandingOver)
         } else {
             Ok(())
         }

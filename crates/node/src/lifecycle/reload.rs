@@ -18,7 +18,6 @@ use rustbalance_config::full::ConfigExtension;
 use rustbalance_config::{Config, FullConfig, Service};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
-use rustbalance_proxy::listener::Occupied;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -175,7 +174,7 @@ impl Components {
             let text = "a service's keys have just arrived from another node: try again";
             return Err(Error::new(ErrorKind::Busy, vec![text.to_owned()]).transient());
         }
-        let listens = listeners.plan(&config.listens, Occupied::Refuse).map_err(listen_error)?;
+        let listens = listeners.plan(&config.listens).map_err(listen_error)?;
         let lock_count_guard = self.vault.lock_count();
         if *lock_count_guard != lock_count {
             return Err(Error::from_cause(ErrorKind::Busy, VaultError::LockedMeanwhile).transient());
@@ -273,23 +272,18 @@ fn change_services(
             running.iter().filter(|generation| generation.onion == onion).cloned().collect();
         kept_onions.push(onion);
         updates.push((generations.clone(), resolved.clone()));
-        let is_unchanged = |generation: &&Arc<ServiceShared>| {
-            generation.service.settings == resolved.settings
-                && generation.intro_instances == resolved.intro_instances
-        };
         match generations.last() {
-            Some(newest) if is_unchanged(&newest) => {
+            Some(newest)
+                if newest.service.settings == resolved.settings
+                    && newest.intro_instances == resolved.intro_instances =>
+            {
                 key_updates.push((Arc::clone(newest), keys));
+                continue;
             }
-            Some(_) => {
-                changes.changed.push(name);
-                new_generations.push(registry.make(resolved, keys, generations)?);
-            }
-            None => {
-                changes.added.push(name);
-                new_generations.push(registry.make(resolved, keys, generations)?);
-            }
+            Some(_) => changes.changed.push(name),
+            None => changes.added.push(name),
         }
+        new_generations.push(registry.make(resolved, keys, generations)?);
     }
     // From here on nothing fails.
     for (service, keys) in key_updates {
@@ -325,7 +319,6 @@ mod tests {
     use rustbalance_proxy::config::{
         BackendAddress, CircuitLimits, ListenConfig, PortConfig, PortTarget,
     };
-    use rustbalance_proxy::listener::Occupied;
     use rustbalance_proxy::passed::PassedSockets;
     use rustbalance_proxy::status::{BackendCommand, BackendState};
     use tokio::sync::watch;
@@ -358,16 +351,9 @@ mod tests {
         }
 
         /// Returns an empty set of listeners.
-        fn listeners(&self, directory: &Path) -> Listeners {
-            let daemons = Daemons::new(DaemonOptions::default(), directory, &self.registry);
-            let overload = &self.registry.common().overload;
-            Listeners::new(
-                1,
-                PassedSockets::default(),
-                &self.registry,
-                &Arc::new(daemons),
-                overload,
-            )
+        fn listeners(&self) -> Listeners {
+            let daemons = Daemons::new(DaemonOptions::default(), &self.registry);
+            Listeners::new(1, PassedSockets::default(), &self.registry, &Arc::new(daemons))
         }
     }
 
@@ -483,7 +469,7 @@ mod tests {
     #[test]
     fn a_listener_that_cannot_be_opened_costs_no_other_at_a_take_over() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let listeners = process(directory.path()).listeners(directory.path());
+        let listeners = process(directory.path()).listeners();
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
         let address = taken.local_addr().expect("it is bound");
         let ours = listen(BackendAddress::Unix(directory.path().join("listener.sock")), 10);
@@ -499,22 +485,22 @@ mod tests {
     #[test]
     fn a_listener_that_cannot_be_opened_changes_no_other() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let listeners = process(directory.path()).listeners(directory.path());
+        let listeners = process(directory.path()).listeners();
         let path = directory.path().join("listener.sock");
         let ours = |backlog| listen(BackendAddress::Unix(path.clone()), backlog);
         let inode = || std::fs::metadata(&path).map(|file| file.ino()).expect("the socket exists");
-        assert!(listeners.set(&[ours(10)], Occupied::Refuse).expect("the path is free"));
+        assert!(listeners.set(&[ours(10)]).expect("the path is free"));
         let before = inode();
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
         let taken = BackendAddress::Tcp(taken.local_addr().expect("it is bound"));
         // The first listener has changed settings, and could be opened.
         let wanted = [ours(20), listen(taken, 10)];
-        listeners.set(&wanted, Occupied::Refuse).expect_err("one is taken");
+        listeners.set(&wanted).expect_err("one is taken");
         assert_eq!(inode(), before);
         assert_eq!(listeners.all()[0].config(), &ours(10));
-        assert!(listeners.set(&wanted[..1], Occupied::Refuse).expect("it can be ours again"));
+        assert!(listeners.set(&wanted[..1]).expect("it can be ours again"));
         assert_ne!(inode(), before);
-        assert!(!listeners.set(&wanted[..1], Occupied::Refuse).expect("nothing changes"));
+        assert!(!listeners.set(&wanted[..1]).expect("nothing changes"));
         listeners.end();
         assert!(!path.exists());
     }

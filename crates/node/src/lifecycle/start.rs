@@ -26,7 +26,7 @@ use rustbalance_host::sizing::choice;
 use rustbalance_link::CoreGroup;
 use rustbalance_onion::Instances;
 use rustbalance_onion::publish::revision::RevisionError;
-use rustbalance_proxy::listener::{ListenerError, Occupied};
+use rustbalance_proxy::listener::ListenerError;
 use rustbalance_tor::{ArtiSettings, GuardPlan};
 use rustbalance_torcontrol::limits::CONTROL_EVENTS_MAX;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
@@ -48,7 +48,6 @@ use crate::options::{Options, TurboOptions};
 use crate::preflight::admin_sockets;
 use crate::progress::Progress;
 use crate::state_files::is_disk_full;
-use crate::thread_slots::ThreadSlots;
 use crate::wiring::Components;
 
 /// Why a start was refused.
@@ -179,7 +178,7 @@ pub(crate) fn start_data_cores(process: &ProcessContext) -> Result<(), StartErro
     // The new process of an upgrade does this later: the old process still uses the listeners'
     // addresses and the files.
     if process.lifecycle.state().owns_state_dir() {
-        components.listeners.set(&process.options.listens, Occupied::Refuse)?;
+        components.listeners.set(&process.options.listens)?;
         components.registry.erase_unused_points();
         components.added.erase_unused_files();
     }
@@ -238,10 +237,9 @@ fn make_components(
     // before the services, so that they never publish those instances.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
     let registry = make_registry(state_dir, options, &extension, &instances)?;
-    let Common { overload, onion_clients, .. } = registry.common().clone();
-    let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &registry));
-    let listeners =
-        Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons, &overload);
+    let memory = Arc::new(Memory::new(options.memory, &registry.common().overload));
+    let daemons = Arc::new(Daemons::new(options.daemons.clone(), &registry));
+    let listeners = Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons);
     let listeners = Arc::new(listeners);
     let stacks = Arc::new(Stacks::new(GuardPlan::new(stack_count, source_count), &options.arti));
     let template = DataCore {
@@ -251,17 +249,15 @@ fn make_components(
         stacks: Arc::clone(&stacks),
         registry: Arc::clone(&registry),
         instances: Arc::clone(&instances),
-        thread_slots: Arc::new(ThreadSlots::new(Arc::clone(&instances))),
+        cores_with_thread: Arc::default(),
         serves_listeners_only: !options.in_process,
         listeners: Arc::clone(&listeners),
-        onion_clients: Arc::clone(&onion_clients),
         arti: options.arti.clone(),
         command: lifecycle.commands(),
     };
     let data_cores = Arc::new(DataCores::new(template, options.plan.clone()));
     let threads = Arc::clone(&data_cores);
-    let path = state_dir.path();
-    let turbo = Turbo::new(options.turbo, path, threads, &cores, &daemons, &registry, &change_lock);
+    let turbo = Turbo::new(options.turbo, threads, &cores, &daemons, &registry, &change_lock);
     let unlocker = std::mem::replace(&mut options.unlocker, Unlocker::closed());
     let files = std::mem::take(&mut options.key_files);
     let vault = Vault::new(unlocker, files, options.stored_periods, &registry, &change_lock);
@@ -269,9 +265,8 @@ fn make_components(
     let vault = Arc::new(vault);
     // `waiting` lists the services that get their keys from another node.
     let (config, waiting) = &options.cluster;
-    let waiting: Vec<_> =
-        waiting.iter().map(|service| service.clone().resolve(&extension)).collect();
-    let cluster = Cluster::new(config, &waiting, path, &registry, &change_lock, &listeners, &vault);
+    let waiting = waiting.iter().map(|service| service.clone().resolve(&extension)).collect();
+    let cluster = Cluster::new(config, waiting, &registry, &change_lock, &listeners, &vault);
     Ok(Components {
         vault,
         cluster: Arc::new(cluster.map_err(StartError::Cluster)?),
@@ -287,8 +282,7 @@ fn make_components(
         change_lock,
         daemons,
         listeners,
-        memory: Arc::new(Memory::new(options.memory, &overload)),
-        onion_clients,
+        memory,
         extension: watch::Sender::new(extension),
         config_file: None,
         hostname_files: Arc::default(),

@@ -3,19 +3,16 @@
 
 use rustbalance_admin::status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
 use rustbalance_components::registry::ServiceShared;
-use rustbalance_components::serving::{self, ServingContext};
+use rustbalance_components::serving;
 use rustbalance_components::stacks::Stacks;
 
 use crate::wiring::Components;
 
 /// Checks a service now, and returns its answer.
 pub(super) fn of_service(components: &Components, service: &ServiceShared) -> ServingStatus {
-    let context = ServingContext {
-        stacks: &components.stacks,
-        overload: &components.memory.overload,
-        command: *components.command.borrow(),
-    };
-    let mut answer = serving::check(service, context).status();
+    let Components { stacks, memory, .. } = components;
+    let command = *components.command.borrow();
+    let mut answer = serving::check(service, stacks, &memory.overload, command).status();
     // The bootstrap and the cluster know more of these two steps than the service does.
     let better_cause = match answer.step {
         Some(ServingStep::Directory) => components.bootstrap.waiting_for(),

@@ -15,8 +15,7 @@ use zeroize::Zeroizing;
 
 use super::error::NotTaken;
 use super::{GrantTerms, Keys, ReceivingService, Vault};
-use crate::change_lock::ChangeLock;
-use crate::command::ChangeRefusal;
+use crate::change_lock::{ChangeError, ChangeLock};
 use crate::daemons::{DaemonOptions, Daemons};
 use crate::listeners::Listeners;
 use crate::registry::testing::registry;
@@ -25,9 +24,8 @@ use crate::registry::testing::registry;
 fn keys(directory: &Path) -> Keys {
     let registry = Arc::new(registry(directory));
     let change_lock = Arc::new(ChangeLock::new(|_| Ok(())));
-    let daemons = Arc::new(Daemons::new(DaemonOptions::default(), directory, &registry));
-    let overload = &registry.common().overload;
-    let listeners = Listeners::new(1, PassedSockets::default(), &registry, &daemons, overload);
+    let daemons = Arc::new(Daemons::new(DaemonOptions::default(), &registry));
+    let listeners = Listeners::new(1, PassedSockets::default(), &registry, &daemons);
     let shop = ReceivingService {
         resolved: ResolvedService::new(ServiceSettings::new("shop")),
         key_file: directory.join("shop.key"),
@@ -138,7 +136,7 @@ fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock(
 fn while_a_new_process_takes_over_nothing_is_kept() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut keys = keys(directory.path());
-    keys.change_lock = Arc::new(ChangeLock::new(|_| Err(ChangeRefusal::OtherProcess)));
+    keys.change_lock = Arc::new(ChangeLock::new(|_| Err(ChangeError::HandingOver)));
     let taken = take(&keys, &master(&MasterKey::generate()));
     assert!(matches!(taken, Err(NotTaken::Change(_))), "{taken:?}");
     assert!(!directory.path().join("shop.key").exists());

@@ -14,8 +14,8 @@ use super::{
     KeySource, Passphrase, ServiceKeys, ServiceRegistry, ServiceShared, Unlocker, Vault,
     VaultError, stored_credentials,
 };
-use crate::change_lock::ChangeLock;
-use crate::command::{ChangeKind, ChangeRefusal};
+use crate::change_lock::{ChangeError, ChangeLock};
+use crate::command::ChangeKind;
 use crate::registry::testing::{registry, service, service_with_keys};
 
 fn passphrase() -> Passphrase {
@@ -116,7 +116,7 @@ fn a_new_process_locks_and_wipes_nothing_until_the_old_one_has_ended() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (_registry, mut vault) = process(directory.path());
     vault.change_lock = Arc::new(ChangeLock::new(|change| match change {
-        ChangeKind::KeyLock => Err(ChangeRefusal::OtherProcess),
+        ChangeKind::KeyLock => Err(ChangeError::HandingOver),
         _ => Ok(()),
     }));
     assert!(matches!(vault.lock(false), Err(VaultError::HandingOver)));

@@ -5,7 +5,8 @@ mod world;
 
 use std::collections::BTreeSet;
 
-use rustbalance_components::command::{ChangeKind, ChangeRefusal, RunCommand};
+use rustbalance_components::change_lock::ChangeError;
+use rustbalance_components::command::{ChangeKind, RunCommand};
 
 use self::world::World;
 use super::LifecycleMachine;
@@ -91,10 +92,10 @@ fn each_cause_of_an_end_has_its_steps() {
 fn a_process_revokes_clients_for_as_long_as_it_accepts_them() {
     let mut machine = LifecycleMachine::new();
     machine.drain(true);
-    assert_eq!(machine.admit(ChangeKind::Clients), Ok(()));
-    assert_eq!(machine.admit(ChangeKind::Settings), Err(ChangeRefusal::Ending));
+    assert!(matches!(machine.admit(ChangeKind::Clients), Ok(())));
+    assert!(matches!(machine.admit(ChangeKind::Settings), Err(ChangeError::Ending)));
     machine.drain(false);
-    assert_eq!(machine.admit(ChangeKind::Clients), Err(ChangeRefusal::Ending));
-    assert_eq!(machine.admit(ChangeKind::Removal), Ok(()));
-    assert_eq!(machine.admit(ChangeKind::KeyLock), Ok(()));
+    assert!(matches!(machine.admit(ChangeKind::Clients), Err(ChangeError::Ending)));
+    assert!(matches!(machine.admit(ChangeKind::Removal), Ok(())));
+    assert!(matches!(machine.admit(ChangeKind::KeyLock), Ok(())));
 }

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use super::links::LentLinks;
 use super::{ration, revocations};
-use crate::added::{AddedKind, ServiceDefinition};
+use crate::added::ServiceDefinition;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{HandOverAction, HandOverEvent, OfferFacts, OfferRefusal};
@@ -35,8 +35,8 @@ use crate::wiring::Components;
 pub(crate) struct HandOverHandler {
     process: Arc<ProcessContext>,
     links: LentLinks,
-    /// The kinds of added services that the current new process has fetched.
-    exported: Mutex<BTreeSet<AddedKind>>,
+    /// The values of `is_bound` with which the new process has called [`Self::export_services`].
+    exported: Mutex<BTreeSet<bool>>,
     /// Signals that an upgrade has failed, and that this process continues.
     resumed: watch::Sender<()>,
 }
@@ -52,12 +52,12 @@ impl LinkSuccession for HandOverHandler {
         let shares = ration::split_allowance(ration::current_allowance(stacks));
         match link_obstacle {
             // Lift a circuit limit that may remain from an upgrade that has just failed.
-            None => ration::set_guard_share(stacks, None),
+            None => stacks.set_share(None),
             Some(obstacle) => self.limit_circuits(shares.old_burst, obstacle),
         }
         // Store the guards now: the new process reads them from the disk, and arti on its own
         // writes them only once a minute.
-        ration::running_stacks(stacks).for_each(|stack| stack.store_state());
+        stacks.running().for_each(|stack| stack.store_state());
         self.exported.lock().clear();
         let configured = registry.configured();
         let names = configured.iter().map(|shared| shared.name().to_owned());
@@ -114,7 +114,7 @@ impl Succession for HandOverHandler {
         let share = (!self.shares_links()).then_some(GuardShare::Leaving);
         async move {
             lifecycle.wait_until(|state| state.command() >= RunCommand::Drain).await;
-            ration::set_guard_share(&stacks, share);
+            stacks.set_share(share);
         }
         .boxed()
     }
@@ -144,10 +144,11 @@ impl HandOverHandler {
         self.resumed.subscribe()
     }
 
-    /// Returns the added services of one kind, with their keys, for the new process.
+    /// Returns added services with their keys, for the new process. With `is_bound`, these are the
+    /// services that end with a controller's connection; otherwise they are all the others.
     pub(crate) fn export_services(
         &self,
-        kind: AddedKind,
+        is_bound: bool,
     ) -> Result<Vec<InheritedService>, ServiceRefused> {
         let refused = |text: &str| ServiceRefused(text.to_owned());
         if !self.process.lifecycle.state().is_handing_over() {
@@ -159,9 +160,9 @@ impl HandOverHandler {
             Some(InheritedService { definition, key: control_port::print(key) })
         };
         let services: Option<Vec<_>> =
-            self.process.components.added.export(kind).into_iter().map(encode).collect();
+            self.process.components.added.export(is_bound).into_iter().map(encode).collect();
         let services = services.ok_or_else(|| refused("an added service cannot be sent"))?;
-        self.exported.lock().insert(kind);
+        self.exported.lock().insert(is_bound);
         Ok(services)
     }
 
@@ -169,13 +170,11 @@ impl HandOverHandler {
         let Components { vault, registry, .. } = &self.process.components;
         // While this guard lives, the operator cannot lock the keys.
         let key_locks = vault.lock_count();
-        let is_locked =
-            |shared: &Arc<ServiceShared>| matches!(**shared.keys.borrow(), ServiceKeys::Locked(_));
         let facts = OfferFacts {
             is_reloading: is_reloading(registry),
             key_locks: *key_locks,
             has_locked_keys: vault.unlocker().is_locked()
-                && registry.served().iter().any(is_locked),
+                && registry.served().iter().any(|shared| shared.is_locked()),
             can_share_links,
         };
         self.process.lifecycle.update(|machine| machine.offer(facts))
@@ -209,9 +208,9 @@ impl HandOverHandler {
         tracing::info!("the new process has published: this process ends soon");
         // A process of an earlier release fetches no added service. A process without a control
         // port does not fetch the services that are bound to a connection.
-        for kind in [AddedKind::Detached, AddedKind::Bound] {
-            let count = self.process.components.added.export(kind).len();
-            if count > 0 && !self.exported.lock().contains(&kind) {
+        for is_bound in [false, true] {
+            let count = self.process.components.added.export(is_bound).len();
+            if count > 0 && !self.exported.lock().contains(&is_bound) {
                 tracing::warn!("{count} added services end: the new process has not taken them");
             }
         }
@@ -253,7 +252,7 @@ impl HandOverHandler {
     /// says why the links cannot be shared.
     fn limit_circuits(&self, burst: u64, reason: &str) {
         tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
-        ration::set_guard_share(&self.process.components.stacks, Some(GuardShare::Old(burst)));
+        self.process.components.stacks.set_share(Some(GuardShare::Old(burst)));
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustbalance_admin::upgrade::HandoverTerms;
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::stacks::Stacks;
-use rustbalance_tor::{GuardShare, TorStack};
+use rustbalance_tor::GuardShare;
 
 use crate::lifecycle::context::ProcessContext;
 use crate::limits;
@@ -43,7 +43,7 @@ pub(super) fn split_allowance(allowance: u64) -> AllowanceSplit {
 /// reserve.
 pub(super) async fn begin_new_share(stacks: &Stacks, terms: &HandoverTerms) {
     let burst = terms.creates.min(limits::GUARD_CREATES_BURST);
-    set_guard_share(stacks, Some(GuardShare::New(burst)));
+    stacks.set_share(Some(GuardShare::New(burst)));
     if terms.rest_ms > 0 {
         tracing::info!("waiting, to stay below the guards' rate limit for new circuits");
         let rest_ms = terms.rest_ms.min(limits::HANDOVER_REST_MS_MAX);
@@ -51,24 +51,11 @@ pub(super) async fn begin_new_share(stacks: &Stacks, terms: &HandoverTerms) {
     }
 }
 
-pub(super) fn running_stacks(stacks: &Stacks) -> impl Iterator<Item = Arc<TorStack>> {
-    (0..stacks.count()).filter_map(|number| stacks.get(number))
-}
-
-/// Limit every stack to this share of the guards' allowance; `None` lifts the limit.
-pub(super) fn set_guard_share(stacks: &Stacks, share: Option<GuardShare>) {
-    // The lock is held until every stack has the limit, so a stack that starts meanwhile gets the
-    // new value.
-    let mut in_force = stacks.lock_share();
-    *in_force = share;
-    running_stacks(stacks).for_each(|stack| stack.share_guards(share));
-}
-
 /// Lift the limit once the links of the other process are gone, unless another upgrade has begun.
 pub(super) async fn lift_limit_later(process: Arc<ProcessContext>) {
     tokio::time::sleep(Duration::from_millis(limits::SHARE_AFTER_MS)).await;
     if !process.lifecycle.state().is_handing_over() {
-        set_guard_share(&process.components.stacks, None);
+        process.components.stacks.set_share(None);
     }
 }
 
@@ -88,12 +75,12 @@ pub(super) fn extended_timeout(registry: &ServiceRegistry, seconds: u64) -> Dura
 
 /// Whether the rate limit is delaying circuits for introduction points or uploads.
 pub(super) fn is_throttled(stacks: &Stacks) -> bool {
-    running_stacks(stacks).any(|stack| stack.is_behind())
+    stacks.running().any(|stack| stack.is_behind())
 }
 
 /// Returns how many circuits the guards would still accept in a burst: the minimum over all stacks.
 pub(super) fn current_allowance(stacks: &Stacks) -> u64 {
-    let allowance = running_stacks(stacks).map(|stack| stack.creates_left()).min();
+    let allowance = stacks.running().map(|stack| stack.creates_left()).min();
     allowance.unwrap_or(limits::GUARD_CREATES_BURST)
 }
 

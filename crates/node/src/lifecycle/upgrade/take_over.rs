@@ -242,8 +242,7 @@ impl TakeOver {
         if timeout(Duration::from_secs(seconds), poll_until(has_point)).await.is_ok() {
             return Ok(());
         }
-        let is_refused =
-            ration::running_stacks(stacks).any(|stack| stack.creates_refused_total() > 0);
+        let is_refused = stacks.running().any(|stack| stack.creates_refused_total() > 0);
         let cause = if is_refused {
             "the guards refuse circuits"
         } else if cores.group.links().iter().all(|link| link.first_hop().relay.is_none()) {
@@ -308,7 +307,7 @@ impl TakeOver {
         let notified = dialogue.published().await;
         // The answer may report a link that the two processes do not share.
         if self.needs_rationing(dialogue) && stacks.share().is_none() {
-            ration::set_guard_share(stacks, Some(GuardShare::New(0)));
+            stacks.set_share(Some(GuardShare::New(0)));
         }
         match notified {
             Ok(()) => Ok(()),
@@ -324,7 +323,7 @@ impl TakeOver {
         tracing::info!("took over: the old process ends soon");
         let share = self.needs_rationing(dialogue).then_some(GuardShare::Serving);
         dialogue.drains().await;
-        ration::set_guard_share(&self.process.components.stacks, share);
+        self.process.components.stacks.set_share(share);
         tracing::info!("the old process takes no new clients, and drains");
     }
 
