@@ -1,8 +1,8 @@
 //! The lock under which the process's services are changed, one change at a time. A reload takes
 //! it, and so does adding a service, or changing the instances or the authorized clients.
 //!
-//! The lock does not know when a change is allowed. It asks the rule that the crate `node` gives
-//! it.
+//! The lock does not know when a change is allowed. The crate `node` provides a function, the
+//! *rule*, which decides that.
 
 use std::sync::MutexGuard;
 

@@ -5,7 +5,7 @@
 //! A circuit is given by its ID. For a caller that has only the circuit number from a PROXY
 //! protocol header, [`circuit_number::id`] makes an ID.
 //!
-//! The generations of one onion address share a proxy (`plane`), which stores the verdicts.
+//! The generations of one onion address share a proxy, which stores the verdicts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,20 +54,20 @@ pub fn set_verdict(
     let may_have_circuit =
         |generation: &ServiceShared| !is_in_process || generation.service.has_circuit(circuit);
     let store_verdict = |generation: &&Arc<ServiceShared>| {
-        let is_set = generation.plane.set_verdict(circuit, verdict, lifetime);
+        let is_set = generation.proxy.set_verdict(circuit, verdict, lifetime);
         // If the circuit closed before the verdict was stored, remove the verdict again.
         if !may_have_circuit(generation) {
-            generation.plane.circuit_closed(circuit);
+            generation.proxy.circuit_closed(circuit);
         }
         is_set
     };
-    let count = registry.one_per_plane(may_have_circuit).iter().filter(store_verdict).count();
+    let count = registry.one_per_proxy(may_have_circuit).iter().filter(store_verdict).count();
     if verdict != Verdict::Banned {
         return count;
     }
     let generations = registry.all();
     let served = registry.served();
-    for generation in generations.iter().filter(|generation| generation.plane.closes_circuits()) {
+    for generation in generations.iter().filter(|generation| generation.proxy.closes_circuits()) {
         generation.service.close_circuit(circuit);
     }
     let closes_on_ban = |listener: &&Arc<ClientListener>| {
@@ -76,11 +76,11 @@ pub fn set_verdict(
         // Use the setting of the listener's service. Take it from the running generation, or from
         // the draining generations if no generation is running.
         match served.iter().find(has_same_name) {
-            Some(generation) => generation.plane.closes_circuits(),
+            Some(generation) => generation.proxy.closes_circuits(),
             None => generations
                 .iter()
                 .filter(has_same_name)
-                .any(|generation| generation.plane.closes_circuits()),
+                .any(|generation| generation.proxy.closes_circuits()),
         }
     };
     // Do not wait for a C tor daemon to confirm that it has closed the circuit.

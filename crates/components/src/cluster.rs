@@ -46,7 +46,7 @@ use self::peers::PeerNodes;
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
 use crate::keys::receiving::ReceivingService;
-use crate::keys::transfer::Keys;
+use crate::keys::transfer::KeyTransfer;
 use crate::keys::vault::Vault;
 use crate::limits;
 use crate::listeners::Listeners;
@@ -129,7 +129,7 @@ impl Cluster {
             refound: config.refound_after,
             naming: selection::rules(config),
         };
-        let keys = Arc::new(Keys::new(registry, change_lock, listeners, vault, receiving));
+        let keys = Arc::new(KeyTransfer::new(registry, change_lock, listeners, vault, receiving));
 
         let vault_host = VaultHost {
             identity: identity.clone(),

@@ -392,17 +392,17 @@ impl Daemons {
     }
 }
 
-/// Build the configuration with which a daemon serves a service. The ports and
-/// stream limits come from the proxy of that service (`plane`).
+/// Build the configuration with which a daemon serves a service. The ports and stream limits come
+/// from the proxy of that service.
 fn service_config(settings: &DaemonSettings, shared: &ServiceShared) -> Carried {
     let name = shared.name();
     let service_settings = &shared.service.settings;
     let socket = Ctor::socket(&settings.directory, name);
     let port = |(first, last)| HiddenPort { first, last, socket: socket.clone() };
-    let limits = shared.plane.circuit_limits();
+    let limits = shared.proxy.circuit_limits();
     let service = HiddenService {
         directory: settings.service_dir(name),
-        ports: shared.plane.virtual_ports().into_iter().map(port).collect(),
+        ports: shared.proxy.virtual_ports().into_iter().map(port).collect(),
         intro_points: service_settings.intro_points_per_instance,
         intro_dos: service_settings.intro_dos.map(|dos| (dos.rate_per_second, dos.burst)),
         streams_max: limits.streams_max.map(|streams| (streams, limits.over == OverLimit::Close)),

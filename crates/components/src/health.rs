@@ -160,8 +160,8 @@ pub async fn watch(
     }
 }
 
-/// Logs a change of the level or of the failing step, from the first time that clients are served.
-/// `logged` has the previous values.
+/// Logs when the service's level (up, degraded or down) or its failing step changes. Logs nothing
+/// while the service starts or ends. `logged` has the level and the step of the previous call.
 fn log_change(
     service: &ServiceShared,
     state: &ServingState,
@@ -261,7 +261,7 @@ fn check_instances(
     let serves: Vec<bool> = watched.iter().map(serves).collect();
     // A C tor daemon has its own guards and queues, so only faults of the whole machine affect it.
     // Those faults set `local_percent` to 0. An external instance takes a share only if it is
-    // published (`is_named`), and is not about to end (`leaves`).
+    // published, and is not about to end (`leaves`).
     let has_share = |external: &Arc<ExternalInstance>| {
         let is_local = external.config.engine == Engine::Ctor;
         let can_serve = !is_local || service.service.local_percent() > 0;

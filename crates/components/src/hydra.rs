@@ -486,8 +486,9 @@ pub(crate) fn mode(configured: HydraMode) -> Mode {
     }
 }
 
-/// As [`hsdirs_without`], while another node publishes. Only that node's reports show the state of
-/// the HSDirs, and a report means that at least half of them have accepted the descriptors.
+/// As [`hsdirs_without`], for the case that another node publishes. Only that node's reports show
+/// the state of the HSDirs, and a report means that at least half of them have accepted the
+/// descriptors.
 fn reported_hsdirs_without(service: &ServiceShared, local: &LocalInstance) -> UpdatedHsDirs {
     if service.peer_state.have_hsdirs_dropped_node() || service.service.have_hsdirs_dropped(local) {
         UpdatedHsDirs::Half

@@ -19,8 +19,8 @@ pub(crate) use rustbalance_vault::limits::*;
 /// How often this machine's ability to serve is checked.
 pub const HEALTH_POLL_MS: u64 = 1_000;
 
-/// The percentage of its share that a machine keeps while one of its ports has no backend, another
-/// one works, and no other machine serves every port.
+/// The percentage of its share that a machine keeps while only some of its ports have a backend.
+/// This applies only if no other machine serves every port.
 pub(crate) const HEALTH_PARTIAL_PERCENT: u8 = 50;
 
 /// How long an instance counts as overloaded after it dropped an introduction. A change of health

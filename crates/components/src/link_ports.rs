@@ -1,8 +1,9 @@
 //! Stores the ports of the links to guards in `links.json`, on the control core.
 //!
-//! After a power cut the guards still hold the old links. The next process dials them from the same
-//! ports, which ends those links: see `rustbalance_link::half_open`. A process that stops in
-//! good order removes the file, because a guard can recognise a port that returns.
+//! After a power cut the guards still hold the old TCP connections. The next process connects to
+//! each guard from the same local port as before, which resets the old connection: see
+//! `rustbalance_link::half_open`. A process that stops in good order removes the file, because a
+//! reused port lets a guard recognise this machine.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the file is written although no link has changed. Its age then tells the next process
 /// whether a guard can still hold the links.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(HALF_OPEN_SECONDS_MAX / 6);
-/// The most bytes that are read of the kernel's list of connections: some 400,000 of them.
+/// The size limit for reading `/proc/net/tcp`. It is enough for about 400,000 connections.
 const CONNECTIONS_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Deserialize, Serialize)]
@@ -36,8 +37,8 @@ fn path(state_dir: &Path) -> PathBuf {
     state_dir.join("links.json")
 }
 
-/// Hands the links that the last process has left to the runtime. Call before the first dial. A
-/// file that cannot be read is ignored.
+/// Registers the previous process's links that may still be half-open. Call before the first dial.
+/// A file that cannot be read is ignored.
 pub fn load(state_dir: &Path) {
     let Ok(text) = file_version::read(&path(state_dir)) else { return };
     let mut links = recent_links(&text, clock::wall());
@@ -67,7 +68,8 @@ pub async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
     }
 }
 
-/// Leaves in the file only the links whose guard will not see this process close them.
+/// Rewrites the file when the process ends. Keeps only the links whose guard does not answer,
+/// because such a guard will not see the connection close.
 pub fn store_at_end(state_dir: &Path) {
     store(state_dir, &registry::guard_link_ends(UnansweredLinks::Only));
 }

@@ -112,7 +112,7 @@ impl Listeners {
     ) -> Vec<Result<PlannedListener, ListenerError>> {
         let existing = self.all();
         let registry = Arc::clone(&self.registry);
-        // Finds the proxy of the named service (its `plane`), for a new connection.
+        // Finds the proxy of the named service, for a new connection.
         let find_proxy: Arc<FindProxy> = Arc::new(move |service: &str| {
             // Memory is short: new connections are refused, as at introduction points.
             if registry.common().overload.refuses() {
@@ -125,7 +125,7 @@ impl Listeners {
             let mut candidates = served.iter().chain(generations.iter().rev());
             candidates
                 .find(|shared| shared.name() == service)
-                .map(|shared| Arc::clone(&shared.plane))
+                .map(|shared| Arc::clone(&shared.proxy))
         });
         let mut configs = configs.to_vec();
         for daemon_config in self.daemons.listener_configs() {

@@ -82,7 +82,7 @@ pub struct ServiceShared {
     /// The onion side of the service: its introduction points, queues and counters.
     pub service: Arc<Service>,
     /// The proxy, with the ports and backends. All generations of one address share it.
-    pub plane: Arc<ServiceProxy>,
+    pub proxy: Arc<ServiceProxy>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
     /// Whether the service was added at run time. Such a service has one generation, and no
@@ -145,18 +145,18 @@ impl ServiceShared {
             path: revisions_file(&common.state_dir, &settings.name),
             source,
         })?;
-        let plane = match replaces.last() {
+        let proxy = match replaces.last() {
             // Reuse the older generation's proxy, with its state of backends and circuits. The
             // caller calls `reconfigure` once nothing can fail any more.
-            Some(older) => Arc::clone(&older.plane),
+            Some(older) => Arc::clone(&older.proxy),
             None => {
                 // `Reach` leads to the backends that are not sockets: handlers and onion services.
                 let onions: Arc<dyn OpenOnion> = Arc::clone(&common.onion_clients) as _;
                 let handlers = common.handlers.for_service(&settings.name);
                 let reach = Reach { handlers, onions: Some(onions) };
-                let plane = ServiceProxy::with_reach(Vec::new(), reach);
-                configure_proxy(&plane, &resolved);
-                plane
+                let proxy = ServiceProxy::with_reach(Vec::new(), reach);
+                configure_proxy(&proxy, &resolved);
+                proxy
             }
         };
         let externals =
@@ -170,7 +170,7 @@ impl ServiceShared {
         }
         Ok(Arc::new(ServiceShared {
             service,
-            plane,
+            proxy,
             onion,
             is_added,
             directory,
@@ -207,7 +207,7 @@ impl ServiceShared {
     /// Replace the ports until the next reload.
     pub fn set_ports(&self, ports: &[PortConfig]) {
         let ports = self.resolved.lock().resolve_ports(ports);
-        self.plane.set_resolved_ports(ports);
+        self.proxy.set_resolved_ports(ports);
     }
 
     /// Take the control core's part of the service. Later calls return `None`.
@@ -275,8 +275,8 @@ impl ServiceShared {
 /// the new backends.
 pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedService) {
     let Some(newest) = generations.last() else { return };
-    newest.plane.rename_service(&resolved.settings.name);
-    configure_proxy(&newest.plane, resolved);
+    newest.proxy.rename_service(&resolved.settings.name);
+    configure_proxy(&newest.proxy, resolved);
     for generation in generations {
         if let Some(pow) = &generation.service.pow {
             pow.set_rate_auto(resolved.is_queue_rate_auto);
@@ -405,13 +405,13 @@ impl ServiceRegistry {
 
     /// Returns one generation for each proxy ([`ServiceProxy`]): the oldest of its generations that
     /// passes `filter`.
-    pub fn one_per_plane(
+    pub fn one_per_proxy(
         &self,
         filter: impl Fn(&ServiceShared) -> bool,
     ) -> Vec<Arc<ServiceShared>> {
         let mut found: Vec<Arc<ServiceShared>> = Vec::new();
         for shared in self.all().into_iter().filter(|shared| filter(shared)) {
-            if !found.iter().any(|listed| Arc::ptr_eq(&listed.plane, &shared.plane)) {
+            if !found.iter().any(|listed| Arc::ptr_eq(&listed.proxy, &shared.proxy)) {
                 found.push(shared);
             }
         }

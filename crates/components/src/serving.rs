@@ -38,7 +38,7 @@ pub fn check(
     overload: &Overload,
     command: RunCommand,
 ) -> ServingState {
-    let ports = service.plane.port_states();
+    let ports = service.proxy.port_states();
     let mut faults = Vec::new();
     if command.is_draining() {
         faults.push(fault(ServingStep::Process, FaultScope::All, "the process is stopping"));
@@ -56,7 +56,7 @@ pub fn check(
     state.clone()
 }
 
-/// Whether the step `directory` fails now. `publisher` is the service's own.
+/// Whether the step `directory` fails now. `publisher` is the status of the service's publisher.
 pub(crate) fn lacks_directory(service: &ServiceShared, publisher: &PublisherStatus) -> bool {
     // `live` has the time periods to publish for. They are unknown without a Tor directory.
     publisher.live.is_none() || service.service.publish_right.is_withheld(Reason::Offline)
@@ -89,8 +89,8 @@ fn guard_fault(service: &ServiceShared, stacks: &Stacks) -> Option<ServingFault>
         let cause = format!("Tor stack {number} gets no clients: {cause}");
         return Some(fault(ServingStep::Guards, FaultScope::Partial, cause));
     }
-    // In single onion mode only uploads use guards. Their refusals stop no client, but their
-    // silence shows that the network is down.
+    // In single onion mode only uploads use guards. So guards that refuse circuits stop no client.
+    // Guards that do not answer at all show that the network is down.
     let stops_no_client = service.service.settings.single_onion.is_some()
         && stacks.get(number).is_some_and(|stack| stack.is_refused_circuits());
     let others_serve = has_points_of(service, &[Engine::Ctor, Engine::Remote]);
@@ -98,8 +98,8 @@ fn guard_fault(service: &ServiceShared, stacks: &Stacks) -> Option<ServingFault>
     Some(fault(ServingStep::Guards, scope, cause))
 }
 
-/// Returns the first fault among directory, points, key and descriptor. Each of them causes the
-/// later ones.
+/// Returns the first fault among directory, points, key and descriptor. A fault in one of these
+/// steps makes the later steps fail too.
 fn publishing_fault(service: &ServiceShared) -> Option<ServingFault> {
     let publisher = service.publisher.borrow().clone();
     let permit = &service.service.publish_right;
@@ -110,7 +110,8 @@ fn publishing_fault(service: &ServiceShared) -> Option<ServingFault> {
         return stops_all(ServingStep::Directory, "waiting for the Tor directory");
     }
     let locals = service.service.local_instances();
-    // A node that Hydra has replaced closes its points for a while, and still takes referrals.
+    // A node that Hydra has replaced closes its points for a while, and still serves the clients
+    // that other nodes pass to it.
     let needs_points = locals.is_empty() || locals.iter().any(|local| local.role() != Role::Closed);
     let has_points = locals.iter().any(|local| !local.points().is_empty())
         || has_points_of(service, &[Engine::Ctor, Engine::Remote]);

@@ -71,8 +71,8 @@ pub(crate) struct ServiceDefinition {
     base: PathBuf,
     /// Whether the service was added in single onion mode. It keeps that mode.
     is_single_onion: bool,
-    /// The secret that hides published values in the service's files. A service that was added
-    /// under release ac3aea46 has none.
+    /// A secret with which the service's files are masked, so that they cannot be matched with its
+    /// published descriptors. A service that was added under release ac3aea46 has none.
     #[serde(default)]
     mask: FileMask,
     /// Whether the service ends with a controller's connection.

@@ -324,10 +324,10 @@ fn command_backend(registry: &ServiceRegistry, request: &BackendRequest) -> usiz
     let BackendRequest { address, service, port, order: command } = request;
     let is_target =
         |shared: &ServiceShared| service.as_ref().is_none_or(|name| shared.name() == name);
-    // During a reload, the old and the new copy of a service share one proxy (`plane`). Each proxy
-    // must get the command only once.
-    let services = registry.one_per_plane(is_target).into_iter();
-    let changed = services.map(|shared| shared.plane.set_order(address, *port, *command)).sum();
+    // During a reload, the old and the new generation of a service share one proxy. Each proxy must
+    // get the command only once.
+    let services = registry.one_per_proxy(is_target).into_iter();
+    let changed = services.map(|shared| shared.proxy.set_order(address, *port, *command)).sum();
     if changed > 0 {
         // The operator may have typed an onion address.
         let backend = if address.contains(".onion") { REDACTED } else { address.as_str() };

@@ -1,6 +1,6 @@
 //! The control core, the thread named `control`. It runs the first Tor stack (arti's directory,
 //! guard and circuit managers), publishes the services' descriptors, serves the admin socket and
-//! the control port. It also performs the steps of the [life cycle](crate::lifecycle).
+//! the control port, and performs the steps of the [life cycle](crate::lifecycle).
 //!
 //! Other threads, the *data cores*, carry the clients. The control core cannot stall them: it
 //! shares queues and atomics with them, but no lock that is held across an await.
@@ -182,8 +182,7 @@ impl ControlCore {
         let registry = Arc::clone(&self.process.components.registry);
         runtime::spawn(async move {
             let watch = |service: Arc<ServiceShared>| {
-                // `plane` is the service's proxy, with its ports and backends.
-                runtime::spawn(rustbalance_proxy::health::watch(Arc::downgrade(&service.plane)));
+                runtime::spawn(rustbalance_proxy::health::watch(Arc::downgrade(&service.proxy)));
                 futures::future::ready(())
             };
             registry.for_each(watch).await;

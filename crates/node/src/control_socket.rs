@@ -191,8 +191,8 @@ fn has_socket(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// If there is a group, give it a file that this process has just made, with this mode. Follows no
-/// symbolic link, since the group may be able to write to the directory.
+/// Set the group and the mode of a file that this process has just made. Does nothing if `group` is
+/// `None`. Follows no symbolic link, since the group may be able to write to the directory.
 fn share(path: &Path, group: Option<u32>, mode: u32) -> io::Result<()> {
     let Some(group) = group else { return Ok(()) };
     // The systemd unit forbids chown(2), which the process's own group does not need.
@@ -210,7 +210,8 @@ fn ensure_cookie(file: &Path, group: Option<u32>, is_upgrade: bool) -> io::Resul
         cookie.bytes = bytes;
         return Ok(cookie);
     }
-    // The file gets its name last, so a controller that waits for it can read it at once.
+    // Write a temporary file and rename it, so that a controller never finds a cookie file that is
+    // incomplete or unreadable.
     let new = file.with_added_extension("new");
     let written = no_follow::create(&new, 0o600)?.write_all(cookie.bytes.expose());
     let shared = written.and_then(|()| share(&new, group, 0o640));

@@ -91,7 +91,7 @@ async fn inject_into_data_core(_: u16) {
 /// Proxies one service's streams to its backends, on one core.
 struct StreamProxy {
     /// The service's proxy, which chooses a backend for each stream.
-    plane: Arc<ServiceProxy>,
+    proxy: Arc<ServiceProxy>,
     /// The onion side of the service, which knows whether another machine serves.
     service: Arc<Service>,
     /// The instance that the streams belong to; it holds their counters.
@@ -103,7 +103,8 @@ struct StreamProxy {
     core: usize,
 }
 
-/// A client or stream clones this one `Arc`, whose count no other core writes.
+/// A handle to a [`StreamProxy`]. Each client and each stream clones only this `Arc`. That is
+/// cheap, because no other core touches its reference count.
 #[derive(Clone)]
 struct SharedStreamProxy(Arc<StreamProxy>);
 
@@ -113,21 +114,21 @@ impl ServeStream for SharedStreamProxy {
         instance: usize,
         stream: SessionStream,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let proxy = Arc::clone(&self.0);
+        let shared = Arc::clone(&self.0);
         let circuit = stream.circuit_id();
-        let count_guard = proxy.handoff.count(proxy.core);
+        let count_guard = shared.handoff.count(shared.core);
         let instance = u16::try_from(instance).unwrap_or(u16::MAX);
         async move {
             // The stream counts towards this core's load until the guard is dropped.
             let _count_guard = count_guard;
-            let StreamProxy { plane, service, local, finishes_streams, .. } = &*proxy;
+            let StreamProxy { proxy, service, local, finishes_streams, .. } = &*shared;
             if finishes_streams.load(Ordering::Relaxed) {
                 // Rejecting a stream fails only when the circuit has failed.
                 return drop(stream.reject(EndReason::Done).await);
             }
-            let outcome = Arc::clone(plane).serve(stream, &local.counters, instance).await;
-            // C tor's client keeps a circuit whose streams are refused. Without the circuit, the
-            // visitor's next request finds a machine that has a backend.
+            let outcome = Arc::clone(proxy).serve(stream, &local.counters, instance).await;
+            // C tor's client keeps a circuit whose streams are refused. So close the circuit: the
+            // client then connects again, and can reach a machine that has a backend.
             let found_no_backend = matches!(
                 outcome,
                 StreamOutcome::Refused(EndReason::ConnectRefused | EndReason::Timeout)
@@ -139,7 +140,7 @@ impl ServeStream for SharedStreamProxy {
     }
 
     fn closed(&self, circuit: CircuitId) {
-        self.0.plane.circuit_closed(circuit);
+        self.0.proxy.circuit_closed(circuit);
     }
 }
 
@@ -339,7 +340,7 @@ impl DataCore {
         // `None` means that the instance has been removed meanwhile.
         let Some(local) = service.service.local_instance_of(&entry) else { return };
         let proxy = SharedStreamProxy(Arc::new(StreamProxy {
-            plane: Arc::clone(&service.plane),
+            proxy: Arc::clone(&service.proxy),
             service: Arc::clone(&service.service),
             local: Arc::clone(&local),
             handoff: Arc::clone(&self.listeners.handoff),

@@ -128,7 +128,7 @@ pub const HTTP_RETRY_MS: u64 = 1_000;
 /// Pause between two attempts to open the control port.
 pub(crate) const CONTROL_RETRY_MS: u64 = 1_000;
 
-/// Pause between two looks of the control port at the log and the network.
+/// How often the control port polls the log and the state of the network, for its events.
 pub(crate) const CONTROL_POLL_MS: u64 = 250;
 
 /// How long the old process of an upgrade still accepts connections at the control port after it

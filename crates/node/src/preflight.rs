@@ -90,7 +90,8 @@ pub(crate) enum StartKind {
 }
 
 impl StartKind {
-    /// How long a lack of rights or resources lasts that the process's supervisor could grant.
+    /// Returns how long a missing permission or resource lasts. In a trial it counts as transient,
+    /// because the supervisor may grant it to the real process.
     fn lack_lasts(self) -> Lasts {
         if self == StartKind::Trial { Lasts::ForNow } else { Lasts::Always }
     }

@@ -247,8 +247,8 @@ impl Running {
     /// # Errors
     /// [`UnknownService`]; nothing has changed then.
     pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), UnknownService> {
-        // After a reload, several versions of a service may share one proxy (`plane`).
-        let services = self.components.registry.one_per_plane(|shared| shared.name() == service);
+        // After a reload, several generations of a service may share one proxy.
+        let services = self.components.registry.one_per_proxy(|shared| shared.name() == service);
         if services.is_empty() {
             return Err(UnknownService(service.to_owned()));
         }

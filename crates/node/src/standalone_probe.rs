@@ -35,7 +35,7 @@ pub fn run(
 ) -> Result<ProbeReport, Error> {
     let directory = state_dir.join(DIRECTORY);
     let mut tables = arti.clone();
-    // Tor's clients use the lite mode; the default here is that of a service.
+    // Tor's clients use the lite mode; RustBalance's default is meant for a service.
     tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "lite" }.into());
     let settings = ArtiSettings::check(&tables, &directory)
         .map_err(|errors| Error::config(errors.iter().map(ToString::to_string).collect()))?;
@@ -78,7 +78,7 @@ async fn visit(
     client_key: Option<SecretBytes<32>>,
 ) -> Result<ProbeReport, StackError> {
     let began = clock::now();
-    // Links belong to a data core, so this one thread is that too.
+    // Only a data core can own links, so the probe's only thread registers as data core 0.
     CoreGroup::new().enter(CoreId::data(0));
     let stack = TorStack::new(settings, GuardPlan::new(1, 0), None)?;
     let bootstrapped = bootstrap(&stack, target.time_limit()).boxed_local().await;

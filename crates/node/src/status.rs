@@ -198,8 +198,8 @@ fn link_statuses(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus
 }
 
 /// Returns a service's state, and the reason for that state. This is the state that the publisher
-/// reports, unless `answer` has a failing step, or the other nodes have a problem.
-/// `missing_nodes` is the cluster's message about absent nodes, if any.
+/// reports, unless the other nodes have a problem, or `answer` says that new clients do not get
+/// through. `missing_nodes` is the cluster's message about absent nodes, if any.
 fn service_state(
     components: &Components,
     shared: &ServiceShared,
@@ -277,8 +277,8 @@ fn service_status(
         ),
         instances: instances::of_service(components, shared),
         descriptors: publisher.descriptors.iter().map(descriptor).collect(),
-        backends: shared.plane.status(),
-        circuits: shared.plane.circuits(),
+        backends: shared.proxy.status(),
+        circuits: shared.proxy.circuits(),
         verification,
         uploads: publisher.uploads,
         next_publication_at: publisher.republish_at.map(wall_clock_time),
@@ -301,7 +301,8 @@ fn service_status(
 /// Returns the status of a service's keys. `reported` is the publisher's view of them. `advice` is
 /// the cluster's message about missing keys, which replaces the publisher's reason.
 fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
-    // With borrowed credentials, this node is in the same state as the node that has sent them.
+    // A node whose master key is locked can borrow credentials from another node. It can then
+    // publish, so the status shows open credentials.
     let has_borrowed = keys.has_borrowed_credentials(clock::wall());
     VaultStatus {
         kind: if has_borrowed { KeysKind::Credentials } else { keys.kind() },

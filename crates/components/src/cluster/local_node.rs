@@ -13,7 +13,7 @@ use rustbalance_policy::roulette::grace::Grace;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::keys::transfer::Keys;
+use crate::keys::transfer::KeyTransfer;
 use crate::limits;
 
 /// How often the node checks its permit to publish descriptors, and the nodes' introduction points.
@@ -34,7 +34,7 @@ pub(super) struct LocalNode {
     /// The runtime of the cluster's thread.
     pub(super) thread: OnceLock<Handle>,
     /// Gives the services' keys to other nodes, and starts services whose keys arrive.
-    pub(super) keys: Arc<Keys>,
+    pub(super) keys: Arc<KeyTransfer>,
     /// Exchanges keys and lock commands with the other nodes' vaults.
     pub(super) vault: Arc<ClusterVault>,
     /// Whether another process on this machine has been the node until now. That process may still

@@ -180,8 +180,8 @@ impl LocalNode {
 
     /// Whether the cluster has announced new descriptors after log index `index`, for every service
     /// that it publishes. To *announce* descriptors is to record them in the Raft log before their
-    /// upload. In addition, `also` must return true for each such service's address.
-    fn has_announced_after(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
+    /// upload. In addition, `is_done` must return true for each such service's address.
+    fn has_announced_after(&self, node: &Node, index: u64, is_done: impl Fn(&str) -> bool) -> bool {
         let state = node.member().current();
         let ledger = state.published();
         let mut has_published_service = false;
@@ -189,7 +189,7 @@ impl LocalNode {
             // The service's blinded keys. The list is empty if this node does not know them.
             let keys = service.publisher.borrow().live_keys.clone();
             if keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some()) {
-                if ledger.last_round(&keys) <= index || !also(&service.onion) {
+                if ledger.last_round(&keys) <= index || !is_done(&service.onion) {
                     return false;
                 }
                 has_published_service = true;

@@ -52,7 +52,7 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
 
 /// Sends this node's service keys to other nodes, and installs the keys that it receives.
-pub(crate) struct Keys {
+pub(crate) struct KeyTransfer {
     pub(crate) registry: Arc<ServiceRegistry>,
     change_lock: Arc<ChangeLock>,
     /// Used to open the C tor daemons' listeners for a service whose keys have arrived.
@@ -74,9 +74,9 @@ impl VaultObserver for Weak<ClusterVault> {
     }
 }
 
-impl std::fmt::Debug for Keys {
+impl std::fmt::Debug for KeyTransfer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Keys")
+        formatter.write_str("KeyTransfer")
     }
 }
 
@@ -143,7 +143,7 @@ fn common_settings(settings: &ServiceSettings, onion: Option<&str>) -> Configure
     }
 }
 
-impl LocalKeys for Keys {
+impl LocalKeys for KeyTransfer {
     fn local_services(&self) -> Vec<LocalService> {
         let local = |shared: &Arc<ServiceShared>| {
             let keys = Arc::clone(&shared.keys.borrow());
@@ -231,7 +231,7 @@ impl LocalKeys for Keys {
     }
 }
 
-impl HostServices for Keys {
+impl HostServices for KeyTransfer {
     fn vault(&self) -> Option<Arc<ClusterVault>> {
         self.cluster_vault.get()?.upgrade()
     }
@@ -253,8 +253,8 @@ impl HostServices for Keys {
             .collect();
         for receiver in self.receiving_services.lock().iter() {
             match services.iter().position(|listed| listed.name == receiver.name()) {
-                // If the addresses differ, this entry selects the advice that the joining node
-                // gets.
+                // Report `key = "cluster"`. If the two nodes have different addresses for the
+                // service, the error message depends on this setting.
                 Some(at) => {
                     services[at].settings.insert("key".to_owned(), "cluster".to_owned());
                 }
@@ -291,7 +291,7 @@ impl HostServices for Keys {
     }
 }
 
-impl Keys {
+impl KeyTransfer {
     /// Create the key exchange for the services of `registry`, and for `receiving_services`, which
     /// get their keys from another node.
     pub(crate) fn new(
@@ -300,8 +300,8 @@ impl Keys {
         listeners: &Arc<Listeners>,
         vault: &Arc<Vault>,
         receiving_services: Vec<ReceivingService>,
-    ) -> Keys {
-        Keys {
+    ) -> KeyTransfer {
+        KeyTransfer {
             registry: Arc::clone(registry),
             change_lock: Arc::clone(change_lock),
             listeners: Arc::clone(listeners),

@@ -286,8 +286,7 @@ impl Vault {
     }
 
     /// Drop the keys from sealed files, and borrowed credentials, for good. Call it once another
-    /// process publishes in place of this one. That process may run a release whose lock and wipe
-    /// commands do not reach this process.
+    /// process publishes in place of this one.
     pub fn drop_keys_for_good(&self) {
         let _guard = self.lock_count();
         for shared in self.registry.all() {

@@ -99,7 +99,8 @@ async fn visit(
         Ok(pool) => pool,
         Err(error) => return probe::without_directory(target, began, error.to_string()),
     };
-    // This process holds keys, so it runs no machine code that a foreign service has determined.
+    // This process holds keys, so it does not compile a foreign service's proof-of-work puzzle to
+    // machine code.
     let options = ProbeOptions { client_key, may_compile: false, began };
     probe::run(&pool, target, options).boxed_local().await
 }

@@ -1,8 +1,8 @@
 //! Turns the arguments of `ADD_ONION` and the defaults of `[control]` into a `[[service]]` table,
 //! for `controlled_process`.
 //!
-//! The table says everything that the service was given, and an upgrade hands it over. So a later
-//! change of `[control]` does not change a service that runs.
+//! The defaults are written into the table, and an upgrade passes the table to the new process. So
+//! a later change of `[control]` does not affect a running service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -31,7 +31,7 @@ pub(super) fn new_service(request: OnionRequest, defaults: &AddOnionDefaults) ->
             service = service.set(key, limit.cast_signed());
         }
     }
-    // As in tor, the flag does nothing without a limit.
+    // As in tor, the flag `MaxStreamsCloseCircuit` does nothing without a limit on streams.
     if request.closes_circuit && streams_max.is_some() || defaults.over_limit == OverLimit::Close {
         service = service.set("over_limit", "close");
     }
@@ -74,7 +74,8 @@ fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
         if host_names.is_empty() {
             return port;
         }
-        // At this interval no client causes a look-up, not even one that the backend refuses.
+        // With this interval the names are looked up only on a timer. So no client can trigger a
+        // DNS query, even if the backend refuses its connection.
         port.set("allow_hostnames", Vec::from_iter(host_names))
             .set("resolve_interval_s", RESOLVE_STEADY_SECONDS_MAX.cast_signed())
     })

@@ -60,7 +60,8 @@ pub(super) async fn serve(controlled: ControlledProcess) {
     let first_attempt = ControlListener::open(address, keys, is_upgrade).ok();
     let mut opened = first_attempt.map(|(listener, secrets)| (listener, Arc::new(secrets)));
     if let Some(events) = events_since_start {
-        // The old process's connections have logged in, so they do not wait for the port to open.
+        // The old process's connections are authenticated already. So they can continue even if the
+        // port could not be opened, and there are no secrets.
         let secrets = match &opened {
             Some((_, secrets)) => Arc::clone(secrets),
             None => Arc::new(ControlSecrets { cookie: None, password: None }),
@@ -149,7 +150,8 @@ impl ControlConnections {
     }
 
     /// Continue the connections of the old process, and then remove the services whose connections
-    /// have not come. `events` has what has happened in this process before the connections came.
+    /// have not arrived. `events` holds this process's events since its start, which those
+    /// connections have missed.
     async fn inherit(
         self,
         old_process: Option<UnixStream>,
@@ -176,7 +178,8 @@ impl ControlConnections {
         self.server.remove_unclaimed_services(&self.secrets).await;
     }
 
-    /// Queue a connection for the new process, if it has paused with this `state`.
+    /// Queue a paused connection for the new process. `state` is `None` if the connection has ended
+    /// instead of pausing.
     fn pass_on(&self, stream: &dyn ControllerStream, state: Option<Zeroizing<Vec<u8>>>) {
         let Some(state) = state else { return };
         match stream.as_fd().try_clone_to_owned() {

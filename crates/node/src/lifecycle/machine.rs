@@ -126,8 +126,8 @@ impl LifecycleMachine {
         self.skip_waits_without_old_process();
     }
 
-    /// These waits keep the old process in service until this process is ready. Without the old
-    /// process they would only prolong the outage.
+    /// Skips the waits for points and for publication if the old process has exited. Their purpose
+    /// is to keep the old process in service until this process is ready.
     fn skip_waits_without_old_process(&mut self) {
         if self.has_old_process_exited() {
             self.start = match self.start {
@@ -199,11 +199,11 @@ impl LifecycleMachine {
         // miss any change in the old process.
         let is_blocked = self.is_handing_over()
             || match change {
-                // These changes come from files, or are stored in files.
+                // These changes are in files, so they are not lost if this process fails.
                 ChangeKind::Settings | ChangeKind::Clients => false,
                 // If this process fails, the old process continues with its own services.
                 ChangeKind::AddedServices | ChangeKind::Removal => self.is_taking_over(),
-                // The old process would keep its keys.
+                // The lock would not reach the keys in the old process.
                 ChangeKind::KeyLock => self.is_beside_old_process(),
             };
         if self.command > last_command {
@@ -235,7 +235,8 @@ impl LifecycleMachine {
         if self.is_beside_old_process() {
             return Err(OfferRefusal::OldProcessRuns);
         }
-        // An export counts for one attempt. The next attempt gets the keys that are open then.
+        // `take` clears the count, so that only this attempt is refused. The next attempt gets the
+        // keys that are open then.
         if self.key_locks_at_export.take().is_some_and(|locks| locks != facts.key_locks) {
             return Err(OfferRefusal::LockedSinceExport);
         }

@@ -2,10 +2,10 @@
 //! keep running. SIGHUP and `Running::reconfigure` lead here.
 //!
 //! A service is identified by its onion address. When its name or its settings change, a new
-//! generation of the service starts while the old generation keeps running. The
-//! new generation establishes introduction points and publishes; only then does the old generation
-//! close its points. The old generation's open streams run to their end. The newest generation's
-//! list of authorized clients applies to all generations at once.
+//! generation of the service starts while the old generation keeps running. The new generation
+//! establishes introduction points and publishes; only then does the old generation close its
+//! points. The old generation's open streams run to their end. The newest generation's list of
+//! authorized clients applies to all generations at once.
 
 use std::path::absolute;
 use std::sync::Arc;
@@ -401,10 +401,10 @@ mod tests {
         assert!(replaced.len() == 1 && Arc::ptr_eq(&replaced[0], &all[1]));
         // The new generation shares the state of backends and circuits, which is reported only
         // once.
-        assert!(Arc::ptr_eq(&all[3].plane, &all[1].plane));
-        assert_eq!(process.registry.one_per_plane(|_| true).len(), 3);
+        assert!(Arc::ptr_eq(&all[3].proxy, &all[1].proxy));
+        assert_eq!(process.registry.one_per_proxy(|_| true).len(), 3);
         assert_eq!(
-            process.registry.one_per_plane(|generation| generation.name() == "new").len(),
+            process.registry.one_per_proxy(|generation| generation.name() == "new").len(),
             1
         );
         assert!(all[2].take_control_part().expect("no publisher runs").replaces.is_empty());
@@ -431,14 +431,14 @@ mod tests {
             vec![ServiceOptions { ports, ..a }, b]
         };
         process.set_services(with(3)).expect("it serves");
-        let plane = Arc::clone(&process.registry.all()[0].plane);
-        assert_eq!(plane.set_order(&address.to_string(), None, BackendCommand::Maintenance), 1);
+        let proxy = Arc::clone(&process.registry.all()[0].proxy);
+        assert_eq!(proxy.set_order(&address.to_string(), None, BackendCommand::Maintenance), 1);
         process.set_services(with(4)).expect("it serves");
         let generations = process.registry.all();
         let generations: Vec<_> =
             generations.iter().filter(|generation| generation.name() == "a").collect();
         assert_eq!(generations.len(), 2);
-        assert_eq!(generations[1].plane.status()[0].state, BackendState::Maintenance);
+        assert_eq!(generations[1].proxy.status()[0].state, BackendState::Maintenance);
     }
 
     #[test]

@@ -110,7 +110,8 @@ pub(crate) enum OfferRefusal {
 pub(crate) enum HandOverEvent {
     /// The new process asks for the state directory.
     StateDirRequested,
-    /// The new process has published. A silent process that keeps the state directory counts too.
+    /// The new process has published. This is also assumed if the new process has stopped
+    /// answering, but keeps the lock of the state directory.
     Succeeded,
     /// The dialogue has broken off, and this process has the lock of the state directory.
     Failed,

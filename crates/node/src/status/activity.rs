@@ -16,12 +16,13 @@ pub(super) fn add_activity(
     served: &[Arc<ServiceShared>],
 ) {
     for (service, shared) in status.extension.services.iter_mut().zip(served) {
-        service.answers = Some(shared.plane.answers());
-        service.backends = shared.plane.status_extensions();
+        service.answers = Some(shared.proxy.answers());
+        service.backends = shared.proxy.status_extensions();
     }
     let mut records = components.cores.group.links();
     records.retain(|record| !record.is_direct());
-    // If a link has opened or closed since `status` was taken, the fields stay unknown this time.
+    // If a link has opened or closed since `status` was built, the two lists do not match. This
+    // status then lacks the links' numbers and purposes.
     if records.len() == status.extension.links.len() {
         for (link, record) in status.extension.links.iter_mut().zip(&records) {
             let first_hop = record.first_hop();

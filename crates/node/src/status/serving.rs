@@ -1,5 +1,6 @@
 //! The part of the status that says whether a new client gets through: to each service, through
-//! each Tor stack, and through the whole process. Readiness is that last answer.
+//! each Tor stack, and through the whole process. Each of these results is a [`ServingStatus`],
+//! here called an *answer*. The process is ready if its own answer says that it serves.
 
 use rustbalance_admin::status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
 use rustbalance_components::registry::ServiceShared;
@@ -13,7 +14,7 @@ pub(super) fn of_service(components: &Components, service: &ServiceShared) -> Se
     let Components { stacks, memory, .. } = components;
     let command = *components.command.borrow();
     let mut answer = serving::check(service, stacks, &memory.overload, command).status();
-    // The bootstrap and the cluster know more of these two steps than the service does.
+    // For these two steps, the bootstrap and the cluster can give a more exact cause.
     let better_cause = match answer.step {
         Some(ServingStep::Directory) => components.bootstrap.waiting_for(),
         Some(ServingStep::Key) => components.cluster.key_advice(service),
@@ -65,7 +66,8 @@ fn of_process(status: &FullStatus, components: &Components) -> ServingStatus {
     let configured = services.filter(|(_, extension)| !extension.added);
     let answers = configured
         .filter_map(|(service, extension)| Some((&service.name, extension.serving.as_ref()?)));
-    // Of equal answers, `max_by_key` returns the last.
+    // A higher level is worse. `max_by_key` returns the last of several maxima, so the reversed
+    // order selects the first service with the worst level.
     let Some((name, worst)) = answers.rev().max_by_key(|(_, answer)| answer.level) else {
         let waiting_for = components.bootstrap.waiting_for();
         return waiting_for.map_or_else(up, |cause| down(ServingStep::Directory, cause));

@@ -14,14 +14,14 @@ use rustbalance_vault::{Credentials, KeysKind, MasterKey, Window};
 use zeroize::Zeroizing;
 
 use super::error::NotTaken;
-use super::{GrantTerms, Keys, ReceivingService, Vault};
+use super::{GrantTerms, KeyTransfer, ReceivingService, Vault};
 use crate::change_lock::{ChangeError, ChangeLock};
 use crate::daemons::{DaemonOptions, Daemons};
 use crate::listeners::Listeners;
 use crate::registry::testing::registry;
 
 /// The keys of a process whose service `shop` is to come.
-fn keys(directory: &Path) -> Keys {
+fn keys(directory: &Path) -> KeyTransfer {
     let registry = Arc::new(registry(directory));
     let change_lock = Arc::new(ChangeLock::new(|_| Ok(())));
     let daemons = Arc::new(Daemons::new(DaemonOptions::default(), &registry));
@@ -33,11 +33,11 @@ fn keys(directory: &Path) -> Keys {
         warn_before: Duration::ZERO,
     };
     let vault = Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &registry, &change_lock));
-    Keys::new(&registry, &change_lock, &Arc::new(listeners), &vault, vec![shop])
+    KeyTransfer::new(&registry, &change_lock, &Arc::new(listeners), &vault, vec![shop])
 }
 
 /// Take keys that are not sealed at their source.
-fn take(keys: &Keys, handed: &Handed) -> Result<Option<String>, NotTaken> {
+fn take(keys: &KeyTransfer, handed: &Handed) -> Result<Option<String>, NotTaken> {
     keys.install(handed, &GrantTerms::default(), &|| true)
 }
 

@@ -10,6 +10,15 @@ use super::{Vault, on_own_thread};
 use crate::keys::stored_credentials;
 use crate::registry::ServiceShared;
 
+/// The change that a service's file of credentials needs.
+#[derive(Clone, Copy, PartialEq)]
+enum FileUpdate {
+    Keep,
+    Remove,
+    /// Store credentials for these time periods.
+    Store(Window),
+}
+
 /// Keep a service's stored credentials up to date, for as long as the future is polled. They are
 /// written when the sealed keys are opened, and in each new time period.
 pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
@@ -26,25 +35,27 @@ pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
         // The time periods that are published now. The stored credentials cover the first of them,
         // and `periods` later ones.
         let live_periods = publisher.borrow_and_update().live;
-        // `Some(Some(window))`: store credentials for the time periods of `window`. `Some(None)`:
-        // remove the file. `None`: leave the file as it is.
         let update = match *current_keys {
             // Only the service's publisher writes the file. In this case the publisher is another
             // process, or a copy of the service with another configuration.
-            _ if service.service.publish_right.is_elsewhere() => None,
-            ServiceKeys::Locked(_) => None,
+            _ if service.service.publish_right.is_elsewhere() => FileUpdate::Keep,
+            ServiceKeys::Locked(_) => FileUpdate::Keep,
             // No credentials are wanted, or the keys do not come from a sealed file.
-            _ if periods == 0 || !vault.unlocker().has_opened(&current_keys) => Some(None),
-            // Until there is a Tor directory, the length of a time period is not known.
-            _ => live_periods.map(|window| window.lasting(periods)),
+            _ if periods == 0 || !vault.unlocker().has_opened(&current_keys) => FileUpdate::Remove,
+            _ => match live_periods {
+                Some(live) => live.lasting(periods).map_or(FileUpdate::Remove, FileUpdate::Store),
+                // Until there is a Tor directory, the length of a time period is not known.
+                None => FileUpdate::Keep,
+            },
         };
         // Move `current_keys` in either case, so that this task holds no keys while it waits.
-        let is_due = update.is_some() && update != last_update;
+        let is_due = update != FileUpdate::Keep && Some(update) != last_update;
         if let Some(current_keys) = is_due.then_some(current_keys) {
-            last_update = update;
+            last_update = Some(update);
+            let window = if let FileUpdate::Store(window) = update { Some(window) } else { None };
             let vault = Arc::clone(vault);
             let service = Arc::clone(service);
-            let store = move || vault.store_credentials(&service, &current_keys, update.flatten());
+            let store = move || vault.store_credentials(&service, &current_keys, window);
             if let Err(error) = on_own_thread(store).await {
                 tracing::warn!("cannot store credentials: {error}");
             }

@@ -120,9 +120,11 @@ impl Succession for HandOverHandler {
     }
 
     fn go_on(&self) -> Result<(), SuccessionError> {
-        // The new process may publish for as long as it has the lock.
+        // Resume only with the state directory's lock: the new process may publish for as long as
+        // it holds that lock.
         self.process.state_dir.lock()?;
-        // Changes are admitted again, but wait until this process has resumed.
+        // The event makes the machine admit changes again. This guard delays them until the process
+        // has resumed.
         let _no_change = self.process.components.change_lock.lock();
         self.apply(HandOverEvent::Failed)
     }
@@ -237,7 +239,7 @@ impl HandOverHandler {
         for shared in serving(registry) {
             shared.service.publish_right.give_back(Reason::HandedOver);
         }
-        // The new process may have been the node in between.
+        // The new process may have acted as this machine's node meanwhile, hence `true`.
         cluster.start_membership(true);
         // Keep the limit on new circuits for a while: the new process's links may still be open.
         runtime::spawn(ration::lift_limit_later(Arc::clone(&self.process)));

@@ -48,9 +48,10 @@ pub(super) struct BorrowedLinks {
 
 /// Begins the upgrade with the process at the admin socket `path`, if there is one. Blocks.
 ///
-/// Only an offered link shows whether it fits this process. If one does not, this process ends the
-/// dialogue, and begins another with settings that cannot match. So the old process, of whichever
-/// release, rations its circuits before a guard sees a second link.
+/// This process can check a link only after the old process has offered it. If a link is unusable,
+/// this process ends the dialogue. It then begins a second dialogue, in which it sends the reason
+/// in place of its link settings. An old process of any release finds that those settings differ
+/// from its own, and so rations its circuits before a guard sees a second link.
 pub(super) fn find_old_process(
     path: &Path,
     arti: &ArtiSettings,
