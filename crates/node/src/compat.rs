@@ -94,3 +94,12 @@ impl Running {
         self.full_status().process
     }
 }
+
+impl crate::NewService {
+    /// Ends the service with the connection of the controller that adds it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ends_with_process(self) -> Self {
+        self.bound_to_connection()
+    }
+}

@@ -8,13 +8,13 @@
 //! * A standby also replaces a published machine that has died or cannot serve.
 //! * A selection *names* the machines that it publishes. Its field `named` lists them.
 //!
-//! The leader polls the [`Scheduler`], which decides on all these changes, and commits its
+//! The leader polls the `Scheduler`, which decides on all these changes, and commits its
 //! decisions.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Scheduler, Selection};
+use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Selection};
 use rustbalance_types::clock;
 
 use super::{Node, POLL};

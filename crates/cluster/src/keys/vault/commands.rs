@@ -23,7 +23,7 @@ use super::{ClusterVault, LocalService, VaultPeer, VaultState};
 use crate::command::Name32;
 use crate::keys::NotGiven;
 use crate::limits::{VAULT_CALL_SECONDS_MAX, VAULT_REPORT_SECONDS};
-use crate::protocol::vault::{Commands, KeysRefusal, VaultReport};
+use crate::protocol::vault::{Commands, VaultReport};
 
 /// A command that makes keys unavailable: a lock or a wipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

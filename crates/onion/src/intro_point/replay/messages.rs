@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 use digest::Digest as _;
 use futures::channel::oneshot;
 use rustbalance_runtime::{self as runtime, blocking};
-use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tor_llcrypto::d::Sha3_256;
@@ -134,7 +133,7 @@ impl SeenMessages {
     /// Records a message, and blocks until its tag is written. Returns whether it may be served.
     #[cfg(test)]
     pub(crate) fn accepts(&self, encrypted_body: &[u8]) -> bool {
-        self.insert(encrypted_body, clock::now()).is_ok_and(TagWrite::block)
+        self.insert(encrypted_body, rustbalance_types::clock::now()).is_ok_and(TagWrite::block)
     }
 
     pub(crate) fn count(&self) -> usize {
