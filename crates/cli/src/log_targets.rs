@@ -48,7 +48,7 @@ const SPLIT_INTO_CRATES: &[(&str, &[&str])] = &[
 /// The crates into which `rustbalance_core` was split.
 const CORE_CRATES: &[&str] = &["types", "runtime", "tor"];
 
-/// Maps the path of a crate or module in release 9a7d4dd to its current path.
+/// Maps the path of a crate or module in release 9a7d4dd or ac3aea46 to its current path.
 const MOVED_MODULES: &[(&str, &str)] = &[
     ("admin::serving::http::access", "admin::serving::http::guesses"),
     ("admin::serving::succession", "admin::serving::upgrade"),
@@ -56,6 +56,7 @@ const MOVED_MODULES: &[(&str, &str)] = &[
     ("cluster::member::reporting", "cluster::member::reports"),
     ("cluster::membership::storing", "cluster::membership::storage"),
     ("cluster::vault", "cluster::keys::vault"),
+    ("components::cores_io", "components::cores"),
     ("control", "components"),
     ("control::cluster::keys", "components::keys::transfer"),
     ("control::stored", "components::keys::stored_credentials"),
@@ -66,6 +67,8 @@ const MOVED_MODULES: &[(&str, &str)] = &[
     ("node::admin_handler::revocations", "node::lifecycle::upgrade::revocations"),
     ("node::admin_handler::succession", "node::lifecycle::upgrade"),
     ("node::admin_handler::upgrade", "node::lifecycle::upgrade"),
+    ("node::defence", "components::outages"),
+    ("node::hostname_files", "components::hostname_files"),
     ("node::launch", "node::lifecycle::service_options"),
     ("node::start", "node::lifecycle::start"),
     ("onion::external::remote::probe", "onion::external::remote::point_probe"),
@@ -174,7 +177,8 @@ mod tests {
             (
                 "rustbalance::app=off",
                 "rustbalance_components=off,rustbalance_node=off,rustbalance_policy=off,\
-                 rustbalance_host=off",
+                 rustbalance_host=off,rustbalance_components::outages=off,\
+                 rustbalance_components::hostname_files=off",
             ),
         ] {
             assert_eq!(translate(released), today);
