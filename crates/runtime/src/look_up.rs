@@ -6,7 +6,7 @@
 //! the look-up *hangs*. Three rules limit the threads:
 //!
 //! * There are [`limits::LOOK_UPS_MAX`] *slots*, one for each thread. A look-up waits for a free
-//!   slot, and keeps it until its thread ends.
+//!   slot, and keeps it until the resolver returns.
 //! * A look-up fails at once if an earlier look-up of the same name still hangs.
 //! * A look-up fails at once if all slots are taken by look-ups that hang.
 
@@ -133,10 +133,12 @@ impl LookUps {
         };
         let (sender, receiver) = oneshot::channel();
         let work = move || {
-            let _slot = slot;
             pinning::unpin_current_thread();
+            let answer = job();
+            // Before the answer is sent, so that the caller's next look-up finds the slot free.
+            drop(slot);
             // The caller may have given up.
-            let _ = sender.send(job());
+            let _ = sender.send(answer);
         };
         let thread = std::thread::Builder::new().name("look-up".to_owned());
         thread.spawn(work).map_err(LookUpError::Thread)?;
