@@ -102,7 +102,7 @@ enum Step {
     Join(PeerEndpoint),
     /// Refound the cluster.
     Found(Founding),
-    /// StayOutside outside the cluster: this machine was evicted, and needs a ticket.
+    /// Stay outside the cluster: this machine was evicted, and needs a ticket.
     StayOutside,
 }
 

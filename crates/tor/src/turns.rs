@@ -237,7 +237,7 @@ impl Turns {
         }
         match (&mut self.guard_limit, pace) {
             (Some(limit), Some(pace)) if limit.pace().burst == pace.burst => {
-                limit.set_pace(pace, now)
+                limit.set_interval(pace.interval, now)
             }
             _ => self.guard_limit = pace.map(|pace| TokenBucket::new(pace, now)),
         }
@@ -248,7 +248,7 @@ impl Turns {
     pub(crate) fn set_share(&mut self, share: Option<GuardShare>, now: Instant) {
         self.share_limit = share.map(|share| match (self.share_limit.take(), share) {
             (Some(mut limit), GuardShare::Serving | GuardShare::Leaving) => {
-                limit.set_pace(TokenRate { interval: share.pause(), ..limit.pace() }, now);
+                limit.set_interval(share.pause(), now);
                 limit
             }
             (_, GuardShare::Old(burst) | GuardShare::New(burst)) => {

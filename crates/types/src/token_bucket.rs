@@ -1,9 +1,9 @@
 //! The token bucket behind the rate limits: it allows a burst, and then one action per interval.
 //! The caller passes the time, so that a test can control it.
 //!
-//! The bucket stores no count, only the time at which it is full again (GCRA). Two rate limits that
-//! apply to every cell do not use this type. `proxy::gate` needs an atomic bucket that cores can
-//! share, and the crate `circuit` cannot depend on this crate.
+//! The bucket stores no count, only the time at which it is full again (GCRA). The limits that apply to
+//! every cell do not use this type. `proxy::gate` needs an atomic bucket that cores can share, and
+//! `circuit` counts cells and bytes in bulk, with less memory for each circuit and stream.
 
 use std::time::{Duration, Instant};
 
@@ -17,9 +17,9 @@ pub struct TokenRate {
 }
 
 impl TokenRate {
-    /// Returns a rate of `rate` tokens per second. A `rate` of 0 counts as 1.
+    /// Returns a rate of `rate` tokens per second. A `rate` or a `burst` of 0 counts as 1.
     pub fn per_second(rate: u32, burst: u32) -> TokenRate {
-        TokenRate { burst: burst.into(), interval: Duration::from_secs(1) / rate.max(1) }
+        TokenRate { burst: burst.max(1).into(), interval: Duration::from_secs(1) / rate.max(1) }
     }
 
     /// Returns the time in which an empty bucket fills.
@@ -63,6 +63,17 @@ impl TokenBucket {
         let kept = kept_ns.map_or(Duration::MAX, Duration::from_nanos);
         self.full_at = now + pace.time_to_fill().saturating_sub(kept);
         self.pace = pace;
+    }
+
+    /// Changes the interval. The bucket keeps its whole tokens, and gains the next token one new
+    /// interval after it gained the last. So a growing back-off also prolongs the current wait.
+    pub fn set_interval(&mut self, interval: Duration, now: Instant) {
+        let gained = self.pace.time_to_fill().saturating_sub(self.time_until_full(now));
+        let tokens = gained.as_nanos().checked_div(self.pace.interval.as_nanos());
+        let tokens = tokens.and_then(|tokens| u32::try_from(tokens).ok()).unwrap_or(u32::MAX);
+        let kept = interval * tokens + (gained - self.pace.interval * tokens);
+        self.pace.interval = interval;
+        self.full_at = now + self.pace.time_to_fill().saturating_sub(kept);
     }
 
     /// Returns when the bucket has a token, which is `now` at the earliest.
@@ -116,12 +127,23 @@ mod tests {
     #[test]
     fn only_a_reservation_makes_a_debt() {
         let now = clock::now();
-        let mut bucket = TokenBucket::new(TokenRate::per_second(10, 0), now);
+        let mut bucket = TokenBucket::new(TokenRate { burst: 0, interval: TENTH }, now);
         bucket.take(now);
         assert_eq!(bucket.next_token_at(now), now + TENTH);
         bucket.reserve(now);
         assert_eq!(bucket.next_token_at(now), now + 2 * TENTH);
         assert_eq!(empty(&mut bucket, now + 100 * TENTH), 1);
+    }
+
+    #[test]
+    fn a_new_interval_keeps_whole_tokens_and_counts_from_the_last_token() {
+        let start = clock::now();
+        let mut bucket = TokenBucket::new(TokenRate::per_second(10, 3), start);
+        assert_eq!(empty(&mut bucket, start), 3);
+        let now = start + TENTH + TENTH / 2;
+        bucket.set_interval(10 * TENTH, now);
+        assert_eq!(empty(&mut bucket, now), 1);
+        assert_eq!(bucket.next_token_at(now), start + 11 * TENTH);
     }
 
     #[test]

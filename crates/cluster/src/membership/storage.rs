@@ -31,6 +31,7 @@ fn current_membership(member: &Member) -> StoredMembership {
         |record: &MemberRecord| NamedMachine { machine: record.machine, name: record.name.clone() };
     StoredMembership {
         cluster: member.cluster_id(),
+        // The Raft log index of the last change of members or voters.
         changed: state.changed().max(state.votes_since()),
         doors: member.endpoints(),
         known: state.known().collect(),
@@ -84,16 +85,16 @@ impl NameCache {
             self.names = stored.map(|stored| stored.names).unwrap_or_default();
             self.changed = state.changed();
         }
-        let name = |machine: &Name32| {
-            let known = self.names.iter().find(|stored| stored.machine == *machine);
-            known.map(|stored| stored.name.clone())
+        let name_of = |machine: &Name32| {
+            let stored = self.names.iter().find(|stored| stored.machine == *machine);
+            stored.map(|stored| stored.name.clone())
         };
         let members = state.members().values().map(|member| member.name.clone());
         let names = members.chain(state.lost().iter().map(|lost| lost.name.clone()));
-        let names: Vec<String> = names.chain(away.iter().filter_map(name)).collect();
-        let is_unique = |name: &String| names.iter().filter(|known| *known == name).count() == 1;
+        let names: Vec<String> = names.chain(away.iter().filter_map(name_of)).collect();
+        let is_unique = |name: &String| names.iter().filter(|other| *other == name).count() == 1;
         away.iter()
-            .map(|id| name(id).filter(is_unique).unwrap_or_else(|| String::from(*id)))
+            .map(|id| name_of(id).filter(is_unique).unwrap_or_else(|| String::from(*id)))
             .collect()
     }
 }

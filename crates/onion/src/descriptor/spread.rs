@@ -14,7 +14,7 @@
 //!
 //! Points are dealt round-robin, separately for each replica, until its sets are full. Each pass
 //! takes one point of every instance that has the largest share; an instance with half that share
-//! skips every second pass. As a result:
+//! skips every second pass. One point may be dealt to several sets. As a result:
 //! * every instance appears in both replicas if one replica has room for a point of each instance,
 //!   and in at least one set if all sets together have that room;
 //! * clients choose instances in proportion to their shares, as far as they have enough points;
@@ -190,6 +190,7 @@ impl<'relay, T: Clone> Replica<'relay, T> {
         while !contributors.is_empty() && replica.has_room() {
             // An instance that can place no further point is removed from the list.
             contributors.retain_mut(|contributor| {
+                // The initial credit pays for the first pass; each later pass adds the share.
                 if contributor.credit < share_max {
                     contributor.credit += i64::from(contributor.owner.share.max(1));
                 }
@@ -220,6 +221,8 @@ impl<'relay, T: Clone> Replica<'relay, T> {
                 continue;
             }
             for point_offset in 0..points {
+                // `dealt_count / sets` shifts the choice by one point after each round of the sets.
+                // Otherwise a set could be offered the same point in every round.
                 let index =
                     (self.number + *dealt_count + *dealt_count / sets + point_offset) % points;
                 if self.accepts(set, owner, index) {

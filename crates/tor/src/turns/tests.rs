@@ -187,8 +187,8 @@ fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
     asked.extend(greedy(&mut new, start, 60));
     assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");
     let settled = start + Duration::from_secs(60);
-    old.set_pace(TokenRate { burst, interval: GuardShare::Leaving.pause() }, settled);
-    new.set_pace(TokenRate { burst, interval: GuardShare::Serving.pause() }, settled);
+    old.set_interval(GuardShare::Leaving.pause(), settled);
+    new.set_interval(GuardShare::Serving.pause(), settled);
     asked.extend(greedy(&mut old, settled, 60));
     asked.extend(greedy(&mut new, settled, 60));
     asked.sort();

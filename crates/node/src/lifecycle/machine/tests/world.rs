@@ -375,7 +375,9 @@ impl World {
             HandOverAction::Retire => {
                 let imported = self.processes[new].imported;
                 assert_eq!(self.processes[id].services, imported, "the upgrade loses a change");
-                self.responsible = new;
+                // The old process gives way to any process that keeps the lock. That may be the
+                // new process of an earlier upgrade, whose own old process was killed.
+                self.responsible = self.lock_holder.unwrap_or(new);
             }
             HandOverAction::StopDialling => {}
             HandOverAction::Resume => {
