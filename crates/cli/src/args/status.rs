@@ -17,8 +17,8 @@ pub struct StatusArgs {
     #[arg(long)]
     pub json: bool,
 
-    /// Exit with 1 unless every service is on its HSDirs, and print only the services that are
-    /// not ready
+    /// Exit with 1 unless a new client can reach every service, and print only the services that
+    /// are not ready
     #[arg(long, conflicts_with = "json")]
     pub ready: bool,
 
