@@ -1,9 +1,9 @@
 //! The token bucket behind the rate limits: it allows a burst, and then one action per interval.
 //! The caller passes the time, so that a test can control it.
 //!
-//! The bucket stores no count, only the time at which it is full again (GCRA). The limits that apply to
-//! every cell do not use this type. `proxy::gate` needs an atomic bucket that cores can share, and
-//! `circuit` counts cells and bytes in bulk, with less memory for each circuit and stream.
+//! The bucket stores no count, only the time at which it is full again (GCRA). The limits that
+//! apply to every cell do not use this type. `proxy::gate` needs an atomic bucket that cores can
+//! share, and `circuit` counts cells and bytes in bulk, with less memory for each of its buckets.
 
 use std::time::{Duration, Instant};
 
