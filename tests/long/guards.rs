@@ -146,7 +146,8 @@ fn a_rationed_upgrade_under_load_is_refused_no_circuit() {
     let old = u64::from(service.pid());
     let (count, failed, refused) = std::thread::scope(|scope| {
         let fetching = scope.spawn(|| load(&clients, &[&service.onion], 1, 180));
-        let asked = || service.service_status()["instances"][0]["rendezvous_total"].as_u64();
+        // At this rate only the cores that own a guard's link serve clients.
+        let asked = || support::spread::counts(&service, "rendezvous_total").into_iter().max();
         // The guard has forgotten the start, as it has on the public network.
         wait_until("clients come", 90, || asked().filter(|count| *count >= 10)).expect("they do");
         let refused_by_old = creates_refused(&service);
