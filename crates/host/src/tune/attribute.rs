@@ -311,7 +311,7 @@ fn card_parameter(
 ) -> io::Result<(String, Option<u64>)> {
     let missing = || io::Error::from(io::ErrorKind::NotFound);
     let programs = machine.programs.as_ref().ok_or_else(missing)?;
-    let text = run(&programs.ethtool, &[&format!("-{show}"), card])?;
+    let text = run(&programs.ethtool, &[format!("-{show}").as_str(), card])?;
     let lines = text.lines().filter_map(|line| line.split_once(':'));
     let mut found = lines.filter(|(key, _)| key.trim().eq_ignore_ascii_case(name));
     let mut next = || found.next().map(|(_, value)| value.trim().to_owned()).ok_or_else(missing);
