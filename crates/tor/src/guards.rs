@@ -73,8 +73,8 @@ pub(crate) struct GuardSupervisor {
     /// Set by the probe while our own network may be down. All marks are undone meanwhile.
     is_network_in_doubt: AtomicBool,
     /// While no primary guard is reachable, arti may build only one circuit at a time. That build
-    /// holds this lock.
-    single_build: Mutex<()>,
+    /// holds this lock. The value says since when arti has withheld the guard that the probe found.
+    single_build: Mutex<Option<Instant>>,
     /// Read-locked during each poll of a future that may choose a guard. Write-locked from before
     /// arti sets a wrong mark until the mark is undone.
     choice_lock: RwLock<()>,
@@ -98,7 +98,7 @@ impl GuardSupervisor {
             stack,
             reachability: watch::Sender::new(Reachability::Unknown),
             is_network_in_doubt: AtomicBool::new(false),
-            single_build: Mutex::new(()),
+            single_build: Mutex::new(None),
             choice_lock: RwLock::new(()),
         });
         for mut task in tasks {

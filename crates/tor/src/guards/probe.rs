@@ -22,6 +22,8 @@
 //! link may lead to a non-primary guard. Before such a guard gets a circuit, all guards that arti
 //! ranks higher are dialled once more.
 
+mod arti_builds;
+
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -45,9 +47,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(limits::guards::GUARD_PROB
 /// The minimum time between two rounds; also the wait for one primary guard before the next is
 /// dialled.
 const PROBE_PAUSE: Duration = Duration::from_millis(limits::guards::GUARD_PROBE_PAUSE_MS);
-/// While arti may build only one circuit at a time, a build waits at most this long for earlier
-/// builds.
-const SINGLE_BUILD_WAIT: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
 
 /// Whether a stack can reach its guards. A probe runs in `Probing`, `Down` and `NonPrimary`.
 pub(super) enum Reachability {
@@ -149,20 +148,20 @@ impl GuardSupervisor {
         runtime::timeout(PROBE_TIMEOUT, probed).await.ok()?
     }
 
-    /// Wait until a link to a guard is open, and then run `build`, a circuit build of arti. Returns
-    /// `None` if `build` was never started. While no primary guard is reachable only one build runs
-    /// at a time, because arti would give a second build yet another guard.
-    pub(crate) async fn run_build<F: Future>(self: &Arc<Self>, build: F) -> Option<F::Output> {
-        let _single = match self.access().await? {
-            GuardAccess::Primary => None,
-            GuardAccess::Only(_) => {
-                let single = self.single_build.lock();
-                let single = runtime::timeout(SINGLE_BUILD_WAIT, single).await.ok()?;
-                self.reachability.borrow().access()?;
-                Some(single)
-            }
-        };
-        Some(self.with_choice_lock(build).await)
+    /// Ask arti for a guard that is not `avoided`.
+    async fn select(&self, avoided: &RelayIdSet) -> Option<SelectedGuard> {
+        let mut usage = GuardUsageBuilder::default();
+        usage.restrictions().push(GuardRestriction::AvoidAllIds(avoided.clone()));
+        let usage = usage.build().ok()?;
+        let chosen = self.with_choice_lock(async { self.manager.select_guard(usage) });
+        let (guard, monitor, mut usable) = chosen.await.ok()?;
+        Some(SelectedGuard {
+            target: OwnedChanTarget::from_chan_target(&guard),
+            identity: *guard.ed_identity()?,
+            is_primary: is_primary(&mut usable),
+            monitor,
+            usable,
+        })
     }
 
     /// Whether a link to a primary guard is open.
@@ -259,7 +258,7 @@ impl Probe {
         let mut primaries = Vec::new();
         // Collect the primary guards. `other` is the first non-primary guard that arti offers.
         let other = loop {
-            match self.select(&avoided).await {
+            match self.guards.select(&avoided).await {
                 Some(guard) if guard.is_primary => {
                     avoided.insert(guard.identity);
                     primaries.push(guard);
@@ -342,7 +341,7 @@ impl Probe {
             guard.report(GuardStatus::Failure).await;
         }
         for _ in 0..others_max {
-            let mut guard = self.select(&down).await?;
+            let mut guard = self.guards.select(&down).await?;
             if let Some(link) = self.dial(&mut guard).await {
                 return Some((link, guard));
             }
@@ -389,29 +388,12 @@ impl Probe {
         // No build may run meanwhile. arti may select the non-primary guard here, and would then
         // give a concurrent build yet another guard.
         let _single = self.guards.single_build.lock().await;
-        let best = self.select(&RelayIdSet::new()).await?;
+        let best = self.guards.select(&RelayIdSet::new()).await?;
         if best.is_primary {
             return Some(best);
         }
         best.report(GuardStatus::AttemptAbandoned).await;
         None
-    }
-
-    /// Ask arti for a guard that is not `avoided`.
-    async fn select(&self, avoided: &RelayIdSet) -> Option<SelectedGuard> {
-        let mut usage = GuardUsageBuilder::default();
-        usage.restrictions().push(GuardRestriction::AvoidAllIds(avoided.clone()));
-        let usage = usage.build().ok()?;
-        let chosen =
-            self.guards.with_choice_lock(async { self.guards.manager.select_guard(usage) });
-        let (guard, monitor, mut usable) = chosen.await.ok()?;
-        Some(SelectedGuard {
-            target: OwnedChanTarget::from_chan_target(&guard),
-            identity: *guard.ed_identity()?,
-            is_primary: is_primary(&mut usable),
-            monitor,
-            usable,
-        })
     }
 
     fn has_link(&self, guard: &SelectedGuard) -> bool {

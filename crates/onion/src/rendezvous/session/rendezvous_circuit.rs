@@ -87,7 +87,8 @@ impl ClientCircuitError {
         match self {
             // The stem is the part of the circuit before the rendezvous point.
             ClientCircuitError::Native(error) => error.is_stem_failure(),
-            ClientCircuitError::Circuit(error) => error.is_refused(),
+            // A throttled attempt is left out, because another one would be throttled too.
+            ClientCircuitError::Circuit(error) => error.is_ours() && !error.is_braked(),
             ClientCircuitError::Handshake => false,
         }
     }
