@@ -203,8 +203,8 @@ pub(crate) enum ClusterSubcommand {
     },
     /// Hand the keys to the node that asks for them with this code
     ///
-    /// Run this on a node whose master key is open. Take the code from the asking machine itself: a
-    /// stolen disk can ask too.
+    /// Run this on a node whose keys are not locked. Take the code from the asking machine itself:
+    /// a stolen disk can ask too.
     Approve {
         /// Which running service is meant.
         #[command(flatten)]

@@ -4,7 +4,7 @@ use clap::Args;
 
 /// The description at the top of `speed --help`.
 pub(super) const LONG: &str = "Measure the circuit engine on this machine's cores.\n\n\
-    Sends data through circuits in memory on 1, 2, 4 ... all usable CPUs, for about four seconds \
+    Sends data through circuits in memory on 1, 2, 4 ... all usable CPUs, for about eight seconds \
     in all. Needs no configuration and no network. TLS, the kernel, backends and relays are left \
     out, so a service is slower than these figures.";
 

@@ -41,7 +41,10 @@ pub fn capacity(stacks: u16, guard_sets: u16, wanted_mbit: Option<u32>) -> Findi
     };
     let remedy = match wanted_mbit.div_ceil(STACK_MBIT) {
         sets @ ..=GUARD_SETS_MAX => {
-            format!("[turbo] stacks = {sets} without source_addresses, and so {sets} guard sets")
+            format!(
+                "[turbo] stacks = {sets} and at least {sets} instances, without source_addresses, \
+             and so {sets} guard sets"
+            )
         }
         sets => format!("{sets} guard sets, or [single_onion] if the location may be public"),
     };
@@ -58,7 +61,10 @@ mod tests {
     fn a_rate_beyond_the_guards_names_the_row_that_fits() {
         assert_eq!(capacity(1, 1, Some(195)).grade, Grade::Ok);
         assert_eq!(capacity(4, 4, Some(780)).grade, Grade::Ok);
-        for (rate, words) in [(600, "stacks = 4"), (10_000, "52 guard sets, or [single_onion]")] {
+        for (rate, words) in [
+            (600, "stacks = 4 and at least 4 instances"),
+            (10_000, "52 guard sets, or [single_onion]"),
+        ] {
             let found = capacity(1, 1, Some(rate));
             assert!(found.grade == Grade::Warn && found.text.contains(words), "{found:?}");
         }
