@@ -37,7 +37,7 @@ pub(crate) fn prepare() {
         tracing::warn!("cannot raise the limit of open files from {soft} to {hard}: {error}");
     }
     // An embedding program may have installed a provider already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rustbalance_node::install_crypto();
 }
 
 /// Starts the successor of an upgrade: the binary that is now installed at this program's path,

@@ -60,7 +60,7 @@ impl ProcessContext {
                 () = self.perform(step) => {}
             }
             let facts = DrainFacts {
-                is_node: self.components.cluster.status().is_some(),
+                is_node: self.is_node(),
                 other_nodes_serve: self.do_other_nodes_serve(),
             };
             for action in self.lifecycle.update(|machine| machine.drain_step_ended(facts)) {
