@@ -371,7 +371,7 @@ impl Probe {
             netdir.is_some_and(|netdir| netdir.by_id(&identity).is_some())
         };
         while is_open(&link) && is_listed() {
-            if let Some(mut primary) = self.primary_to_retry().await {
+            if let Some(mut primary) = self.primary_to_retry(identity).await {
                 if let Some(link) = self.dial(&mut primary).await {
                     return Some(link);
                 }
@@ -383,14 +383,18 @@ impl Probe {
         None
     }
 
-    /// Returns the primary guard that is due for a retry, if any.
-    async fn primary_to_retry(&self) -> Option<SelectedGuard> {
+    /// Returns the primary guard that is due for a retry, if any. `in_use` is the non-primary guard
+    /// that circuits use meanwhile.
+    async fn primary_to_retry(&self, in_use: Ed25519Identity) -> Option<SelectedGuard> {
         // No build may run meanwhile. arti may select the non-primary guard here, and would then
         // give a concurrent build yet another guard.
-        let _single = self.guards.single_build.lock().await;
+        let mut busy_since = self.guards.single_build.lock().await;
         let best = self.guards.select(&RelayIdSet::new()).await?;
         if best.is_primary {
             return Some(best);
+        }
+        if best.identity == in_use {
+            *busy_since = None;
         }
         best.report(GuardStatus::AttemptAbandoned).await;
         None
