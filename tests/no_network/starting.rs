@@ -482,3 +482,21 @@ fn a_circuit_timeout_of_the_operators_is_warned_of() {
     let checked = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
     assert!(checked.code == 0 && checked.err.contains("give up guards"), "{}", checked.err);
 }
+
+#[test]
+fn doctor_is_content_with_the_configuration_that_it_has_advised() {
+    let capacity = |tables: &str| {
+        let place = place("hello = true", tables);
+        let mut doctor = Command::new(support::binary());
+        doctor.args(["doctor", "--rate", "700", "--config", "rustbalance.toml"]);
+        let said = answer(doctor.current_dir(place.path("")));
+        let line = said.out.lines().find(|line| line.contains(" capacity "));
+        line.unwrap_or_else(|| panic!("{said:?}")).to_owned()
+    };
+    // Without instances there is no stack, and the rate is that of one daemon.
+    let advice = capacity("[turbo]\ninstances = 0\n[ctor]\ninstances = 1");
+    assert!(advice.contains("about 195 Mbit/s"), "{advice}");
+    assert!(advice.contains("stacks = 4 and at least 4 instances"), "{advice}");
+    let followed = capacity("[turbo]\ninstances = 4\nstacks = 4");
+    assert!(followed.starts_with("ok") && followed.contains("780 Mbit/s"), "{followed}");
+}
