@@ -4,6 +4,8 @@
 
 #![allow(warnings, reason = "the copies are not called, and later lints do not apply to them")]
 
+#[path = "examples/0.3.0/embed_axum.rs"]
+mod embed_axum_0_3_0;
 #[path = "examples/17311ff/embed_axum.rs"]
 mod embed_axum_17311ff;
 #[path = "examples/23b8155/embed_axum.rs"]
@@ -12,8 +14,12 @@ mod embed_axum_23b8155;
 mod embed_axum_9a7d4dd;
 #[path = "examples/ac3aea46/embed_axum.rs"]
 mod embed_axum_ac3aea46;
+#[path = "examples/0.3.0/embed_gate.rs"]
+mod embed_gate_0_3_0;
 #[path = "examples/ac3aea46/embed_gate.rs"]
 mod embed_gate_ac3aea46;
+#[path = "examples/0.3.0/embed_hello.rs"]
+mod embed_hello_0_3_0;
 #[path = "examples/17311ff/embed_hello.rs"]
 mod embed_hello_17311ff;
 #[path = "examples/9a7d4dd/embed_hello.rs"]

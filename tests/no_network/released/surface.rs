@@ -17,6 +17,8 @@
 
 mod process;
 
+use std::cell::RefCell;
+use std::collections::HashSet;
 use std::path::Path;
 
 use rustbalance_admin::status::{
@@ -74,6 +76,12 @@ fn holds(kind: &str, check: impl Fn(&Release) -> Vec<String>) {
     assert!(!releases.is_empty(), "no list has a line `{kind}`");
     let broken: Vec<String> = releases.iter().flat_map(check).collect();
     assert!(broken.is_empty(), "restore what was released:\n{}", broken.join("\n"));
+}
+
+/// Wrap `problem`, so that it starts no second process for a case that several releases list.
+fn once_each(problem: impl Fn(&str) -> Option<String>) -> impl Fn(&str) -> Option<String> {
+    let seen = RefCell::new(HashSet::new());
+    move |case| seen.borrow_mut().insert(case.to_owned()).then(|| problem(case))?
 }
 
 /// JSON of a list.
@@ -181,7 +189,8 @@ fn commands_and_flags_are_taken() {
         let matches = parser.try_get_matches_from(["rustbalance"].iter().chain(&words));
         matches.err().filter(|_| !is_help).map(|error| error.to_string())
     };
-    holds("command", |release| release.broken("command", problem));
+    let problem = once_each(problem);
+    holds("command", |release| release.broken("command", &problem));
 }
 
 #[test]
@@ -203,12 +212,13 @@ fn example_configurations_are_taken() {
 #[test]
 fn configuration_keys_take_their_values() {
     let place = place();
+    let problem = once_each(|config| refusal(&place, parsed(config)));
     holds("setting", |release| {
         release.broken("setting", |line| {
             let (key, value) = first_word(line);
             let mut config = parsed(release.lines("base")[0]);
             *at(&mut config, key) = parsed(value);
-            refusal(&place, config)
+            problem(&config.to_string())
         })
     });
 }

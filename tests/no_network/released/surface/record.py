@@ -42,13 +42,16 @@ ARGUMENTS = {
     "ADDR": ["127.0.0.1:8080", "[::1]:8080", "unix:/run/app.sock"],
     "ID": ["1/666", "fc00:dead:beef:4dad:0:1:0:29a"], "IO": ["auto", "uring", "epoll"],
     "PID": ["1"], "SHELL": ["bash", "zsh", "fish"], "DATE": ["2026-01-01", "2026-01-01T00:00:00Z"],
-    "IDENTITY": ["ab" * 32], "HEX": ["ab" * 16], "TICKET": ["ticket"],
+    "IDENTITY": ["ab" * 32], "HEX": ["ab" * 16], "TICKET": ["ticket"], "GID": ["1000"],
+    "PATH": ["/text"],
     "PORT=BACKEND": ["80=127.0.0.1:8080", "80=[::1]:8080", "80=unix:/run/app.sock"],
 }
 # What a flag needs beside it, where the usage does not say.
 NEEDS = {"descriptor verify --every": "--watch", "cluster ticket --grant": "--for " + "ab" * 32,
          "cluster join --config": "ticket", "cluster join --socket": "ticket",
-         "cluster join --onionbalance": "ticket"}
+         "cluster join --onionbalance": "ticket", "probe --state-dir": "--standalone"}
+# Values for the status fields whose text a metric reads, by the end of the field's path.
+TEXTS = {("_at", "until", "since"): "2026-01-01T00:00:00Z", ("purpose",): "guard"}
 # Wrong command lines.
 MISTAKES = ["", "explode", "run", "run --hello --instances 0"]
 # Commands that end by themselves, and change nothing outside their directory.
@@ -183,7 +186,7 @@ def commands(path):
         names = re.findall(r"^  ([a-z][\w-]*)", listed[1], re.M)
         for name in names + re.findall(r"\[alias(?:es)?: (\w+)\]", listed[1]):
             yield from commands(f"{path} {name}".strip())
-    usage = re.search(r"^Usage: (.*)", text, re.M)[1]
+    usage = re.search(r"^Usage: (.*)", text, re.M)[1].replace("<ADDRESS.onion[:PORT]>", ONION)
     yield from (f"{path} {flag}" for flag in ["-h", "--help"] + ["-V", "--version"] * (not path))
     if "<COMMAND>" in usage:
         return
@@ -305,7 +308,8 @@ def fields(source, path, kind):
     if inner := re.fullmatch(r"(Option|Vec)<(.*)>", kind):
         yield from fields(source, path + "[]" * (inner[1] == "Vec"), inner[2])
     elif kind == "String":
-        yield f'{path} "{"2026-01-01T00:00:00Z" if path.endswith(("_at", "until")) else "text"}"'
+        text = next((text for ends, text in TEXTS.items() if path.endswith(ends)), "text")
+        yield f'{path} "{text}"'
     elif kind == "BTreeMap<usize, String>":
         yield f'{path}.1 "text"'
     elif kind == "BTreeMap<String, u64>":
