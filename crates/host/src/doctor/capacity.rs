@@ -43,7 +43,7 @@ pub fn capacity(stacks: u16, guard_sets: u16, wanted_mbit: Option<u32>) -> Findi
         sets @ ..=GUARD_SETS_MAX => {
             format!(
                 "[turbo] stacks = {sets} and at least {sets} instances, without source_addresses, \
-             and so {sets} guard sets"
+                 and so {sets} guard sets"
             )
         }
         sets => format!("{sets} guard sets, or [single_onion] if the location may be public"),
