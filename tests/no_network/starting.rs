@@ -487,9 +487,7 @@ fn a_circuit_timeout_of_the_operators_is_warned_of() {
 fn doctor_is_content_with_the_configuration_that_it_has_advised() {
     let capacity = |tables: &str| {
         let place = place("hello = true", tables);
-        let mut doctor = Command::new(support::binary());
-        doctor.args(["doctor", "--rate", "700", "--config", "rustbalance.toml"]);
-        let said = answer(doctor.current_dir(place.path("")));
+        let said = place.rustbalance(&["doctor", "--rate", "700", "--config", "rustbalance.toml"]);
         let line = said.out.lines().find(|line| line.contains(" capacity "));
         line.unwrap_or_else(|| panic!("{said:?}")).to_owned()
     };
