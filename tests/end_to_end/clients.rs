@@ -147,7 +147,9 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     println!("its circuit has closed after {:?}", clock::since(removed));
     assert!(!reaches(&bob, onion), "its descriptor still works");
     is_served(&alice);
-    assert!(!run(&service, &["client", "list", "--json"]).contains("bob"));
+    let listed = run(&service, &["client", "list", "--json"]);
+    let listed: Vec<serde_json::Value> = serde_json::from_str(&listed).expect("it is a list");
+    assert!(listed.len() == 1 && listed[0]["name"] == "alice", "{listed:?}");
 
     let wrong = state_dir(&service).with_file_name("clients").join("wrong.auth");
     std::fs::write(&wrong, "no key").expect("there is room");

@@ -198,6 +198,9 @@ fn a_stream_outlives_its_service_whose_files_do_not_show_the_address() {
     let complaint = String::from_utf8_lossy(&upgraded.stderr);
     assert!(upgraded.status.success(), "{upgraded:?}");
     assert!(complaint.contains("the added service \"added-"), "{upgraded:?}");
-    assert!(!controller.rest().contains("250"), "the old process closes the connection");
+    // Events still arrive, and their fingerprints can have any digits.
+    let rest = controller.rest();
+    let has_success = rest.lines().any(|line| line.starts_with("250"));
+    assert!(!has_success, "the old process closes the connection without a reply: {rest}");
     nix::sys::signal::kill(process(new), nix::sys::signal::Signal::SIGKILL).expect("it runs");
 }

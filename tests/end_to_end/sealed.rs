@@ -204,7 +204,8 @@ fn a_start_without_the_passphrase_publishes_what_was_stored_or_waits() {
     // Nothing is left of the key, in memory or on the disk.
     assert!(!stored_points(&service).is_empty());
     let (code, text) = vault(&service, None, &["wipe", "--yes"]);
-    assert!(code == 0 && text.contains("removed") && text.contains("SSD"), "{code}: {text}");
+    let warns = text.contains("SSDs, and file systems");
+    assert!(code == 0 && text.contains("removed") && warns, "{code}: {text}");
     wait_for_keys(&service, "locked");
     let state = state_dir(&service);
     assert!(!state.with_file_name("sealed.key").exists() && !stored.exists());

@@ -202,7 +202,7 @@ fn a_port_or_a_number_out_of_range_is_refused_with_the_range() {
     both_refuse(
         "name = \"main\"",
         "intro_points_max = 21",
-        &["rustbalance.toml:3:", "intro_points_max", "21", "from 1 to 20"],
+        &["rustbalance.toml:3:", "intro_points_max", "21 is out of range", "from 1 to 20"],
     );
     both_refuse_more(
         "[turbo]\ninstances = 0\n",
@@ -351,8 +351,14 @@ fn a_state_directory_of_another_format_is_refused() {
 
 #[test]
 fn a_state_directory_that_is_not_ours_alone_is_refused() {
-    run_refuses_state(|state| chmod(state, 0o755), &["open to other users", "755", "chmod 700"]);
-    run_refuses_state(|state| chmod(state, 0o730), &["open to other users", "730", "chmod 700"]);
+    run_refuses_state(
+        |state| chmod(state, 0o755),
+        &["open to other users (mode 755)", "chmod 700"],
+    );
+    run_refuses_state(
+        |state| chmod(state, 0o730),
+        &["open to other users (mode 730)", "chmod 700"],
+    );
     let file = |state: &Path| {
         std::fs::remove_dir(state).expect("it is empty");
         std::fs::write(state, "").expect("it is not there");
