@@ -49,6 +49,8 @@ mod point_manager;
 pub mod probe;
 pub mod publish;
 mod puzzle;
+#[cfg(test)]
+mod released;
 pub mod rendezvous;
 mod rendezvous_request;
 pub mod scaling;

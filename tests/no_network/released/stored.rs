@@ -23,8 +23,11 @@ const MASTER: &str = "o43w5jdfm42ejejkaos7fqxuuvkpeba33xermthujrptdstjo7sj4wyd.o
 /// The port of every service.
 const PORT: &str = "[[service.port]]\nvirtual = 80\nhello = true";
 
-/// When the last fixture was written, in seconds from 1970.
+/// When the last fixture of the first four releases was written, in seconds from 1970.
 const WRITTEN_AT_SECONDS: i128 = 1_798_328_360;
+
+/// The same for 1d08e5ac.
+const WRITTEN_BY_1D08E5AC_AT_SECONDS: i128 = 1_798_769_020;
 
 /// Where arti keeps its guards.
 const GUARDS: &str = "state/arti/state/state/guards.json";
@@ -116,19 +119,30 @@ fn configured(place: &Place, command: &str) -> Answer {
     place.rustbalance(&[command, "--config", "rustbalance.toml"])
 }
 
-/// Assert that `check` finds nothing wrong with the files, and start the process.
-fn start(place: &Place) -> (Process<'_>, Value) {
+/// A command whose clock begins at this time, since arti forgets guards after some months.
+fn command_at(place: &Place, seconds: i128, arguments: &[&str]) -> Command {
+    let now = clock::wall().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
+    let mut command = place.command(arguments);
+    command
+        .args(["--config", "rustbalance.toml"])
+        .env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1")
+        .env("FAKETIME", format!("{:+}", seconds - i128::from(now.as_secs())))
+        .envs([("FAKETIME_DISABLE_SHM", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
+    command
+}
+
+/// Assert that `check` finds nothing wrong with the files, and start the process at this time.
+fn start_at(place: &Place, seconds: i128) -> (Process<'_>, Value) {
     let checked = configured(place, "check");
     assert!(checked.code == 0 && !checked.err.contains("state/"), "{checked:?}");
-    // arti forgets guards after some months, so the process has the clock of the fixtures' day.
-    let now = clock::wall().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
-    let mut run = place.command(&["run", "--config", "rustbalance.toml"]);
-    run.env("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1")
-        .env("FAKETIME", format!("{:+}", WRITTEN_AT_SECONDS - i128::from(now.as_secs())))
-        .envs([("FAKETIME_DISABLE_SHM", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
-    let process = Process::spawn(place, run);
+    let process = Process::spawn(place, command_at(place, seconds, &["run"]));
     let status = process.status().expect("it answers");
     (process, status)
+}
+
+/// As [`start_at`], for the files of the first four releases.
+fn start(place: &Place) -> (Process<'_>, Value) {
+    start_at(place, WRITTEN_AT_SECONDS)
 }
 
 /// A listener that does not block.
@@ -149,26 +163,68 @@ fn guards(path: &Path) -> Vec<Value> {
     all.as_array().expect("it is a list").iter().map(|guard| guard["id"].clone()).collect()
 }
 
+/// Assert that `run` writes arti's `file` anew, with the guards that it had.
+fn assert_guards_are_kept(place: &Place, file: &str, run: impl FnOnce()) {
+    let theirs = guards(&place.path(file));
+    let their_file = std::fs::File::open(place.path(file)).expect("it is there");
+    run();
+    assert_eq!(their_file.metadata().expect("it is open").nlink(), 0, "{file} is written anew");
+    let ours = guards(&place.path(file));
+    assert!(!ours.is_empty() && ours == theirs, "{file}: {ours:?}");
+}
+
 #[test]
 fn a_state_directory_of_each_release_has_its_address_and_its_guards() {
-    for release in ["23b8155", "17311ff"] {
+    for (release, written_at) in [
+        ("23b8155", WRITTEN_AT_SECONDS),
+        ("17311ff", WRITTEN_AT_SECONDS),
+        ("1d08e5ac", WRITTEN_BY_1D08E5AC_AT_SECONDS),
+    ] {
         in_a_namespace(|| {
             let fixtures = format!("{release}/single");
             let place = place(&fixtures, &format!("[[service]]\nname = \"main\"\n{PORT}"));
-            let theirs = std::fs::File::open(place.path(GUARDS)).expect("it is there");
-            let (mut process, status) = start(&place);
-            let told = json(&fixture(&fixtures).join("told.json"));
-            assert_eq!(status["services"][0]["onion"], told["main"]["onion"], "{release}");
-            process.signal(Signal::SIGTERM);
-            assert_eq!(process.end().code(), Some(0), "{}", process.read("err"));
-            assert_eq!(theirs.metadata().expect("it is open").nlink(), 0, "it is written anew");
-            let ours = guards(&place.path(GUARDS));
-            assert!(
-                !ours.is_empty() && ours == guards(&fixture(&fixtures).join(GUARDS)),
-                "{ours:?}"
-            );
+            assert_guards_are_kept(&place, GUARDS, || {
+                let (mut process, status) = start_at(&place, written_at);
+                let told = json(&fixture(&fixtures).join("told.json"));
+                assert_eq!(status["services"][0]["onion"], told["main"]["onion"], "{release}");
+                process.signal(Signal::SIGTERM);
+                assert_eq!(process.end().code(), Some(0), "{}", process.read("err"));
+            });
         });
     }
+}
+
+#[test]
+fn a_probe_keeps_the_guards_of_a_release() {
+    in_a_namespace(|| {
+        let place = place("1d08e5ac/monitor", "");
+        place.configure(&format!("state_dir = \"state\"\n{NO_NETWORK}"));
+        assert_guards_are_kept(&place, "state/probe/arti/state/state/guards.json", || {
+            let arguments = ["probe", MASTER, "--standalone", "--json", "--timeout", "1"];
+            let probed = command_at(&place, WRITTEN_BY_1D08E5AC_AT_SECONDS, &arguments).output();
+            let probed = probed.expect("the binary was built");
+            let report: Value = serde_json::from_slice(&probed.stdout).unwrap_or_default();
+            assert_eq!(report["failed_step"], "directory", "{probed:?}");
+        });
+    });
+}
+
+/// The release was killed with open links. `connections` is what the kernel had listed of them.
+#[test]
+fn a_guard_is_dialled_from_the_port_that_a_release_has_stored() {
+    in_a_namespace(|| {
+        let address = "127.32.127.1:5000";
+        let guard = listener(address);
+        let place = place("1d08e5ac/single", "");
+        // Without a directory, a process dials only the fallback caches.
+        let network = NO_NETWORK.replace("127.0.0.1:1", address);
+        place.configure(&format!("state_dir = \"state\"\n[[service]]\n{PORT}\n{network}"));
+        let (mut process, _) = start_at(&place, WRITTEN_BY_1D08E5AC_AT_SECONDS);
+        let (_, source) = process.wait_for("it dials the guard", |_| guard.accept().ok());
+        let ends = format!("{source} {address}");
+        let theirs = std::fs::read_to_string(fixture("1d08e5ac/single/connections"));
+        assert!(theirs.expect("it is there").lines().any(|line| line == ends), "{ends}");
+    });
 }
 
 #[test]

@@ -1,33 +1,38 @@
 //! The nonces and the effort that releases have stored, from `tests/no_network/released/stored/`.
 
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use rustbalance_vault::MasterKey;
 use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
 use tor_hscrypto::pow::v1::Seed;
 use tor_hscrypto::time::TimePeriod;
 
-use super::{PowProcess, START, state};
+use super::{PowControl, PowProcess, START, state};
+use crate::FileMask;
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::tests::keys;
-
-fn fixture(name: &str) -> PathBuf {
-    rustbalance_types::testing::repository().join("tests/no_network/released/stored").join(name)
-}
+use crate::released::{self, fixture, read};
 
 #[test]
 fn a_solution_that_a_release_has_accepted_is_refused() {
-    let read = |name: &str| std::fs::read(fixture(name)).expect("the fixture is committed");
-    let key = MasterKey::from_tor_file_bytes(&read("17311ff/keys/master.key")).expect("a key");
+    assert_solution_is_spent("9a7d4dd/pow/pow-main", FileMask::default());
+}
+
+#[test]
+fn a_solution_that_a_release_has_stored_with_a_mask_is_refused() {
+    assert_solution_is_spent("1d08e5ac/pow/pow-main", released::mask());
+}
+
+/// Asserts that the recorded solution works, but not once the nonces in `stored` are read.
+fn assert_solution_is_spent(stored: &str, mask: FileMask) {
     let start = SystemTime::UNIX_EPOCH + Duration::from_secs(START);
     let period = TimePeriod::new(Duration::from_hours(24), start, Duration::from_hours(12));
     let period = period.expect("the start is after 1970");
-    let period = PeriodKeys::derive(&key.into(), period).expect("any key can be blinded");
+    let period = PeriodKeys::derive(&released::service_keys(), period).expect("a master key");
     let solution = read("9a7d4dd/pow/solution");
     let [nonce, solution] = *solution.as_chunks::<16>().0 else { panic!("a nonce and a solution") };
     let effort = |state: tempfile::TempDir| {
         let mut process = PowProcess::new(&period, state.path());
+        process.control = PowControl::new("main", state.path().join("pow-main"), mask);
         let head = Seed::from(process.poll(START).seed).head();
         process.effort(&ProofOfWorkV1::new(nonce.into(), 5.into(), head, solution))
     };
@@ -36,7 +41,7 @@ fn a_solution_that_a_release_has_accepted_is_refused() {
     let upgraded = state();
     let directory = upgraded.path().join("pow-main");
     std::fs::create_dir(&directory).expect("the state directory is writable");
-    for file in std::fs::read_dir(fixture("9a7d4dd/pow/pow-main")).expect("a committed folder") {
+    for file in std::fs::read_dir(fixture(stored)).expect("a committed folder") {
         let file = file.expect("the folder can be read");
         std::fs::copy(file.path(), directory.join(file.file_name())).expect("there is room");
     }

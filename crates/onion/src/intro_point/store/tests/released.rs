@@ -1,18 +1,21 @@
-//! The points that release ac3aea46 has stored, from `tests/no_network/released/stored/`.
+//! The points that releases have stored, from `tests/no_network/released/stored/`.
 //!
 //! A record opens only in the inode that it was written to, and only for a day. So the test
 //! decrypts each record with the release's inodes, moves its end, and encrypts it for the copy.
 
+use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustbalance_types::clock;
-use rustbalance_vault::MasterKey;
 use rustbalance_vault::point_record::{ENCRYPTED_BYTES, decrypt, encrypt};
+use tokio::sync::watch;
 
-use super::{TestMachine, machine};
+use super::{TestMachine, TestProcess, machine};
+use crate::released::{self, MASKED, read};
+use crate::{FileMask, Instances, ServiceSettings};
 
 /// Where a record has the end of its point.
 const ENDS_AT: usize = 32 + 32 + 20 + 2 + 1;
@@ -26,13 +29,27 @@ fn inode(path: &Path) -> String {
 
 #[test]
 fn the_points_of_a_release_are_inherited_with_their_replay_logs() {
-    let stored = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
-    let read = |name: &str| std::fs::read(stored.join(name)).expect("the fixture is committed");
-    let key = MasterKey::from_tor_file_bytes(&read("17311ff/keys/master.key")).expect("a key");
-    let (machine, root) = machine();
-    let machine = TestMachine { keys: Arc::new(key.into()), ..machine };
+    let (machine, _root, _) = copy_points("ac3aea46/single", "ac3aea46/single/inodes");
+    let synced = read("ac3aea46/single/points/e3848184a80e517a/synced");
+    std::fs::write(machine.directory().join("synced"), synced).expect("there is room");
+    assert_inherited(&machine, FileMask::default());
+}
 
-    let inodes = String::from_utf8(read("ac3aea46/single/inodes")).expect("a text");
+#[test]
+fn the_points_of_an_added_service_of_a_release_are_found_by_its_mask() {
+    let (machine, _root, copies) = copy_points(MASKED, "1d08e5ac/added/inodes");
+    // Only an upgrade inherits an added service, so the old process still holds its files.
+    copies.iter().for_each(|file| file.lock_shared().expect("no other process has it"));
+    assert_inherited(&machine, released::mask());
+}
+
+/// Returns a machine with a copy of the points below `stored`, which the file `inodes` lists.
+/// Also returns the copies, opened.
+fn copy_points(stored: &str, inodes: &str) -> (TestMachine, tempfile::TempDir, Vec<File>) {
+    let (machine, root) = machine();
+    let machine = TestMachine { keys: Arc::new(released::service_keys()), ..machine };
+
+    let inodes = String::from_utf8(read(inodes)).expect("a text");
     let mut inodes = inodes.lines().map(|line| {
         let (name, inode) = line.split_once(' ').expect("a name and its inode");
         (name, inode.replace('.', "") + " ")
@@ -40,10 +57,9 @@ fn the_points_of_a_release_are_inherited_with_their_replay_logs() {
     let (directory, directory_inode) = inodes.next().expect("the directory comes first");
     let copy = root.path().join(directory);
     std::fs::create_dir_all(&copy).expect("the state directory is writable");
-    let synced = read(&format!("ac3aea46/single/{directory}synced"));
-    std::fs::write(copy.join("synced"), synced).expect("there is room");
+    let mut copies = Vec::new();
     for (name, file_inode) in inodes {
-        let bytes = read(&format!("ac3aea46/single/{name}"));
+        let bytes = read(&format!("{stored}/{name}"));
         let (record, log) = bytes.split_first_chunk::<ENCRYPTED_BYTES>().expect("a whole record");
         let context = format!("{directory_inode}{file_inode}anonymous-");
         let mut plain = decrypt(&machine.keys, context.as_bytes(), record).expect("it opens");
@@ -54,9 +70,19 @@ fn the_points_of_a_release_are_inherited_with_their_replay_logs() {
         let context = format!("{}{}anonymous-", inode(&copy), inode(&path));
         let record = encrypt(&machine.keys, context.as_bytes(), &plain).expect("the key is open");
         std::fs::write(&path, [&record, log].concat()).expect("there is room");
+        copies.push(File::open(&path).expect("it was just written"));
     }
+    (machine, root, copies)
+}
 
-    let process = machine.start();
+/// Asserts that a new process has the release's three points, and knows of its two clients.
+fn assert_inherited(machine: &TestMachine, mask: FileMask) {
+    let settings = ServiceSettings::for_tests("main");
+    let service = Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
+    service.read_clients(&machine.state_dir).expect("the clients can be read");
+    service.inherit_masked_points(None, &machine.state_dir, mask, &machine.keys);
+    let keys = watch::Sender::new(Arc::clone(&machine.keys));
+    let process = TestProcess { service, keys, writer: None }.begin(false);
     let points = process.claim_all();
     let mut slots: Vec<Option<u8>> = points.iter().map(|point| point.place().slot).collect();
     slots.sort_unstable();
