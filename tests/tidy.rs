@@ -54,68 +54,68 @@ fn expect_none(rule: &str, findings: Findings) {
 
 #[test]
 fn no_circle_of_imports_joins_folders_or_more_than_three_files() {
-    expect_none("circles", circles::check(&Tree::of_this_repository()));
+    expect_none("circles", circles::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn a_name_of_a_type_has_one_meaning() {
-    expect_none("names", names::check(&Tree::of_this_repository()));
+    expect_none("names", names::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn errors_below_components_are_types() {
-    expect_none("errors", errors::check(&Tree::of_this_repository()));
+    expect_none("errors", errors::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn no_crate_below_node_reads_an_extension_of_the_configuration() {
-    expect_none("extensions", extensions::check(&Tree::of_this_repository()));
+    expect_none("extensions", extensions::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn files_have_a_doc_and_are_of_a_size_to_read() {
-    expect_none("shape", shape::check(&Tree::of_this_repository()));
+    expect_none("shape", shape::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn banned_words_have_a_replacement() {
-    expect_none("words", words::check(&Tree::of_this_repository()));
+    expect_none("words", words::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn the_products_code_has_no_habit_that_stops_a_reader() {
-    expect_none("habits", habits::check(&Tree::of_this_repository()));
+    expect_none("habits", habits::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn log_lines_at_info_and_above_name_nobody() {
-    expect_none("logs", logs::check(&Tree::of_this_repository()));
+    expect_none("logs", logs::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn the_replicated_state_is_read_without_holding_its_lock() {
-    expect_none("locks", locks::check(&Tree::of_this_repository()));
+    expect_none("locks", locks::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn documents_have_one_title_and_links_that_resolve() {
-    expect_none("documents", documents::check(&Tree::of_this_repository()));
+    expect_none("documents", documents::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn a_change_touches_few_files_that_exist() {
-    expect_none("changes", changes::check(&Tree::of_this_repository()));
+    expect_none("changes", changes::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn scripts_stop_at_the_first_error_and_can_be_run() {
-    expect_none("scripts", scripts::check(&Tree::of_this_repository()));
+    expect_none("scripts", scripts::check(Tree::of_this_repository()));
 }
 
 #[test]
 fn each_crate_can_be_packaged_and_the_pages_show_one_dependency_line() {
     let root = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
-    expect_none("packages", packages::check(&Tree::of_this_repository(), root.as_ref()));
+    expect_none("packages", packages::check(Tree::of_this_repository(), root.as_ref()));
 }
 
 /// A walk that finds nothing would let every rule pass.

@@ -16,6 +16,9 @@ use crate::service::{Service, Spec, echo};
 const ROUNDS: usize = 12;
 /// An upload that is larger than the buffers of all sockets on its way and back.
 const UPLOAD_BYTES_MAX: usize = 48_000_000;
+/// How far that upload runs ahead of the service: far more than the service accepts after its XOFF.
+/// More would only take time, since C tor's XONs often allow no more than 300 kB/s after a stall.
+const UPLOAD_LEAD_BYTES: usize = 6_000_000;
 
 /// A service that sends back what it gets, on this engine.
 fn echoing(engine: &str, vanguards: &'static str, lines: &str) -> Service {
@@ -118,13 +121,14 @@ fn a_c_tor_client_that_reads_late_is_stopped_and_loses_nothing() {
     stream.set_timeout(Duration::from_secs(2)).expect("it is a socket");
     let taken = || service.status()["network"]["bytes_in_total"].as_u64().expect("it is a count");
     let (block, before, mut sent) = (random(65_521), taken(), 0);
-    while sent < UPLOAD_BYTES_MAX
-        && let Ok(length) = stream.write(&block[sent % block.len()..])
-    {
-        sent += length;
-    }
-    let mut moved = (taken(), clock::now());
+    let mut moved = (before, clock::now());
     let taken = wait_until("the upload stands still", 120, || {
+        let sent_max = UPLOAD_BYTES_MAX.min((moved.0 - before) as usize + UPLOAD_LEAD_BYTES);
+        while sent < sent_max
+            && let Ok(length) = stream.write(&block[sent % block.len()..])
+        {
+            sent += length;
+        }
         if taken() > moved.0 + 50_000 {
             moved = (taken(), clock::now());
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use crate::mask;
 
@@ -50,12 +51,15 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Every text of this repository.
-    pub fn of_this_repository() -> Tree {
-        let root = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
-        let mut tree = Tree::default();
-        tree.walk(Path::new(&root), "");
-        tree
+    /// Every text of this repository, read once for all tests.
+    pub fn of_this_repository() -> &'static Tree {
+        static TREE: OnceLock<Tree> = OnceLock::new();
+        TREE.get_or_init(|| {
+            let root = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
+            let mut tree = Tree::default();
+            tree.walk(Path::new(&root), "");
+            tree
+        })
     }
 
     /// An example: paths with their text. Scripts in it count as executable.

@@ -200,7 +200,8 @@ fn environment_variables_are_named() {
         let is_named = source.iter().any(|text| text.contains(&format!("\"{name}\"")));
         (!is_named).then(|| "no code names it".to_owned())
     };
-    holds("variable", |release| release.broken("variable", problem));
+    let problem = once_each(problem);
+    holds("variable", |release| release.broken("variable", &problem));
 }
 
 #[test]

@@ -75,9 +75,12 @@ mod tests {
     fn only_a_point_far_above_its_weight_is_overused_and_old_uses_fade() {
         let netdir = construct_netdir().unwrap_if_sufficient().expect("it has all it needs");
         let mut uses = RendezvousUses::default();
+        // A weighted draw is slow, so longer runs repeat these.
+        let pick = |_| netdir.pick_relay(&mut rand::rng(), WeightRole::Middle, |_| true);
+        let points: Vec<_> = (0..20_000).map(pick).collect::<Option<_>>().expect("it has relays");
         let honest = |uses: &mut RendezvousUses, clients| {
-            let pick = || netdir.pick_relay(&mut rand::rng(), WeightRole::Middle, |_| true);
-            (0..clients).filter(|_| uses.note(&netdir, &pick().expect("a relay"), 5)).count()
+            let chosen = points.iter().cycle().take(clients);
+            chosen.filter(|point| uses.note(&netdir, *point, 5)).count()
         };
         let unlisted = |number: u8| {
             RelayIds::builder().rsa_identity([number | 0x80; 20].into()).build().expect("an id")

@@ -1,7 +1,7 @@
 //! A client's end of the virtual hop, with windows of its own. It panics at whatever C tor or arti
 //! would drop or punish. It is honest unless a test speaks for it with [`Client::say`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rustbalance_circuit::VegasParameters;
 use rustbalance_circuit::cell::Cell;
@@ -25,6 +25,9 @@ pub struct Client {
     /// Its cells for the relays.
     pub outbox: Vec<Cell>,
     pub streams: BTreeMap<u16, Stream>,
+    /// The streams that may have something to upload: [`Client::stream`] has returned them since
+    /// they last had nothing.
+    senders: BTreeSet<u16>,
     /// Whether it sends the circuit's SENDMEs.
     pub acknowledges: bool,
     /// The tag and the length of each DATA cell that has come.
@@ -84,6 +87,7 @@ impl Client {
             vegas,
             outbox: Vec::new(),
             streams: BTreeMap::new(),
+            senders: BTreeSet::new(),
             acknowledges: true,
             data_cells: Vec::new(),
             sent_cells: 0,
@@ -92,6 +96,7 @@ impl Client {
     }
 
     pub fn stream(&mut self, id: u16) -> &mut Stream {
+        self.senders.insert(id);
         self.streams.get_mut(&id).expect("a stream that the client has begun")
     }
 
@@ -129,8 +134,8 @@ impl Client {
     pub fn upload(&mut self) {
         let sendmes_max = if self.vegas.is_some() { 8 } else { 10 };
         loop {
-            let ready = self.streams.iter().filter(|(_, stream)| stream.can_send());
-            let ready: Vec<u16> = ready.map(|(id, _)| *id).collect();
+            self.senders.retain(|id| self.streams[id].can_send());
+            let ready = self.senders.clone();
             for id in &ready {
                 if self.expected.len() >= sendmes_max {
                     return;
