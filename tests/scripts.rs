@@ -163,28 +163,31 @@ fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_and_both_share_a_bu
     assert!(passes, "{said}");
 }
 
-/// Runs a copy of `.ci/run` without cargo-deny, where `cargo` and `scripts/test` are stand-ins.
+/// Runs a copy of `.ci/run` without cargo-deny, and with stand-ins for the programs it calls.
 #[test]
 fn ci_fails_if_it_cannot_check_licences() {
-    let run_ci = |cargo: &str| {
+    let run_ci = |micromamba: &str, cargo: &str| {
         let directory = Directory::new("licences");
         let commands = format!(
             r#"mkdir .ci scripts bin
             cp "$REPO/.ci/run" .ci/run
-            for name in bash cp dirname timeout; do ln -s "$(command -v "$name")" bin/; done
+            for name in bash cp dirname install timeout; do ln -s "$(command -v "$name")" bin/; done
             printf '#!/bin/sh\n%s\n' 'echo tested' >scripts/test
             printf '#!/bin/sh\n%s\n' '{cargo}' >bin/cargo
-            chmod +x scripts/test bin/cargo
+            printf '#!/bin/sh\n%s\n' '{micromamba}' >bin/micromamba
+            chmod +x scripts/test bin/cargo bin/micromamba
             PATH=$PWD/bin .ci/run"#
         );
         bash(directory.path(), &commands)
     };
     // The installation fails, or puts the program outside of PATH.
-    for cargo in ["exit 1", "exit 0"] {
-        let (passes, output) = run_ci(cargo);
+    for installer in ["exit 1", "exit 0"] {
+        let (passes, output) = run_ci(installer, installer);
         assert!(!passes && output.contains("licences and sources cannot be checked"), "{output}");
     }
-    assert_eq!(run_ci("cp bin/cargo bin/cargo-deny"), (true, "tested\n".to_owned()));
+    let tested = (true, "tested\n".to_owned());
+    assert_eq!(run_ci("exit 1", "cp bin/cargo bin/cargo-deny"), tested);
+    assert_eq!(run_ci("install -D bin/cargo target/cargo-deny/bin/cargo-deny", "exit 1"), tested);
 }
 
 /// The stand-in for cargo-deny fails, so the script must not have reached it.
