@@ -132,7 +132,9 @@ fn a_c_tor_client_that_reads_late_is_stopped_and_loses_nothing() {
         if taken() > moved.0 + 50_000 {
             moved = (taken(), clock::now());
         }
-        (clock::since(moved.1) > Duration::from_secs(1)).then(|| taken() - before)
+        // The service alone buffers this much, so an earlier pause is not the work of flow control.
+        let may_be_full = moved.0 - before > 1_000_000;
+        (may_be_full && clock::since(moved.1) > Duration::from_secs(1)).then(|| taken() - before)
     });
     let taken = taken.unwrap_or_else(|error| panic!("{error}\n{:#}", service.status()));
     println!("the service has taken {taken} of {sent} bytes");
