@@ -1,4 +1,4 @@
-//! The long tier: tests of more than two minutes, which `scripts/test --long` runs.
+//! The long tier: tests of more than a minute, which `scripts/test --long` runs.
 //!
 //! Each test starts a private Tor network of its own, since many stop relays or change the
 //! consensus.
