@@ -148,7 +148,8 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     assert!(!reaches(&bob, onion), "its descriptor still works");
     is_served(&alice);
     let listed = run(&service, &["client", "list", "--json"]);
-    let listed: Vec<serde_json::Value> = serde_json::from_str(&listed).expect("it is a list");
+    let listed: Vec<serde_json::Value> =
+        serde_json::from_str(&listed).expect("the command prints a list");
     assert!(listed.len() == 1 && listed[0]["name"] == "alice", "{listed:?}");
 
     let wrong = state_dir(&service).with_file_name("clients").join("wrong.auth");

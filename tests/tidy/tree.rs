@@ -55,7 +55,8 @@ impl Tree {
     pub fn of_this_repository() -> &'static Tree {
         static TREE: OnceLock<Tree> = OnceLock::new();
         TREE.get_or_init(|| {
-            let root = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it");
+            let root =
+                std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
             let mut tree = Tree::default();
             tree.walk(Path::new(&root), "");
             tree

@@ -28,7 +28,7 @@ pub(crate) fn service_keys() -> ServiceKeys {
 
 /// Returns the mask that the release has handed to its successor.
 pub(crate) fn mask() -> FileMask {
-    let mut services: Value =
-        serde_json::from_slice(&read("1d08e5ac/added/inherited.json")).expect("it is JSON");
+    let mut services: Value = serde_json::from_slice(&read("1d08e5ac/added/inherited.json"))
+        .expect("the fixture is JSON");
     serde_json::from_value(services[0]["definition"]["mask"].take()).expect("a mask")
 }

@@ -166,9 +166,10 @@ fn guards(path: &Path) -> Vec<Value> {
 /// Assert that `run` writes arti's `file` anew, with the guards that it had.
 fn assert_guards_are_kept(place: &Place, file: &str, run: impl FnOnce()) {
     let theirs = guards(&place.path(file));
-    let their_file = std::fs::File::open(place.path(file)).expect("it is there");
+    let their_file = std::fs::File::open(place.path(file)).expect("the fixture has the file");
     run();
-    assert_eq!(their_file.metadata().expect("it is open").nlink(), 0, "{file} is written anew");
+    let links = their_file.metadata().expect("the file is open").nlink();
+    assert_eq!(links, 0, "{file} is written anew");
     let ours = guards(&place.path(file));
     assert!(!ours.is_empty() && ours == theirs, "{file}: {ours:?}");
 }
@@ -223,7 +224,8 @@ fn a_guard_is_dialled_from_the_port_that_a_release_has_stored() {
         let (_, source) = process.wait_for("it dials the guard", |_| guard.accept().ok());
         let ends = format!("{source} {address}");
         let theirs = std::fs::read_to_string(fixture("1d08e5ac/single/connections"));
-        assert!(theirs.expect("it is there").lines().any(|line| line == ends), "{ends}");
+        let theirs = theirs.expect("the fixture is committed");
+        assert!(theirs.lines().any(|line| line == ends), "{ends}");
     });
 }
 

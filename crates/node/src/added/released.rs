@@ -38,7 +38,7 @@ fn inherit(release: &str) -> (Value, PathBuf, ServiceSettings) {
     let [inherited]: [Value; 1] = serde_json::from_str(&inherited).expect("one service");
     let definition: ServiceDefinition =
         serde_json::from_value(inherited["definition"].clone()).expect("today's type reads it");
-    let handed_on = serde_json::to_value(&definition).expect("it came from JSON");
+    let handed_on = serde_json::to_value(&definition).expect("the definition came from JSON");
     for (name, value) in inherited["definition"].as_object().expect("an object") {
         assert_eq!(&handed_on[name], value, "{name}");
     }

@@ -77,7 +77,8 @@ mod tests {
         let mut uses = RendezvousUses::default();
         // A weighted draw is slow, so longer runs repeat these.
         let pick = |_| netdir.pick_relay(&mut rand::rng(), WeightRole::Middle, |_| true);
-        let points: Vec<_> = (0..20_000).map(pick).collect::<Option<_>>().expect("it has relays");
+        let points: Vec<_> =
+            (0..20_000).map(pick).collect::<Option<_>>().expect("the test network has relays");
         let honest = |uses: &mut RendezvousUses, clients| {
             let chosen = points.iter().cycle().take(clients);
             chosen.filter(|point| uses.note(&netdir, *point, 5)).count()

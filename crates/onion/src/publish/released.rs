@@ -89,7 +89,8 @@ fn the_masked_files_of_a_release_have_the_counter_and_the_digest_of_its_descript
     let directory = released::fixture(MASKED);
 
     let path = directory.join("revisions-mirror.json");
-    let mut revisions = Revisions::load_masked(&path, released::mask()).expect("it opens");
+    let mut revisions =
+        Revisions::load_masked(&path, released::mask()).expect("the release's counters open");
     let last = revisions.next(period.public.blinded.id(), 1, 0) - 1;
     assert!(descriptor.contains(&format!("\nrevision-counter {last}\n")), "{last}");
 

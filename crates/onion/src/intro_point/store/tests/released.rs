@@ -70,7 +70,7 @@ fn copy_points(stored: &str, inodes: &str) -> (TestMachine, tempfile::TempDir, V
         let context = format!("{}{}anonymous-", inode(&copy), inode(&path));
         let record = encrypt(&machine.keys, context.as_bytes(), &plain).expect("the key is open");
         std::fs::write(&path, [&record, log].concat()).expect("there is room");
-        copies.push(File::open(&path).expect("it was just written"));
+        copies.push(File::open(&path).expect("the copy was just written"));
     }
     (machine, root, copies)
 }
