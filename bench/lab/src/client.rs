@@ -15,8 +15,8 @@ use crate::control::{Control, ControlAddress};
 use crate::node;
 use crate::socks;
 pub use crate::socks::{SocksAddress, Stream};
-use crate::wait::{free_port, wait_until};
-use crate::{Lab, Relay};
+use crate::wait::wait_until;
+use crate::{Lab, Relay, free_port};
 
 /// How long one request may take, unless said otherwise.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

@@ -14,11 +14,14 @@
 //! measuring code must not be the measured code.
 
 pub mod age;
+mod assignment;
 mod backend;
 pub mod client;
 pub mod control;
 mod far;
+mod first_consensus;
 mod keeper;
+pub mod limited;
 mod log;
 pub mod measure;
 pub mod namespaces;
@@ -29,6 +32,7 @@ mod parameters;
 mod path;
 pub mod pattern;
 pub mod peers;
+mod ports;
 pub mod rough;
 pub mod service;
 mod socks;
@@ -53,9 +57,10 @@ pub use self::network::Relay;
 pub use self::parameters::consensus_params;
 pub use self::path::{Latency, NetworkPath};
 pub use self::peers::{Frontend, Haproxy, Nginx, OnionBalance};
+pub use self::ports::free_port;
 pub use self::service::{OnionService, OnionServiceSpec};
 pub use self::testing::{replay_corpus, repository, skipped, skipped_in_part};
-pub use self::wait::{Progress, free_port, require, wait_until};
+pub use self::wait::{Progress, require, wait_until};
 
 /// How many relays a lab has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -180,7 +180,7 @@ pub(crate) fn bring_up(
 ) -> Result<Record> {
     let mut progress = Progress::new("lab", 25, options.quiet);
     progress.tell("making keys");
-    let mut relays = plan(dir, options, namespaces.as_ref())?;
+    let mut relays = plan(dir, AUTHORITIES + options.size.relays(), options, namespaces.as_ref())?;
     make_authority_keys(&relays)?;
     let own: Vec<String> = relays.iter().map(|relay| own_torrc(relay, options)).collect();
     learn_identities(&mut relays, &own)?;
@@ -203,15 +203,19 @@ pub(crate) fn bring_up(
     })
 }
 
-/// Names, addresses and directories of all nodes, authorities first.
-fn plan(dir: &Path, options: &LabOptions, namespaces: Option<&Namespaces>) -> Result<Vec<Relay>> {
+/// Names, addresses and directories of `total` nodes, authorities first.
+pub(crate) fn plan(
+    dir: &Path,
+    total: usize,
+    options: &LabOptions,
+    namespaces: Option<&Namespaces>,
+) -> Result<Vec<Relay>> {
     // Each relay in a /16 of its own, so that subnet rules hold as they do in life; the third
     // number tells labs that run side by side apart.
     let first: u8 = rand::rng().random_range(1..=250);
     let is_free =
         |third: &u8| TcpListener::bind((Ipv4Addr::new(127, 20, *third, 1), OR_PORT)).is_ok();
     let third = (first..=250).chain(1..first).find(is_free).unwrap_or(first);
-    let total = AUTHORITIES + options.size.relays();
     let mut relays = Vec::new();
     for number in 0..total {
         let authority = number < AUTHORITIES;

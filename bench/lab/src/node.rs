@@ -33,6 +33,9 @@ LearnCircuitBuildTimeout 0
 CircuitBuildTimeout 10
 ";
 
+/// The file with the warnings that tor prints before it has opened its log, as of a port in use.
+const START_LOG: &str = "start.log";
+
 /// A directory that tor accepts.
 pub(crate) fn make_directory(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
@@ -60,8 +63,9 @@ pub(crate) fn write_torrc(dir: &Path, own: &str) -> Result<PathBuf> {
 /// Start a `tor` with the torrc in `dir`.
 pub(crate) fn start(keeper: &Keeper, mut tor: Command, dir: &Path) -> Result<Child> {
     let _ = std::fs::remove_file(log(dir));
-    tor.arg("-f").arg(dir.join("torrc")).arg("--quiet");
-    keeper.spawn(tor.stdout(Stdio::null()).stderr(Stdio::null()))
+    tor.arg("-f").arg(dir.join("torrc")).arg("--hush");
+    let start_log = std::fs::File::create(dir.join(START_LOG))?;
+    keeper.spawn(tor.stdout(start_log).stderr(Stdio::null()))
 }
 
 /// Wait until the node's log has `text`.
@@ -75,7 +79,10 @@ pub(crate) fn wait_for_log(dir: &Path, child: &mut Child, text: &str, seconds: u
     });
     match found {
         Ok(true) => Ok(()),
-        Ok(false) => bail!("tor in {} ended:\n{}", dir.display(), last_lines(&path, 8)),
+        Ok(false) => {
+            let [early, late] = [dir.join(START_LOG), path].map(|log| last_lines(&log, 8));
+            bail!("tor in {} ended:\n{early}\n{late}", dir.display())
+        }
         Err(error) => {
             Err(error.context(format!("tor in {}:\n{}", dir.display(), last_lines(&path, 8))))
         }

@@ -172,7 +172,7 @@ impl Lab {
         let hostnames: Vec<&str> = made.iter().map(|(_, hostname)| hostname.as_str()).collect();
         let spec = OnionServiceSpec::instance(ports.to_vec());
         let services: Vec<OnionService> = (0..instances)
-            .map(|_| self.service_balanced_by(&spec, &hostnames))
+            .map(|_| self.service_balanced_by(&spec, &hostnames, None))
             .collect::<Result<_>>()?;
         let list: String =
             services.iter().map(|one| format!("  - address: {}\n", one.hostname)).collect();
@@ -248,17 +248,20 @@ impl Lab {
         spec: &OnionServiceSpec,
         hostname: &str,
     ) -> Result<OnionService> {
-        self.service_balanced_by(spec, &[hostname])
+        self.service_balanced_by(spec, &[hostname], None)
     }
 
     /// The same for several frontends.
-    fn service_balanced_by(
+    pub(crate) fn service_balanced_by(
         &self,
         spec: &OnionServiceSpec,
         hostnames: &[&str],
+        state: Option<&str>,
     ) -> Result<OnionService> {
-        let service =
-            self.onion_service(&OnionServiceSpec { extra: String::new(), ..spec.clone() })?;
+        let service = self.onion_service_with_state(
+            &OnionServiceSpec { extra: String::new(), ..spec.clone() },
+            state,
+        )?;
         // tor reads ob_config when it builds a descriptor; the option itself needs a restart.
         let masters: String =
             hostnames.iter().map(|one| format!("MasterOnionAddress {one}\n")).collect();

@@ -30,6 +30,7 @@ pub use self::machine::Machine;
 pub use self::relay::RoughRelay;
 use self::roles::Role;
 use self::router::Router;
+use crate::assignment::fingerprints;
 use crate::far::lock;
 use crate::open_loop::Request;
 use crate::{Client, Lab};
@@ -132,7 +133,7 @@ impl Rough {
         // With the default of 32 pending circuits, a process's users would wait for each other.
         let torrc = format!(
             "CircuitBuildTimeout 2\nMaxClientCircuitsPending 1024\nStrictNodes 1\nExcludeNodes {}",
-            roles::fingerprints(avoided)
+            fingerprints(avoided.map(|relay| &relay.relay))
         );
         let start = |number: usize| {
             Ok(machine.lab.client_with(&number.to_string(), &torrc)?.with_timeout(PATIENCE))

@@ -1,11 +1,10 @@
 //! Waits for conditions, shows progress to people, and finds missing programs.
 
 use std::io::{IsTerminal as _, Write as _};
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 
 /// Wait until `condition` gives something, and give it back.
 ///
@@ -13,15 +12,6 @@ use anyhow::{Context as _, Result, bail};
 /// When it has not within `seconds`.
 pub fn wait_until<T>(what: &str, seconds: u64, condition: impl FnMut() -> Option<T>) -> Result<T> {
     Ok(crate::testing::wait_until(what, seconds, condition)?)
-}
-
-/// A port on 127.0.0.1 that was free a moment ago.
-///
-/// # Errors
-/// When the system has none.
-pub fn free_port() -> Result<u16> {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).context("no free port")?;
-    Ok(listener.local_addr()?.port())
 }
 
 /// Packages of Debian that programs come in.

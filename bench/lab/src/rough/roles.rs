@@ -1,19 +1,13 @@
 //! The roles of a rough network's relays, and the state that gives them to a service.
 
-use std::fmt::Write as _;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result};
-use serde_json::{Value, json};
+use anyhow::Result;
 
 use super::{Machine, Rough, RoughRelay};
+use crate::assignment::Assignment;
 use crate::network::AUTHORITIES;
 use crate::{OnionService, OnionServiceSpec};
-
-/// How long a service keeps the vanguards that it was given: the longest life of a third hop.
-const VANGUARD_LIFE: Duration = Duration::from_secs(48 * 3600);
 
 /// The part that a relay plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,29 +87,7 @@ impl Rough {
     /// # Errors
     /// When the files cannot be written.
     pub fn assign_roles_with(&self, state_dir: &Path, second: &[&RoughRelay]) -> Result<()> {
-        let dir = state_dir.join("arti/state/state");
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        let id = |relay: &RoughRelay| json!({ "ed25519": relay.ed25519, "rsa": relay.fingerprint });
-        let since = self.consensus_date()? + "Z";
-        let guard = |relay: &RoughRelay| {
-            json!({
-                "id": id(relay), "orports": relay.or_addresses(), "added_at": since,
-                "added_by": null, "disabled": null, "confirmed_at": since, "unlisted_since": null,
-            })
-        };
-        let sample: Vec<Value> = self.all_guards().map(guard).collect();
-        let confirmed: Vec<Value> = self.all_guards().map(id).collect();
-        let guards = json!({
-            "default": { "guards": sample, "confirmed": confirmed },
-            "restricted": { "guards": [], "confirmed": [] },
-        });
-        std::fs::write(dir.join("guards.json"), guards.to_string())?;
-        let until = SystemTime::now() + VANGUARD_LIFE;
-        let vanguard = |relay| json!({ "id": id(relay), "when": until });
-        let second = Vec::from_iter(second.iter().copied().map(vanguard));
-        let third = Vec::from_iter(self.vanguards(3).iter().map(vanguard));
-        let vanguards = json!({ "l2_vanguards": second, "l3_vanguards": third });
-        Ok(std::fs::write(dir.join("vanguards.json"), vanguards.to_string())?)
+        self.assignment(second, self.vanguards(3)).write_state(&self.lab, state_dir, 0)
     }
 
     /// Starts a C tor service with the same guards and vanguards. It learns its circuit build
@@ -139,36 +111,18 @@ impl Rough {
         second: &[&RoughRelay],
         third: &[RoughRelay],
     ) -> Result<OnionService> {
-        let since = self.consensus_date()?;
-        let mut state = String::new();
-        for (index, guard) in self.all_guards().enumerate() {
-            writeln!(
-                state,
-                "Guard in=default rsa_id={} nickname={} sampled_on={since} sampled_idx={index} \
-                 listed=1 confirmed_on={since} confirmed_idx={index}",
-                guard.fingerprint, guard.nickname
-            )?;
-        }
-        let mut extra = format!(
-            "LearnCircuitBuildTimeout 1\nHSLayer2Nodes {}",
-            fingerprints(second.iter().copied())
-        );
-        if !third.is_empty() {
-            write!(extra, "\nHSLayer3Nodes {}", fingerprints(third))?;
-        }
+        let assignment = self.assignment(second, third);
+        let extra = format!("LearnCircuitBuildTimeout 1\n{}", assignment.torrc());
         let spec = OnionServiceSpec { ports, vanguards_lite: true, extra };
-        machine.lab.onion_service_with_state(&spec, Some(&state))
+        machine.lab.onion_service_with_state(&spec, Some(&assignment.c_tor_state(&self.lab)?))
     }
 
-    /// Returns the beginning of the consensus, as `2026-01-31T12:00:00`.
-    fn consensus_date(&self) -> Result<String> {
-        let consensus = self.lab.consensus()?;
-        let date = consensus.lines().find_map(|line| line.strip_prefix("valid-after "));
-        Ok(date.context("the consensus has no date")?.replace(' ', "T"))
+    fn assignment(&self, second: &[&RoughRelay], third: &[RoughRelay]) -> Assignment {
+        let plain = |relay: &RoughRelay| relay.relay.clone();
+        Assignment {
+            guards: self.all_guards().map(plain).collect(),
+            second: second.iter().copied().map(plain).collect(),
+            third: third.iter().map(plain).collect(),
+        }
     }
-}
-
-/// Returns relays as a list for a torrc.
-pub(super) fn fingerprints<'a>(relays: impl IntoIterator<Item = &'a RoughRelay>) -> String {
-    relays.into_iter().map(|relay| relay.fingerprint.as_str()).collect::<Vec<_>>().join(",")
 }

@@ -1,24 +1,23 @@
 //! Brings a rough network up.
 //!
 //! The authorities vote every five minutes, so that a consensus outlasts an outage as on the public
-//! network. The first consensus therefore has to list every relay: the authorities hold their first
-//! vote back until they know all descriptors.
+//! network.
 
 use std::path::Path;
 use std::sync::atomic::AtomicU32;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
 use super::faults::{self, Switches};
 use super::relay::dos_log;
 use super::roles::Role;
 use super::router::Router;
 use super::{Rough, RoughOptions, RoughRelay};
+use crate::first_consensus::{self, AUTHORITY_TORRC, STEP_SECONDS_MAX};
 use crate::keeper::Keeper;
 use crate::network::{self, AUTHORITIES};
 use crate::parameters::dos_torrc;
-use crate::{Lab, LabOptions, Progress, Record, Relay, Size, node, require, wait_until};
+use crate::{Lab, LabOptions, Progress, Record, Relay, Size, node, require};
 
 /// Seconds between two consensuses. A time period is two hours.
 const VOTING_SECONDS: u32 = 300;
@@ -28,10 +27,6 @@ pub(super) const REGIONS: [usize; 10] = [0, 1, 0, 0, 1, 0, 0, 2, 0, 1];
 const COMMON_WEIGHT: u32 = 1_000_000;
 /// The weight of any other relay.
 const ROLE_WEIGHT: u32 = 10;
-/// The longest wait for each step of the start.
-const STEP_SECONDS_MAX: u64 = 180;
-/// The time after which a relay is asked again to publish or to download.
-const REMINDER: Duration = Duration::from_secs(3);
 
 impl Rough {
     /// Brings a network up, in about 30 s.
@@ -54,12 +49,12 @@ impl Rough {
                 node::wait_for_log(&relay.dir, &mut child, "Bootstrapped 0%", STEP_SECONDS_MAX)?;
             }
         }
-        collect_descriptors(&relays)?;
+        let plain: Vec<Relay> = relays.iter().map(|relay| relay.relay.clone()).collect();
+        first_consensus::collect_descriptors(&plain)?;
         progress.tell("voting");
-        vote(&relays)?;
+        first_consensus::vote(&plain)?;
         router.set_delay(options.delay);
         progress.done(&format!("{} relays in the consensus", relays.len()));
-        let plain: Vec<Relay> = relays.iter().map(|relay| relay.relay.clone()).collect();
         let record = Record {
             size: Size::Full,
             dir_authorities: network::dir_authority_lines(&plain),
@@ -135,8 +130,7 @@ fn torrc(relay: &Relay, role: Role, options: RoughOptions) -> String {
             let common = (0..Role::Common.count()).map(|number| Role::Common.nickname(number));
             let others = [Role::Authority.nickname(0), Role::HsDir.nickname(0)];
             format!(
-                "TestingV3AuthInitialVotingInterval 1800\nV3AuthNIntervalsValid 3\n\
-                 TestingDirAuthVoteHSDirIsStrict 1\nTestingDirAuthVoteHSDir {}\n",
+                "{AUTHORITY_TORRC}TestingDirAuthVoteHSDirIsStrict 1\nTestingDirAuthVoteHSDir {}\n",
                 common.chain(others).collect::<Vec<_>>().join(",")
             )
         }
@@ -146,67 +140,4 @@ fn torrc(relay: &Relay, role: Role, options: RoughOptions) -> String {
         Role::Common | Role::Layer2 | Role::Layer3 | Role::HsDir => String::new(),
     };
     network::own_torrc(relay, &options) + &of_role
-}
-
-/// Waits until each authority has the descriptor of each relay.
-fn collect_descriptors(relays: &[RoughRelay]) -> Result<()> {
-    let authorities = relays[..AUTHORITIES].iter().map(|authority| authority.control());
-    let mut authorities = authorities.collect::<Result<Vec<_>>>()?;
-    let is_known = |relay: &RoughRelay| {
-        let query = format!("GETINFO desc/id/{}", relay.fingerprint);
-        authorities.iter_mut().all(|authority| authority.command(&query).is_ok())
-    };
-    // A relay does not repeat an upload that has failed, but it publishes a change.
-    let change = |round| format!("SETCONF ContactInfo=lab{round}@example");
-    remind_until("the authorities know every relay", relays, is_known, change)
-}
-
-/// Has the authorities vote, and waits until each relay can serve the whole directory.
-fn vote(relays: &[RoughRelay]) -> Result<()> {
-    let authorities = &relays[..AUTHORITIES];
-    for authority in authorities {
-        authority.control()?.command(
-            "SETCONF TestingV3AuthInitialVotingInterval=10 TestingV3AuthInitialVoteDelay=2 \
-             TestingV3AuthInitialDistDelay=2",
-        )?;
-    }
-    let is_complete = |relay: &RoughRelay| {
-        let text = std::fs::read_to_string(relay.dir.join("cached-microdesc-consensus"));
-        let listed = text.unwrap_or_default().lines().filter(|line| line.starts_with("r ")).count();
-        listed == relays.len()
-    };
-    let has_voted = || authorities.iter().any(is_complete).then_some(());
-    wait_until("a consensus with every relay", STEP_SECONDS_MAX, has_voted)?;
-    let serves = |relay: &RoughRelay| {
-        let knows = || relay.control().and_then(|mut tor| tor.knows_every_relay());
-        is_complete(relay) && knows().is_ok_and(|knows| knows.is_some())
-    };
-    // A reload ends the back-off of the downloads that have failed so far.
-    remind_until("every relay has the directory", relays, serves, |_| "SIGNAL RELOAD".to_owned())
-}
-
-/// Waits until every relay is done, and sends a command now and then to those that are not.
-fn remind_until(
-    what: &str,
-    relays: &[RoughRelay],
-    mut is_done: impl FnMut(&RoughRelay) -> bool,
-    command: impl Fn(u32) -> String,
-) -> Result<()> {
-    let mut waiting: Vec<&RoughRelay> = relays.iter().collect();
-    let mut due = Instant::now();
-    let mut round = 0;
-    let done = wait_until(what, STEP_SECONDS_MAX, || {
-        waiting.retain(|relay| !is_done(relay));
-        if Instant::now() >= due {
-            round += 1;
-            for relay in &waiting {
-                // The next round tries again.
-                let _ = relay.control().and_then(|mut tor| tor.command(&command(round)));
-            }
-            due = Instant::now() + REMINDER;
-        }
-        waiting.is_empty().then_some(())
-    });
-    let names = || waiting.iter().map(|relay| relay.nickname.as_str()).collect::<Vec<_>>();
-    done.with_context(|| format!("still waiting for {}", names().join(", ")))
 }
