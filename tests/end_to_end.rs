@@ -10,6 +10,8 @@ mod added;
 mod arti;
 #[path = "end_to_end/backends.rs"]
 mod backends;
+#[path = "end_to_end/bandwidth.rs"]
+mod bandwidth;
 #[path = "end_to_end/classic.rs"]
 mod classic;
 #[path = "end_to_end/clients.rs"]

@@ -2,9 +2,11 @@
 //! defaults, every hop has a delay, and eight new clients come each second. The tests need root.
 
 mod age;
+mod bandwidth;
 mod frozen_disk;
 mod hung_guard;
 mod refusals;
+mod stall;
 mod take_overs;
 mod uplink;
 mod vanguards;

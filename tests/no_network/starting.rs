@@ -494,7 +494,34 @@ fn doctor_is_content_with_the_configuration_that_it_has_advised() {
     // Without instances there is no stack, and the rate is that of one daemon.
     let advice = capacity("[turbo]\ninstances = 0\n[ctor]\ninstances = 1");
     assert!(advice.contains("about 195 Mbit/s"), "{advice}");
-    assert!(advice.contains("stacks = 4 and at least 4 instances"), "{advice}");
-    let followed = capacity("[turbo]\ninstances = 4\nstacks = 4");
-    assert!(followed.starts_with("ok") && followed.contains("780 Mbit/s"), "{followed}");
+    let (_, keys) = advice.split_once("need [turbo] ").unwrap_or_else(|| panic!("{advice}"));
+    let (keys, price) = keys.split_once("; then ").unwrap_or_else(|| panic!("{advice}"));
+    let followed = capacity(&format!("[turbo]\n{}", keys.replace(", ", "\n")));
+    assert!(followed.starts_with("ok") && followed.contains("700 Mbit/s"), "{followed}");
+    assert!(price.starts_with("4 guards see") && followed.ends_with(price), "{followed}");
+}
+
+#[test]
+fn check_names_the_guards_that_a_bandwidth_takes() {
+    let place = place("hello = true", "[turbo]\ninstances = 16\nbandwidth_mbit = 1000");
+    let checked = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
+    let price = "# bandwidth_mbit = 1000, stacks = 4: 8 guards see this machine's address, as \
+                 with 4 tor daemons (a daemon for each of the 16 instances would have 32)\n";
+    assert!(checked.code == 0 && checked.out.ends_with(price), "{checked:?}");
+    assert!(!checked.err.contains("guards"), "{}", checked.err);
+}
+
+#[test]
+fn parameters_that_add_guards_or_lift_the_cap_on_cells_are_warned_of() {
+    for (line, words) in [
+        ("guard-n-primary-guards-to-use = 4", Some("up to 4 guards in place of 2")),
+        ("guard-n-primary-guards-to-use = 1", None),
+        ("cc_cwnd_max = 4000", Some("cap on a circuit's cells in flight")),
+    ] {
+        let place = place("hello = true", &format!("[arti.override_net_params]\n{line}\n"));
+        let checked = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
+        let warning = checked.err.lines().find(|line| line.contains("override_net_params"));
+        assert_eq!((checked.code, warning.is_some()), (0, words.is_some()), "{checked:?}");
+        assert!(words.is_none_or(|words| checked.err.contains(words)), "{checked:?}");
+    }
 }

@@ -9,6 +9,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
+/// The tables of the service.
+const SERVICE: &str =
+    "[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = 80\nbackends = [BACKEND]\n";
+
 /// A program that ends with this.
 struct Program {
     child: Child,
@@ -48,14 +52,23 @@ fn start(
     tables: &str,
     backend: impl FnOnce(&Value) -> Value,
 ) -> (Program, Program, String) {
+    start_with(dir, arguments, &format!("turbo.instances = 2\n{SERVICE}{tables}"), backend)
+}
+
+/// As [`start`], with the configuration from its top on. [`SERVICE`] is a part of it.
+fn start_with(
+    dir: &Path,
+    arguments: &[&str],
+    config: &str,
+    backend: impl FnOnce(&Value) -> Value,
+) -> (Program, Program, String) {
     let program = Path::new(env!("CARGO_BIN_EXE_far-end"));
     let mut far = Program::start(Command::new(program).args(arguments));
     let network: Value = far.line().parse().expect("it prints JSON");
     let config = format!(
-        "state_dir = {:?}\n[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = 80\n\
-         backends = [{}]\n[turbo]\ninstances = 2\n{tables}{}",
+        "state_dir = {:?}\n{}{}",
         dir.join("state"),
-        backend(&network["backend"]),
+        config.replace("BACKEND", &backend(&network["backend"]).to_string()),
         network["arti"].as_str().expect("it is text"),
     );
     let file = dir.join("rustbalance.toml");
@@ -179,6 +192,24 @@ fn a_flood_moves_to_new_keys_with_the_descriptor_and_paying_users_are_served_thr
     for kind in ["unpaid", "forged"] {
         assert!((0..5).any(|_| is_whole(flood(kind, 2))), "{kind}");
     }
+}
+
+/// Users who come one by one all stay on the two cores of the links.
+#[test]
+fn sixteen_instances_close_no_download_for_memory_that_the_process_has() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = format!("memory_max = \"512 MiB\"\nturbo.instances = 16\n{SERVICE}");
+    let (mut far, _service, onion) = start_with(dir.path(), &["40"], &config, Value::clone);
+    far.ask(&json!({ "join": { "onion": onion, "users": 1000, "waiting": 1 } }));
+    far.ask(&json!({ "download": { "users": 1000 } }));
+    let waited = far.ask(&json!({ "wait": { "seconds": 10 } }));
+    assert_eq!(waited["users"], 1000, "{waited}");
+    let mut status =
+        Command::new(Path::new(env!("CARGO_BIN_EXE_far-end")).with_file_name("rustbalance"));
+    let said =
+        status.args(["status", "--json", "--state-dir"]).arg(dir.path().join("state")).output();
+    let status: Value = serde_json::from_slice(&said.expect("it was built").stdout).expect("JSON");
+    assert_eq!(status["network"]["circuits_closed_total"]["memory"], 0, "{}", status["memory"]);
 }
 
 /// Starts a proxy to `backend` that inverts the byte at `offset` of each request; returns its

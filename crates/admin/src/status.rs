@@ -10,6 +10,7 @@
 //! Otherwise it is *external*. *Turbo* is the mode with several local instances. A *link* is a TLS
 //! connection to a relay.
 
+mod capacity;
 mod cluster;
 mod full;
 mod hydra;
@@ -32,6 +33,7 @@ pub use rustbalance_types::service_status::{
 pub use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
 use serde::{Deserialize, Serialize};
 
+pub use self::capacity::{CapacityLimit, CapacityStatus};
 pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
 pub use self::full::{
     DiskStatus, FullStatus, LinkStatusExtension, RecentStatus, ServiceStatusExtension,

@@ -17,6 +17,9 @@ pub const BODY_BYTES: usize = CELL_BYTES - BODY_AT;
 /// it is.
 pub type Cell = [u8; CELL_BYTES];
 
+/// The reason in a DESTROY cell with which a relay says that it lacks memory, sockets or CPU time.
+pub const RESOURCELIMIT: u8 = 5;
+
 /// The commands of cells.
 pub mod command {
     /// Link padding, which the receiver ignores.

@@ -167,11 +167,11 @@ impl Client {
         self.queue.cells()
     }
 
-    /// Returns how many DATA cells may be queued now. The congestion window, pacing and the length
-    /// of the queue each limit that number.
-    pub(crate) fn room(&self, now: Instant) -> usize {
+    /// Returns how many DATA cells may be queued now. The congestion window and the length of the
+    /// queue each limit that number.
+    pub(crate) fn room(&self) -> usize {
         let queue_room = limits::QUEUED_DATA_CELLS_MAX.saturating_sub(self.queued_cells());
-        self.window.paced_room(now).min(queue_room)
+        self.window.room().min(queue_room)
     }
 
     /// Returns the bytes that the cell queue and the stream table use.

@@ -5,7 +5,6 @@
 //! carries the authentication tag of the last cell, which proves that the receiver has read these
 //! cells.
 
-mod pacing;
 mod vegas;
 
 use std::collections::VecDeque;
@@ -13,7 +12,6 @@ use std::time::Instant;
 
 use subtle::ConstantTimeEq as _;
 
-use self::pacing::Pacer;
 use self::vegas::{Signals, Vegas};
 use crate::crypto::Tag;
 use crate::event::CloseCause;
@@ -27,8 +25,6 @@ const FIXED_INCREMENT: u32 = 100;
 pub(crate) struct Window {
     /// The congestion controller; `None` for a fixed window.
     vegas: Option<Vegas>,
-    /// Spreads the cells of a large window over time.
-    pacer: Pacer,
     /// The window size in cells, if the circuit has no congestion control.
     fixed_window: u32,
     /// The number of cells that one SENDME acknowledges.
@@ -56,10 +52,9 @@ pub(crate) struct Window {
 
 impl Window {
     /// Returns the window of a circuit that has carried no cell yet.
-    pub(crate) fn new(parameters: &Parameters, now: Instant) -> Window {
+    pub(crate) fn new(parameters: &Parameters) -> Window {
         Window {
             vegas: parameters.vegas.map(Vegas::new),
-            pacer: Pacer::new(now),
             fixed_window: parameters.fixed_window,
             increment: parameters.vegas.map_or(FIXED_INCREMENT, |vegas| vegas.sendme_inc.max(1)),
             queued_cells: 0,
@@ -96,22 +91,6 @@ impl Window {
         window.saturating_sub(self.in_flight + self.queued_cells) as usize
     }
 
-    /// Returns how many cells both the window and pacing allow now.
-    pub(crate) fn paced_room(&self, now: Instant) -> usize {
-        self.room().min(self.pacer.room(now) as usize)
-    }
-
-    /// A blocked stream is woken once pacing allows [`limits::PACED_CELLS_MIN`] cells. Returns when
-    /// that will be; `None` if pacing allows that many cells already.
-    pub(crate) fn paced_until(&self, now: Instant) -> Option<Instant> {
-        self.pacer.waits_until(now)
-    }
-
-    /// Charge `cells` newly queued cells to the pacer.
-    pub(crate) fn note_paced(&mut self, cells: usize, now: Instant) {
-        self.pacer.spend(cells as u32, now);
-    }
-
     /// Record that `cells` more cells were queued for sending.
     pub(crate) fn note_queued(&mut self, cells: usize) {
         self.queued_cells += cells as u32;
@@ -145,7 +124,6 @@ impl Window {
                 used_cells: if self.is_limiting { vegas.window() } else { self.in_flight },
                 is_blocked,
             });
-            self.pacer.set_rate(vegas.window(), vegas.min_round_trip_us());
         }
         self.in_flight -= self.increment;
         self.acknowledged_cells = self.acknowledged_cells.wrapping_add(self.increment);

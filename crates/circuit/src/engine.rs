@@ -225,14 +225,10 @@ impl Engine {
         self.memory.used_bytes
     }
 
-    /// Returns the limit of [`Engine::memory_bytes`].
-    pub fn memory_bytes_max(&self) -> usize {
-        self.memory_bytes_max
-    }
-
-    /// Change the limit of [`Engine::memory_bytes`].
+    /// Change the limit of [`Engine::memory_bytes`]. Above the new limit, circuits are closed.
     pub fn set_memory_bytes_max(&mut self, bytes: usize) {
         self.memory_bytes_max = bytes;
+        self.enforce_memory_limit();
     }
 
     /// Free the spare buffers, and the unused capacity of all circuits and tables.
@@ -319,22 +315,6 @@ impl Engine {
 /// Returns a circuit's client; `None` if the circuit has closed or has no client.
 fn client(circuits: &mut Table<Circuit>, key: CircuitKey) -> Option<&mut Client> {
     circuits.get_mut(key.0)?.client.as_deref_mut()
-}
-
-/// If pacing delays a circuit's blocked writers, set a timer for when the circuit may send again.
-/// *Pacing* spreads the cells of a large congestion window over time.
-fn set_pacing_timer(
-    key: CircuitKey,
-    client: &mut Client,
-    timers: &mut BTreeSet<(Instant, Timer)>,
-    now: Instant,
-) {
-    if !client.blocked_writers.is_empty()
-        && let Some(at) = client.window.paced_until(now)
-        && !std::mem::replace(&mut client.has_writers_timer, true)
-    {
-        timers.insert((at, Timer::Writers(key)));
-    }
 }
 
 /// Mark a stream as ended in both directions, and wake its reader and its writer.

@@ -133,11 +133,15 @@ pub enum CloseCause {
     /// The engine was above its memory limit.
     #[error("memory is short")]
     Memory,
+    /// The first relay has destroyed an open circuit with the reason RESOURCELIMIT, as it does
+    /// when too many of the circuit's cells wait in its queue.
+    #[error("destroyed by the first relay, for lack of resources")]
+    ResourceLimit,
 }
 
 impl CloseCause {
     /// All causes in the order of their discriminants, each with its name.
-    pub const ALL: [(CloseCause, &str); 14] = [
+    pub const ALL: [(CloseCause, &str); 15] = [
         (CloseCause::Local, "local"),
         (CloseCause::LinkLost, "link_lost"),
         (CloseCause::Refused, "refused"),
@@ -152,11 +156,13 @@ impl CloseCause {
         (CloseCause::Window, "window"),
         (CloseCause::Queue, "queue"),
         (CloseCause::Memory, "memory"),
+        (CloseCause::ResourceLimit, "resource_limit"),
     ];
 
     /// Whether the remote side has ended the circuit, so that we need not send a DESTROY.
     pub(crate) fn is_remote(self) -> bool {
-        matches!(self, CloseCause::LinkLost | CloseCause::Refused | CloseCause::Destroyed)
+        use CloseCause::{Destroyed, LinkLost, Refused, ResourceLimit};
+        matches!(self, LinkLost | Refused | Destroyed | ResourceLimit)
     }
 }
 

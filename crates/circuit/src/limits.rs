@@ -18,13 +18,6 @@ pub const QUEUED_DATA_CELLS_MAX: usize = 127;
 /// compacted.
 pub(crate) const QUEUED_DATA_CELLS_LOW: usize = 16;
 
-/// Most DATA cells that a circuit with congestion control sends at once. Further cells are *paced*:
-/// spread over time. A relay closes a circuit that has twice this many cells in the relay's queue.
-pub const BURST_CELLS_MAX: u32 = 500;
-
-/// The writers of a paced circuit are woken when it may send this many cells.
-pub(crate) const PACED_CELLS_MIN: u32 = 32;
-
 /// The number of circuits that the widest vector code hashes at once. It is also the most links
 /// whose batches are encrypted together.
 pub const CIRCUITS_TOGETHER_MAX: usize = 8;

@@ -10,8 +10,9 @@ use rustbalance_config::import::escape::{printable_path, shell_word};
 use rustbalance_config::import::torrc;
 use rustbalance_config::{Config, ConfigError, Overrides, explain};
 use rustbalance_host::sizing::chosen_instances;
+use rustbalance_node::capacity;
 use rustbalance_node::launch::existing_keys;
-use rustbalance_node::preflight::{self, Lasts, StartProblem, with_auto_counted};
+use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::Unlocker;
 
@@ -59,8 +60,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     if problems.is_empty() {
         warnings.extend(local_backends::try_each(&config).into_iter().filter_map(Result::err));
     }
-    let cpus = rustbalance_runtime::pinning::available_cores().len();
-    for warning in warnings.iter().chain(&with_auto_counted(&config).machine_warnings(cpus)) {
+    for warning in warnings.iter().chain(&capacity::machine_warnings(&config)) {
         writeln!(err, "{file}: warning: {warning}")?;
     }
     for problem in &problems {
@@ -88,6 +88,10 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         }
     } else {
         writeln!(out, "{file}: the configuration is right")?;
+    }
+    if let Some(mbit) = config.extension.bandwidth_mbit() {
+        let plan = capacity::configured_plan(&config);
+        writeln!(out, "# bandwidth_mbit = {mbit}, stacks = {}: {}", plan.stacks, plan.price())?;
     }
     if let Some(instances) = chosen_instances(&config.workload()) {
         writeln!(

@@ -6,9 +6,10 @@
 
 use std::process::ExitCode;
 
-use rustbalance_config::{Config, ConfigError, Service};
+use rustbalance_config::{Config, ConfigError, FullConfig, Service};
 use rustbalance_host::doctor::{Finding, Grade, capacity, finding, guards, machine};
 use rustbalance_host::{sizing, tune};
+use rustbalance_node::capacity::configured_plan;
 use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
@@ -24,19 +25,16 @@ use crate::{configuration, local_backends};
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let mut findings = machine::findings();
     let loaded = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
-    let loaded = loaded.map(|full| Ok(full?.config));
     let valid_config = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
-    let workload = valid_config.map(Config::workload);
+    let workload = valid_config.map(|config| config.workload());
     let tuning = machine::tuning(&tune::pending_changes(workload.as_ref()));
-    let defaults = Config::from_backends(&[], true);
+    let defaults = Config::from_backends(&[], true).into();
     let config = if loaded.is_none() { Some(&defaults) } else { valid_config };
     let capacity = config.map(|config| {
         if config.single_onion().is_some() {
             return capacity::of_single_onion();
         }
-        // A configuration without in-process instances is rated like one with a single stack.
-        let stacks = stack_count(config).max(1);
-        capacity::capacity(stacks, config.turbo.guard_sets(stacks), args.rate)
+        capacity::capacity(configured_plan(config), args.rate)
     });
     findings.extend(configuration_findings(loaded));
     findings.extend(capacity);
@@ -45,21 +43,13 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     exit_code(&findings)
 }
 
-/// Returns the number of Tor stacks (arti's link, guard and circuit managers) that `config` gets on
-/// this machine. Each stack's guards and vanguards bound its rate.
-fn stack_count(config: &Config) -> u16 {
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let turbo = preflight::with_auto_counted(config).turbo;
-    turbo.stack_count(turbo.instance_count(cpus))
-}
-
 /// Checks a configuration's directories, keys and settings for arti. Checks the default
 /// configuration if `loaded` is `None`.
-fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
+fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Vec<Finding> {
     let config = match loaded {
         Some(Ok(config)) => config,
         Some(Err(error)) => return vec![finding(Grade::Fail, "configuration", error.to_string())],
-        None => Config::from_backends(&[], true),
+        None => Config::from_backends(&[], true).into(),
     };
     let problems = preflight::problems_without_control_port(&config);
     let mut findings: Vec<Finding> = problems.iter().map(start_problem_finding).collect();
@@ -91,8 +81,7 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
     // Check that each core that carries data can get an io_uring.
     findings.push(machine::rings(sizing::plan(&config.workload()).data.len()));
-    let stacks = stack_count(&config);
-    findings.push(guards(stacks, config.turbo.guard_sets(stacks)));
+    findings.push(guards(configured_plan(&config)));
     let over_tcp = |listen: &ListenConfig| matches!(listen.address, BackendAddress::Tcp(_));
     findings.extend(config.listens.iter().any(over_tcp).then(machine::listeners));
     findings
@@ -170,7 +159,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
     use std::process::ExitCode;
 
-    use rustbalance_config::Config;
+    use rustbalance_config::FullConfig;
 
     use super::{Grade, configuration_findings, exit_code, finding, render};
 
@@ -199,7 +188,7 @@ mod tests {
                 "state_dir = {path:?}\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n"
             );
             std::fs::write(&file, text).expect("the directory is writable");
-            let findings = configuration_findings(Some(Config::load(&file)));
+            let findings = configuration_findings(Some(FullConfig::load(&file)));
             let found = findings.iter().find(|finding| finding.what == "state_dir");
             found.unwrap_or_else(|| panic!("{findings:?}")).grade
         };
@@ -228,7 +217,7 @@ mod tests {
                  hello = true\n[[listen]]\naddress = \"{address}\"\nvirtual = 80\n"
             );
             std::fs::write(&file, text).expect("the directory is writable");
-            let findings = configuration_findings(Some(Config::load(&file)));
+            let findings = configuration_findings(Some(FullConfig::load(&file)));
             assert!(findings.iter().all(|finding| finding.what != "configuration"), "{findings:?}");
             findings.iter().any(|finding| finding.what == "listeners")
         };
@@ -238,8 +227,9 @@ mod tests {
 
     #[test]
     fn a_configuration_that_cannot_be_read_is_a_finding() {
-        let findings =
-            configuration_findings(Some(Config::load("/nonexistent/rustbalance.toml".as_ref())));
+        let findings = configuration_findings(Some(FullConfig::load(
+            "/nonexistent/rustbalance.toml".as_ref(),
+        )));
         assert_eq!(findings.len(), 1);
         assert_eq!((findings[0].grade, findings[0].what), (Grade::Fail, "configuration"));
     }

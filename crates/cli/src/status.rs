@@ -125,9 +125,10 @@ fn format_status(status: &FullStatus) -> String {
 }
 
 /// Formats the replies to three questions: is the service reachable, how fast is it, and what
-/// limits it? Returns nothing for a process of an earlier release.
+/// limits it? The capacity follows them. Returns nothing for a process of an earlier release.
 fn format_replies(status: &FullStatus) -> String {
-    let replies = questions::replies(&status.process, &status.extension, clock::wall());
+    let mut replies = questions::replies(&status.process, &status.extension, clock::wall());
+    replies.extend(questions::capacity(&status.extension));
     if replies.is_empty() {
         return String::new();
     }

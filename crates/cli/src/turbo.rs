@@ -65,6 +65,17 @@ fn setting_text(turbo: &TurboStatus) -> String {
     }
 }
 
+/// Says that further instances bring no further Tor stack; empty if each instance has a stack.
+fn stacks_note(turbo: &TurboStatus, stacks: usize) -> String {
+    let instances = wanted_instances(turbo);
+    let shared = match stacks {
+        _ if stacks == 0 || usize::from(instances) <= stacks => return String::new(),
+        1 => "1 Tor stack and its guards".to_owned(),
+        _ => format!("{stacks} Tor stacks and their guards"),
+    };
+    format!("{instances} instances share {shared}; the number of stacks changes only at a start\n")
+}
+
 /// Formats the progress of a change.
 fn progress_text(turbo: &TurboStatus) -> String {
     let serving = turbo.serving;
@@ -104,6 +115,9 @@ fn send_and_print(
     let outcome = poll_until_done(socket, &mut wait);
     let text = if change.json { json(&wait.last_status) } else { format_status(&wait.last_status) };
     print_stdout(&text);
+    if let Ok(status) = client::status(socket) {
+        eprint!("{}", stacks_note(&wait.last_status, status.extension.stacks.len()));
+    }
     if change.no_wait { Ok(()) } else { outcome }
 }
 

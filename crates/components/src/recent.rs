@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_admin::status::questions::{backends_of, services_of};
+use rustbalance_admin::status::questions::{backends_of, guard_links, services_of};
 use rustbalance_admin::status::recent::{instance_failures, service_failures};
 use rustbalance_admin::status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
@@ -33,6 +33,8 @@ enum SampledCounter {
     Rendezvous(String, u16),
     /// The lag of a data core, by its number.
     Lag(u16),
+    /// The milliseconds of CPU time of a data core, by its number.
+    Cpu(u16),
     /// The bytes that a link has received and sent, by its number.
     Link(u64),
     /// A backend's times to connect, by [`backend_name`].
@@ -60,7 +62,8 @@ impl RecentCounts {
         }
     }
 
-    /// Sets `recent` in `status`, the recent times of its backends, and the rates of its links.
+    /// Sets `recent` in `status`, the recent times of its backends, the rates of its links, and how
+    /// much of its capacity is used.
     pub fn add_figures(&self, status: &mut FullStatus, now: Instant) {
         let current = sample(status);
         let samples = self.samples.lock();
@@ -94,6 +97,7 @@ impl RecentCounts {
             link.bytes_in_per_second = rate(0);
             link.bytes_out_per_second = rate(1);
         }
+        add_used_capacity(status, &increase, seconds);
     }
 
     fn note(&self, status: &FullStatus, now: Instant) {
@@ -104,6 +108,25 @@ impl RecentCounts {
         }
         samples.push_back((now, current));
     }
+}
+
+/// Sets the used parts of cores and relays. The counters have grown by `increase` in `seconds`, and
+/// the links have their rates.
+fn add_used_capacity(status: &mut FullStatus, increase: &CounterSample, seconds: f64) {
+    let Some(capacity) = &mut status.extension.capacity else { return };
+    let of_cores = increase.iter().filter(|(key, _)| matches!(key, SampledCounter::Cpu(_)));
+    let cpu_ms = of_cores.flat_map(|(_, counts)| counts).copied();
+    // Instances that share their CPUs can fill them while no single one is busy.
+    let per_cpu = cpu_ms.clone().sum::<u64>() / u64::from(status.process.turbo_status.cores.max(1));
+    let busiest_ms = cpu_ms.max().map(|ms| ms.max(per_cpu));
+    capacity.cores_used_percent = busiest_ms.map(|ms| (ms as f64 / seconds / 10.0) as u64);
+    let links = || guard_links(&status.extension.links);
+    let sent: u64 = links().filter_map(|link| link.bytes_out_per_second).sum();
+    let received: u64 = links().filter_map(|link| link.bytes_in_per_second).sum();
+    // A relay passes on the bytes of both directions, and each counts against its bandwidth.
+    let bits = (sent + received) as f64 * 8.0;
+    capacity.relays_used_percent =
+        capacity.relays_mbit.map(|mbit| (bits / 1e4 / mbit as f64) as u64);
 }
 
 /// Whether this is the dashboard's own onion service, whose only client is the operator.
@@ -124,6 +147,7 @@ fn sample(status: &FullStatus) -> CounterSample {
     for core in &status.process.cores {
         if let Some(number) = core.core {
             sample.insert(SampledCounter::Lag(number), core.lag.counts.clone());
+            sample.extend(core.cpu_ms.map(|ms| (SampledCounter::Cpu(number), vec![ms])));
         }
     }
     for (link, extension) in status.process.links.iter().zip(&status.extension.links) {
@@ -197,8 +221,10 @@ fn summary(increase: &CounterSample) -> RecentStatus {
                 rendezvous.iter_mut().zip(counts).for_each(|(sum, count)| *sum += *count);
             }
             SampledCounter::Lag(_) => lags.push(Percentiles::of(counts)),
-            SampledCounter::Link(_) | SampledCounter::Connect(_) | SampledCounter::FirstByte(_) => {
-            }
+            SampledCounter::Cpu(_)
+            | SampledCounter::Link(_)
+            | SampledCounter::Connect(_)
+            | SampledCounter::FirstByte(_) => {}
         }
     }
     recent.rendezvous = Percentiles::of(&rendezvous);

@@ -28,6 +28,8 @@ pub struct Stacks {
     owners_pools: Mutex<BTreeMap<u16, CircuitPool>>,
     /// The engine that carries clients' circuits.
     pub circuits: CircuitEngine,
+    /// Whether small guards and vanguards get fewer clients.
+    pub is_weighted: bool,
 }
 
 impl Stacks {
@@ -36,7 +38,14 @@ impl Stacks {
         let is_native = arti.has_native_circuits();
         let circuits = if is_native { CircuitEngine::Native } else { CircuitEngine::Arti };
         let slots = (0..plan.stacks()).map(|_| watch::channel(None).0).collect();
-        Stacks { plan, slots, share: Mutex::default(), owners_pools: Mutex::default(), circuits }
+        Stacks {
+            plan,
+            slots,
+            share: Mutex::default(),
+            owners_pools: Mutex::default(),
+            circuits,
+            is_weighted: arti.has_weighted_relays(),
+        }
     }
 
     /// The plan that assigns guards to stacks.

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub use rustbalance_policy::hydra::{Hydra, HydraMode};
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 
-use crate::full::FullConfig;
+use crate::full::{FullConfig, WantedBandwidth};
 use crate::keys::RawConfig;
 use crate::limits::{DRAIN_SECONDS_DEFAULT, INSTANCES_MAX};
 use crate::memory::MemoryMax;
@@ -22,6 +22,7 @@ use crate::{address, place};
 mod added;
 mod admin;
 mod arti;
+mod bandwidth;
 mod check;
 mod checker;
 mod cluster;
@@ -116,6 +117,16 @@ impl Config {
     /// Returns warnings in addition to [`warnings`](Self::warnings), for a process that may use
     /// `cpus` CPUs.
     pub fn machine_warnings(&self, cpus: usize) -> Vec<String> {
+        self.machine_warnings_with(cpus, None)
+    }
+
+    /// As [`Config::machine_warnings`]. An operator who has asked for a `bandwidth` is warned if it
+    /// cannot be reached, and not of the guards that it takes.
+    pub(crate) fn machine_warnings_with(
+        &self,
+        cpus: usize,
+        bandwidth: Option<WantedBandwidth>,
+    ) -> Vec<String> {
         let mut warnings = Vec::new();
         let instances = self.turbo.instance_count(cpus);
         let cores = self.turbo.cores.as_ref().map_or(cpus, Vec::len);
@@ -127,7 +138,9 @@ impl Config {
         }
         let stacks = self.turbo.stack_count(instances);
         let sets = self.turbo.guard_sets(stacks);
-        if sets > 1 {
+        if let Some(bandwidth) = bandwidth {
+            warnings.extend(crate::capacity::shortfall(&self.turbo, bandwidth, instances));
+        } else if sets > 1 {
             warnings.push(format!(
                 "turbo.stacks: {stacks} stacks have {sets} sets of guards, so {sets} times as many \
                  relays know this machine as with one stack; use fewer stacks or more \

@@ -51,6 +51,8 @@ pub struct ConfigExtension {
     pub control: ControlKeys,
     /// The file with a further token for `/metrics`, which several processes can share.
     pub metrics_token_file: Option<PathBuf>,
+    /// `[turbo] bandwidth_mbit`; see [`crate::capacity`].
+    pub(crate) bandwidth: Option<WantedBandwidth>,
     /// The ID of the group that may share the state and the keys.
     pub(crate) trusted_group: Option<u32>,
     /// The key `added_services_max`. `None` means the default; see
@@ -64,6 +66,14 @@ pub struct ConfigExtension {
     pub(crate) single_onion: Option<SingleOnion>,
     /// The extension keys of each service, by its name; see [`ConfigExtension::service`].
     pub(crate) services: BTreeMap<String, ServiceExtension>,
+}
+
+/// The key `[turbo] bandwidth_mbit`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct WantedBandwidth {
+    pub(crate) mbit: u32,
+    /// Whether the file lacks `stacks`. `Turbo::stacks` then has the number that this rate needs.
+    pub(crate) sets_stacks: bool,
 }
 
 /// The keys of `[[service]]`, and of the tables below it, for which [`Service`] has no field.

@@ -18,6 +18,7 @@
 
 pub mod address;
 pub mod builder;
+pub mod capacity;
 mod characters;
 pub mod checked;
 pub mod compat;

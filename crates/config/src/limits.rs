@@ -40,6 +40,9 @@ pub const CPU_NUMBER_MAX: u16 = 1023;
 /// sleeps. With a larger value, the thread would hardly ever sleep.
 pub const SPIN_MICROSECONDS_MAX: u32 = 1_000;
 
+/// The highest `[turbo] bandwidth_mbit`.
+pub(crate) const BANDWIDTH_MBIT_MAX: u32 = 100_000;
+
 /// The largest `warn_days`: how many days before a service's credentials expire the log warns.
 /// Credentials are the keys for publishing in some time periods, without the master key.
 pub const CREDENTIALS_WARN_DAYS_MAX: u64 = 366;

@@ -15,6 +15,12 @@ use crate::schema::{Effect, ExampleLine, Key, Table};
 pub fn differences(old: &FullConfig, new: &FullConfig) -> Vec<String> {
     let mut names = changed_keys::<RawConfig>(old, new);
     names.extend(changed_keys::<RawTurbo>(old, new));
+    // Name the key that the operator has changed, and not the stacks that follow from it.
+    if old.extension.bandwidth_mbit() != new.extension.bandwidth_mbit()
+        && [old, new].iter().any(|config| config.extension.has_derived_stacks())
+    {
+        names.retain(|name| name != "[turbo] stacks");
+    }
     names.extend(changed_keys::<RawHydra>(old, new));
     names.extend(changed_keys::<RawSingleOnion>(old, new));
     names.extend(changed_keys::<RawCtor>(old, new));

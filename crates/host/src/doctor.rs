@@ -4,6 +4,7 @@
 pub mod capacity;
 pub mod machine;
 
+use rustbalance_types::capacity::CapacityPlan;
 use serde::Serialize;
 
 /// How bad a finding is.
@@ -34,14 +35,18 @@ pub fn finding(grade: Grade, what: &'static str, text: impl Into<String>) -> Fin
     Finding { grade, what, text: text.into() }
 }
 
-/// Reports how many `sets` of guards see this machine's address, and warns if there are several.
-/// `stacks` is the number of Tor stacks (arti's link, guard and circuit managers) that use them.
-pub fn guards(stacks: u16, sets: u16) -> Finding {
+/// Reports how many sets of guards see this machine's address. Warns if there are several although
+/// the relays are not weighted, because further sets then add little bandwidth.
+pub fn guards(plan: CapacityPlan) -> Finding {
+    let stacks = plan.stacks;
     let links = if stacks == 1 { "link" } else { "links" };
-    match sets {
+    match plan.guard_sets() {
         0 | 1 => {
             let text = format!("one set of guards, as a tor daemon has; {stacks} {links} to it");
             finding(Grade::Ok, "guards", text)
+        }
+        sets if plan.is_weighted => {
+            finding(Grade::Ok, "guards", format!("{stacks} stacks have {sets} sets of guards"))
         }
         sets => {
             let text = format!(
@@ -55,26 +60,26 @@ pub fn guards(stacks: u16, sets: u16) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use std::net::Ipv4Addr;
-
-    use rustbalance_config::Config;
-
-    use super::{Grade, guards};
+    use super::{CapacityPlan, Grade, guards};
 
     #[test]
     fn sets_of_guards_are_counted() {
-        let with = |stacks: u16, sources: u8| {
-            let mut config = Config::from_backends(&[], true);
-            config.turbo.source_addresses =
-                (1..=sources).map(|last| Ipv4Addr::new(127, 0, 0, last)).collect();
-            let one = guards(stacks, config.turbo.guard_sets(stacks));
+        let with = |stacks, sources, is_weighted| {
+            let one = guards(CapacityPlan {
+                instances: 8,
+                stacks,
+                sources,
+                is_weighted,
+                has_explicit_stacks: true,
+            });
             (one.grade, one.text)
         };
-        assert_eq!(with(1, 0).0, Grade::Ok);
-        assert_eq!(with(4, 4).0, Grade::Ok);
-        let (grade, text) = with(4, 0);
+        assert_eq!(with(1, 1, false).0, Grade::Ok);
+        assert_eq!(with(4, 4, false).0, Grade::Ok);
+        assert_eq!(with(4, 1, true).0, Grade::Ok);
+        let (grade, text) = with(4, 1, false);
         assert!(grade == Grade::Warn && text.contains("4 sets"), "{text}");
-        let (grade, text) = with(5, 2);
+        let (grade, text) = with(5, 2, false);
         assert!(grade == Grade::Warn && text.contains("3 sets"), "{text}");
     }
 }

@@ -12,6 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use rand::seq::IndexedRandom as _;
 use rustbalance_runtime::executor::try_spawn;
 use rustbalance_runtime::{CoreHandle, CoreId, CoreSet, current_core, time};
 use rustbalance_types::sync::{Mutex, RwLock};
@@ -37,6 +38,9 @@ pub struct CoreGroup {
     pub(crate) dial_holds: tokio::sync::watch::Sender<()>,
     /// The number of stacks: data core `n` belongs to stack `n % stacks`.
     stacks: AtomicUsize,
+    /// The part of the clients that each stack gets; empty unless relays are weighted. Each stack
+    /// writes its own, and any core reads them for each client.
+    stack_weights: RwLock<Vec<(u16, u32)>>,
     /// Source addresses of links: see [`CoreGroup::set_sources`].
     sources: OnceLock<Vec<Ipv4Addr>>,
     /// The relay addresses to which links may connect; set before any link opens.
@@ -272,6 +276,29 @@ pub fn guard_set_count() -> usize {
     let Some(group) = current_group() else { return 1 };
     let sources = group.sources.get().map_or(0, Vec::len);
     group.stacks.load(Ordering::Relaxed).div_ceil(sources.max(1)).max(1)
+}
+
+/// Sets the part of the clients that a stack of the caller's process gets.
+pub fn set_stack_weight(stack: u16, weight: u32) {
+    if let Some(group) = current_group() {
+        let mut weights = group.stack_weights.write();
+        weights.retain(|(number, _)| *number != stack);
+        weights.push((stack, weight));
+    }
+}
+
+/// Draws a stack by the weights of [`set_stack_weight`]; `None` if no stack has one.
+pub fn draw_weighted_stack() -> Option<u16> {
+    let group = current_group()?;
+    let weights = group.stack_weights.read();
+    Some(weights.choose_weighted(&mut rand::rng(), |(_, weight)| *weight).ok()?.0)
+}
+
+/// Returns the number of stacks in the caller's process. Data core `n` belongs to the stack `n`
+/// modulo that number.
+pub fn stack_count() -> u16 {
+    let stacks = current_group().map_or(1, |group| group.stacks.load(Ordering::Relaxed));
+    u16::try_from(stacks).unwrap_or(u16::MAX).max(1)
 }
 
 /// Returns the recently closed links and failed connections of a stack in the caller's process.

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use rand::seq::IndexedRandom as _;
+use rand::seq::IteratorRandom as _;
 use rustbalance_runtime::{CoreId, current_core, time};
 use rustbalance_types::sync::{Mutex, RwLock};
 
@@ -275,11 +275,12 @@ pub fn link_core(relay: &RelayIdentity) -> Option<u16> {
     links_to(relay).first()?.data_core()
 }
 
-/// Returns the data core that owns a randomly chosen link to a guard.
-pub fn random_guard_core() -> Option<u16> {
+/// Returns the data core that owns a randomly chosen link to a guard, among the cores that
+/// `is_allowed` accepts.
+pub fn random_guard_core(is_allowed: impl Fn(u16) -> bool) -> Option<u16> {
     let group = current_group()?;
     let cores = group.registry.guard_cores.read();
-    cores.choose(&mut rand::rng()).map(|(_, core)| *core)
+    cores.iter().map(|(_, core)| *core).filter(|core| is_allowed(*core)).choose(&mut rand::rng())
 }
 
 /// Returns the part of the links to guards that data core `number` owns, from 0 to 1.

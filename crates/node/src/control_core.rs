@@ -150,6 +150,7 @@ impl ControlCore {
         end_daemons.send_replace(true);
         daemons.await;
         stack.store_state();
+        stacks.running().for_each(|stack| stack.store_state());
         if lifecycle.state().owns_state_dir() {
             link_ports::store_at_end(state_dir.path());
         }

@@ -27,13 +27,13 @@ use crate::lifecycle::reload::{ReloadQueue, ReloadRequest};
 use crate::lifecycle::service_options::{cluster_keyed_services, service_options};
 use crate::lifecycle::start::{self, start_error};
 use crate::lifecycle::upgrade;
-use crate::limits;
 use crate::notice::Notice;
 use crate::options::{Options, TurboOptions};
 pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::running::Running;
 use crate::state_files::full_disk_warning;
+use crate::{capacity, limits};
 
 /// Starts the services of a configuration.
 ///
@@ -155,7 +155,7 @@ impl Launch {
         let workload = config.workload();
         let plan = plan(&workload);
         let turbo = turbo_options(&workload);
-        let mut warnings = preflight::with_auto_counted(&config).machine_warnings(cpus);
+        let mut warnings = capacity::machine_warnings(&config);
         warnings.extend_from_slice(&plan.warnings);
         warnings.extend(preflight::unused_socket_warnings(&sockets, &config));
         warnings.extend(full_disk_warning(&config.state_dir));
@@ -167,7 +167,8 @@ impl Launch {
         })?;
         let memory_max = config.memory_max.bytes(memory::available_bytes());
         let arti = with_bounded_queues(arti, memory_max);
-        let stacks = if in_process { stack_count(&config, &plan) } else { 1 };
+        let instances = if in_process { u16::try_from(plan.data.len()).unwrap_or(1) } else { 0 };
+        let stacks = capacity::stack_count(&config, instances);
         let predecessor = start::find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
         let (state_dir, arti) = start::open_state_dir(&config, arti, turbo, predecessor.as_ref())?;
         let old_services = predecessor.as_ref().map(upgrade::served_by);
@@ -215,12 +216,6 @@ impl Launch {
 /// Returns `false`, and changes nothing, if a provider is already installed.
 pub fn install_crypto() -> bool {
     rustls::crypto::ring::default_provider().install_default().is_ok()
-}
-
-/// Returns how many Tor stacks (sets of arti's link, guard and circuit managers) to run if each
-/// data core carries one instance.
-fn stack_count(config: &Config, plan: &Plan) -> u16 {
-    u16::try_from(plan.data.len()).map_or(1, |instances| config.turbo.stack_count(instances))
 }
 
 /// Bound arti's queues to their part of the memory budget.

@@ -4,6 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | `launch` | runs the checks of `preflight`, then starts the process |
+//! | `capacity` | applies the configured stacks and bandwidth to this machine |
 //! | `wiring` | groups the components for the other modules |
 //! | `lifecycle` | decides and performs the start, a reload, an upgrade and the drain |
 //! | `control_core` | the thread `control`: Tor directory, descriptors, health checks |
@@ -24,6 +25,7 @@ mod admin_handler;
 #[cfg(not(feature = "admin"))]
 #[path = "no_admin_handler.rs"]
 mod admin_handler;
+pub mod capacity;
 mod compat;
 mod control_core;
 mod control_socket;

@@ -320,6 +320,8 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     }
     let settings = ArtiSettings::check(&tables, &config.state_dir);
     let settings = settings.map(|settings| settings.with_single_onion(is_single_onion));
+    let is_weighted = config.extension.bandwidth_mbit().is_some();
+    let settings = settings.map(|settings| settings.with_weighted_relays(is_weighted));
     settings.map(|settings| settings.with_native_circuits(is_native)).map_err(|errors| {
         let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
         errors.iter().map(|error| format!("{file}{error}")).collect()

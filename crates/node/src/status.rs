@@ -4,6 +4,7 @@
 //! client gets through. The *publisher* builds and uploads a service's descriptors.
 
 mod activity;
+mod capacity;
 mod instance_counts;
 mod instances;
 mod serving;
@@ -48,7 +49,9 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     let answers =
         Vec::from_iter(served.iter().map(|shared| serving::of_service(components, shared)));
     let mut status = FullStatus::from(process_status(components, &served, &answers));
+    status.extension.capacity = capacity::estimate(components);
     activity::add_activity(&mut status, components, &served);
+    capacity::add_limit(&mut status, components);
     status.extension.config_file = components.config_file.clone();
     status.extension.disk = disk_status(&components.registry.common().state_dir);
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {

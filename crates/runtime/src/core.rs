@@ -194,12 +194,6 @@ fn data_core_satisfies(number: u16, predicate: impl FnOnce(&CoreHandle) -> bool)
     })
 }
 
-/// The number of data cores in the calling core's process.
-pub fn data_core_count() -> usize {
-    let Some(set) = current_set() else { return 0 };
-    set.cores.read().iter().filter(|core| core.id != CoreId::CONTROL).count()
-}
-
 /// Returns the set of the core that runs on this thread, if one does.
 fn current_set() -> Option<Arc<CoreSet>> {
     CURRENT.with_borrow(|current| current.as_ref().map(|(_, set)| Arc::clone(set)))

@@ -109,6 +109,8 @@ pub struct ArtiSettings {
     has_native_circuits: bool,
     /// Whether single onion mode, which allows circuits of one hop, is switched on.
     is_single_onion: bool,
+    /// Whether small guards and vanguards get fewer clients.
+    has_weighted_relays: bool,
 }
 
 impl ArtiSettings {
@@ -214,6 +216,20 @@ impl ArtiSettings {
     #[doc(hidden)]
     pub fn is_single_onion(&self) -> bool {
         self.is_single_onion && self.has_native_circuits
+    }
+
+    /// Sets whether small guards and vanguards get fewer clients. That takes effect only with the
+    /// native circuit engine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_weighted_relays(self, has_weighted_relays: bool) -> ArtiSettings {
+        ArtiSettings { has_weighted_relays, ..self }
+    }
+
+    /// Whether small guards and vanguards get fewer clients.
+    #[doc(hidden)]
+    pub fn has_weighted_relays(&self) -> bool {
+        self.has_weighted_relays && self.has_native_circuits
     }
 
     /// The configuration in the form that arti's managers take.
@@ -387,6 +403,7 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
         padding: padding.unwrap_or("normal").to_owned(),
         has_native_circuits: false,
         is_single_onion: false,
+        has_weighted_relays: false,
     })
 }
 

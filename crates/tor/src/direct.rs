@@ -15,7 +15,9 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use nix::sys::resource::{Resource, getrlimit};
 use rustbalance_link::CoreRuntime;
+use rustbalance_link::group::stack_count;
 use rustbalance_link::owner::as_direct;
+use rustbalance_link::registry::link_core;
 use rustbalance_runtime as runtime;
 use rustbalance_types::sync::Mutex;
 use tor_chanmgr::{ChanMgr, ChanProvenance, ChannelUsage};
@@ -45,8 +47,8 @@ pub(crate) struct DirectLinks {
     manager: Arc<ChanMgr<CoreRuntime>>,
     /// Addresses that may be dialled.
     reachable: Vec<AddrPortPattern>,
-    /// The maximum number of direct links. They may use at most a quarter of the process's file
-    /// descriptors, because backends and state files need some too.
+    /// The maximum number of direct links. Those of all stacks may use at most half of the
+    /// process's file descriptors, because backends and state files need some too.
     links_max: usize,
     /// The links that count towards `links_max`. Locked only to add a link, never to use one.
     open: Mutex<Vec<Weak<Channel>>>,
@@ -59,8 +61,9 @@ impl DirectLinks {
         reachable: Vec<AddrPortPattern>,
     ) -> DirectLinks {
         let fd_limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
-        let links_max =
-            usize::try_from(fd_limit / 4).unwrap_or(usize::MAX).min(limits::DIRECT_LINKS_MAX);
+        let links_max = usize::try_from(fd_limit / 2 / u64::from(stack_count()))
+            .unwrap_or(usize::MAX)
+            .min(limits::DIRECT_LINKS_MAX);
         DirectLinks {
             manager,
             reachable,
@@ -76,12 +79,16 @@ impl DirectLinks {
     }
 
     /// Returns a link to `relay`, at an address that the consensus lists. `None` if no link opens,
-    /// or if [`limits::DIRECT_LINKS_MAX`] links are open and none is idle.
+    /// or if it would be a new one while `links_max` links are open and none is idle.
     pub(crate) async fn channel(&self, relay: &Relay<'_>) -> Option<Arc<Channel>> {
         let mut target = OwnedChanTarget::from_chan_target(relay);
         let may_dial =
             |address: &_| self.reachable.iter().any(|pattern| pattern.matches_sockaddr(address));
         target.chan_method_mut().retain_addrs(may_dial).ok()?;
+        // Do not dial for a link that would have to be closed at once.
+        if link_core(&(*relay.id()).into()).is_none() && !self.can_add_link() {
+            return None;
+        }
         // The usage decides only whether arti pads the link, and `Dir` means no padding.
         // `as_direct` makes the calling core the owner of a new link.
         let open = as_direct(self.manager.get_or_launch(&target, ChannelUsage::Dir));
@@ -92,6 +99,14 @@ impl DirectLinks {
             return None;
         }
         Some(channel)
+    }
+
+    /// Whether `open` has room, or a link that has closed or is idle.
+    fn can_add_link(&self) -> bool {
+        let is_in_use = |link: Arc<Channel>| !link.is_closing() && link.duration_unused().is_none();
+        let open = self.open.lock();
+        open.len() < self.links_max
+            || !open.iter().all(|link| link.upgrade().is_some_and(is_in_use))
     }
 
     /// Add a new link to `open`. If `links_max` is reached, first close the link that has been idle

@@ -32,7 +32,6 @@ mod stems;
 mod substitutes;
 mod trials;
 mod tunnel;
-pub(crate) mod vanguards;
 
 pub use rustbalance_circuit::crypto::Backend;
 pub use rustbalance_circuit::handshake::{EncryptedIntroduction, Introduced, IntroductionKeys};

@@ -66,7 +66,7 @@ pub(crate) struct GuardSupervisor {
     /// The verdicts on how well the stack's guards and vanguards work.
     pub(crate) health: Arc<StackHealth>,
     links: Arc<ChanMgr<CoreRuntime>>,
-    stack: u16,
+    pub(crate) stack: u16,
     /// Whether a guard can be reached. Written by the probe and by the request that starts the
     /// probe; read by all requests for circuits.
     reachability: watch::Sender<Reachability>,

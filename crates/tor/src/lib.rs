@@ -12,11 +12,13 @@
 mod advance_builds;
 pub mod attempts;
 pub mod circuits;
+mod classes;
 mod compat;
 pub mod config;
 mod direct;
 mod directory;
 pub mod engine;
+mod engine_memory;
 mod error;
 mod gated_directory;
 mod guards;
@@ -34,6 +36,8 @@ pub mod stack;
 mod state;
 pub mod stored_files;
 pub mod turns;
+mod vanguards;
+pub mod window_cap;
 
 pub use rustbalance_types::link_status as status;
 

@@ -13,13 +13,25 @@
 pub(crate) use rustbalance_link::limits::{GUARD_ANSWER_MS_MAX, REFUSED_SLOW_SECONDS};
 pub(crate) use rustbalance_types::limits::*;
 
+pub(crate) mod classes;
 pub(crate) mod guards;
 pub(crate) mod health;
 
 /// The most links that a stack in single onion mode opens directly to rendezvous and introduction
 /// points. At the limit, the link that has been idle longest is closed. If none is idle, the client
-/// gets a three-hop circuit.
-pub(crate) const DIRECT_LINKS_MAX: usize = 5000;
+/// gets a three-hop circuit. The public network had 10,261 relays on 2026-04-18.
+pub(crate) const DIRECT_LINKS_MAX: usize = 16_384;
+
+/// A relay closes a circuit that has this many cells waiting for the next relay
+/// (`circ_max_cell_queue_size_out` on the public network; arti does not read the parameter).
+pub(crate) const RELAY_OUTBOUND_QUEUE_CELLS_MAX: i32 = 1000;
+
+/// The same for cells that a rendezvous point passes on to the client (`circ_max_cell_queue_size`).
+pub(crate) const RELAY_QUEUE_CELLS_MAX: i32 = 1250;
+
+/// A client can acknowledge this many cells that it has not got yet. Only a random byte in every
+/// hundredth cell keeps it from computing further SENDMEs for content that it knows.
+pub(crate) const ACKNOWLEDGED_AHEAD_CELLS_MAX: i32 = 100;
 
 /// Timeout for building a one-hop circuit to an introduction point. After it, a three-hop circuit
 /// is built instead.
@@ -39,8 +51,13 @@ const _: () = assert!(2 * DIRECT_KEEPALIVE_SECONDS < RELAY_IDLE_ONE_HOP_SECONDS)
 pub(crate) const ENGINE_MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 
 /// A core counts as busy, and hands new clients to other cores, once its engine holds more than its
-/// memory limit divided by this number.
+/// equal part of the memory limit, divided by this number.
 pub(crate) const BUSY_MEMORY_DIVISOR: usize = 4;
+
+/// An engine tells the others how much memory it holds when that has changed by its equal part of
+/// the limit, divided by this number. So the engines' sum is exact to the same fraction of the
+/// limit.
+pub(crate) const MEMORY_REPORT_DIVISOR: usize = 32;
 
 /// The number of stems that a core keeps ready even if no client arrives.
 pub(crate) const STEMS_MIN: usize = 2;

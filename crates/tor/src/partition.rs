@@ -4,7 +4,8 @@
 //!
 //! The relays are split into disjoint *shares* by a hash of their identities. A stack chooses its
 //! guards only from its own share. That is as safe as choosing from all relays, because the hash
-//! keeps an attacker from choosing a relay's share.
+//! keeps an attacker from choosing a relay's share. A guard that a stack has used stays in that
+//! stack's share, also when the number of shares changes ([`kept_guards`]).
 //!
 //! Stacks that connect from different source addresses of this machine use the same share and the
 //! same guards. A guard then has one link from each address, and does not mistake these links for
@@ -20,19 +21,19 @@
 //! directory changes. An idle stack then costs almost no CPU time, and a manager gets each new
 //! directory together with the filter that was built from it.
 
+pub(crate) mod kept_guards;
 mod patterns;
 
 use std::sync::Arc;
 
-use digest::Digest as _;
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::is_guard_manager_task;
 use tor_guardmgr::{GuardFilter, GuardMgr};
 use tor_linkspec::HasAddrs as _;
-use tor_llcrypto::d::Sha3_256;
 use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
 
+use self::kept_guards::KeptGuards;
 use crate::gated_directory::gated;
 
 /// How the guards are divided among the stacks of a process.
@@ -56,14 +57,25 @@ impl GuardPlan {
         self.stacks
     }
 
+    /// How many source addresses there are, at least one.
+    #[doc(hidden)]
+    pub fn sources(self) -> u16 {
+        self.sources
+    }
+
     /// Returns the stack that chooses the guards of `stack`: `stack` itself or an earlier one.
     pub fn leader(self, stack: u16) -> u16 {
         stack - stack % self.sources
     }
 
+    /// Returns the stack that chooses the guards of each share, in the order of the shares.
+    pub(crate) fn leaders(self) -> impl Iterator<Item = u16> {
+        (0..self.stacks).step_by(self.sources.into())
+    }
+
     /// Returns the share of the relays from which `stack` gets its guards.
     pub(crate) fn relay_share(self, stack: u16) -> RelayShare {
-        RelayShare { number: stack / self.sources, total: self.stacks.div_ceil(self.sources) }
+        RelayShare(stack / self.sources)
     }
 
     /// Returns the directory to give to the stacks' managers: with several stacks, a wrapper that
@@ -78,31 +90,23 @@ impl GuardPlan {
     }
 }
 
-/// One share of the relays, from which a stack chooses its guards.
+/// One share of the relays, from which a stack chooses its guards. Shares are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RelayShare {
-    /// The share's number, from 0.
-    pub(crate) number: u16,
-    /// How many shares there are.
-    pub(crate) total: u16,
-}
+pub(crate) struct RelayShare(u16);
 
 impl RelayShare {
-    /// Whether a relay with this identity belongs to this share.
-    fn contains(self, identity: &[u8]) -> bool {
-        let hash: [u8; 32] =
-            Sha3_256::new().chain_update(b"guard share").chain_update(identity).finalize().into();
-        let number = u64::from_be_bytes(*hash.first_chunk().expect("the hash has 32 bytes"));
-        number % u64::from(self.total) == u64::from(self.number)
-    }
-
     /// Returns a filter that passes only the guards that belong to this share in `netdir`, and that
     /// match the configured `reachable` addresses.
-    fn filter(self, reachable: &[AddrPortPattern], netdir: &NetDir) -> GuardFilter {
+    fn filter(
+        self,
+        kept: &KeptGuards,
+        reachable: &[AddrPortPattern],
+        netdir: &NetDir,
+    ) -> GuardFilter {
         let mut own_addresses = Vec::new();
         let mut other_guards = Vec::new();
         for relay in netdir.relays() {
-            if self.contains(relay.rsa_id().as_bytes()) {
+            if kept.share_of(relay.rsa_id()) == self.0 {
                 own_addresses.extend(relay.addrs());
             } else if relay.rs().is_flagged_guard() {
                 other_guards.push(relay.addrs().collect());
@@ -120,25 +124,26 @@ impl RelayShare {
     /// Build this share's filter from the newest directory, and give it to the guard manager.
     pub(crate) fn apply(
         self,
+        kept: &KeptGuards,
         reachable: &[AddrPortPattern],
         guardmgr: &GuardMgr<CoreRuntime>,
         directory: &Arc<dyn NetDirProvider>,
     ) {
         if let Ok(netdir) = directory.netdir(Timeliness::Unchecked) {
-            guardmgr.set_filter(self.filter(reachable, &netdir));
+            guardmgr.set_filter(self.filter(kept, reachable, &netdir));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{GuardPlan, RelayShare};
+    use super::GuardPlan;
 
     #[test]
     fn stacks_with_different_source_addresses_have_the_same_guards() {
         let shares = |plan: GuardPlan| -> Vec<(u16, u16, u16)> {
             let share = |stack| {
-                (plan.relay_share(stack).number, plan.relay_share(stack).total, plan.leader(stack))
+                (plan.relay_share(stack).0, plan.leaders().count() as u16, plan.leader(stack))
             };
             (0..plan.stacks()).map(share).collect()
         };
@@ -148,22 +153,5 @@ mod tests {
         assert_eq!(shares(GuardPlan::new(3, 8)), [(0, 1, 0), (0, 1, 0), (0, 1, 0)]);
         let two = [(0, 3, 0), (0, 3, 0), (1, 3, 2), (1, 3, 2), (2, 3, 4)];
         assert_eq!(shares(GuardPlan::new(5, 2)), two);
-    }
-
-    #[test]
-    fn every_relay_belongs_to_exactly_one_share_and_shares_are_alike() {
-        for of in [1, 2, 3, 8] {
-            let mut sizes = vec![0_u32; usize::from(of)];
-            for relay in 0..4000_u32 {
-                let identity = relay.to_be_bytes();
-                let owners: Vec<u16> = (0..of)
-                    .filter(|number| RelayShare { number: *number, total: of }.contains(&identity))
-                    .collect();
-                assert_eq!(owners.len(), 1);
-                sizes[usize::from(owners[0])] += 1;
-            }
-            let fair = 4000 / u32::from(of);
-            assert!(sizes.iter().all(|size| size.abs_diff(fair) < fair / 3), "{sizes:?}");
-        }
     }
 }

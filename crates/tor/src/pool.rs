@@ -27,6 +27,8 @@ pub struct CircuitPool {
     /// The stack's circuit counts and its rate limit.
     pub(crate) load: Arc<Load>,
     pub(crate) allows_local_addrs: bool,
+    /// Whether the operator has set `cc_cwnd_max`.
+    pub(crate) has_window_override: bool,
     /// The core's own circuit engine; `None` if arti carries this core's circuits.
     pub(crate) engine: Option<CoreEngine>,
     /// Chooses the paths of the core's circuits; `None` if arti chooses them.

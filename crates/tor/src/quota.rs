@@ -19,6 +19,7 @@ use tor_memquota::{MemoryQuotaTracker, StartupError};
 
 use crate::config::queues::quota;
 use crate::config::{ArtiSettings, report};
+use crate::engine_memory::EngineMemory;
 use crate::limits;
 
 /// The quota for arti's queues. All stacks of a process share it.
@@ -28,13 +29,17 @@ pub struct QueueQuota {
     pub(crate) tracker: Arc<MemoryQuotaTracker>,
     /// Bytes of data that the queues may hold; `None` if `[arti.system.memory]` decides.
     data_bytes_max: Option<u64>,
+    /// The limit for the queues of our own circuit engines.
+    pub(crate) engines: Arc<EngineMemory>,
 }
 
 impl QueueQuota {
     /// Create the quota from `settings`. Starts a task on the calling core.
     pub(crate) fn new(settings: &ArtiSettings) -> Result<QueueQuota, StartupError> {
         let tracker = MemoryQuotaTracker::new(&CoreRuntime, settings.memory().clone())?;
-        Ok(QueueQuota { tracker, data_bytes_max: settings.budget_bytes_max })
+        let engines = settings.data_bytes_max().unwrap_or(limits::ENGINE_MEMORY_BYTES_DEFAULT);
+        let engines = EngineMemory::new(engines);
+        Ok(QueueQuota { tracker, data_bytes_max: settings.budget_bytes_max, engines })
     }
 
     /// Adjust the quota to the number of open circuits and streams: add room for the advance of
@@ -99,7 +104,8 @@ mod tests {
         let mut tasks = LocalPool::new();
         let config = quota(DATA_BYTES_MAX, 0).expect("the quota is large enough");
         let tracker = MemoryQuotaTracker::new(&tasks.spawner(), config).expect("tasks run");
-        let quota = QueueQuota { tracker, data_bytes_max: Some(DATA_BYTES_MAX) };
+        let engines = super::EngineMemory::new(0);
+        let quota = QueueQuota { tracker, data_bytes_max: Some(DATA_BYTES_MAX), engines };
         let (mut sender, _receiver, _account) = queue(&quota);
         let mut takes = |bytes| {
             sender.send(QueuedBytes(bytes)).now_or_never().expect("the queue has room").is_ok()

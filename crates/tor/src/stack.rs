@@ -15,6 +15,7 @@
 //! link's reactor must run on a data core. The managers' tasks run on the core that made the stack.
 //! Each pool's tasks run on the core that made the pool.
 
+mod bootstrap;
 mod inherited_links;
 mod locked_cache;
 mod managers;
@@ -22,25 +23,24 @@ pub mod native;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
 
 use futures::StreamExt;
 use rustbalance_link::rtcompat::without_spawning;
 use rustbalance_link::{CoreRuntime, circuits_started, connect_attempts, open_links};
 use rustbalance_runtime::{self as runtime, blocking};
-use rustbalance_types::clock;
 use tor_chanmgr::ChannelUsage;
 use tor_circmgr::hspool::HsCircPool;
-use tor_dirmgr::DirProvider;
 use tor_linkspec::{HasRelayIds as _, OwnedChanTarget};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{MdReceiver as _, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
 use tor_rtcompat::scheduler::TaskHandle;
 
+pub use self::bootstrap::BootstrapProgress;
 pub use self::inherited_links::link_settings;
 use self::locked_cache::LockedCacheDownload;
-use self::managers::{Managers, open_state};
+use self::managers::{Managers, open_state, read_kept_guards};
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
@@ -49,13 +49,13 @@ pub use crate::error::StackError;
 use crate::error::cannot;
 use crate::gated_directory::gated;
 use crate::load::Load;
-use crate::network::{self, DirectoryReport};
 use crate::partition::GuardPlan;
+use crate::partition::kept_guards::KeptGuards;
 pub use crate::pool::CircuitPool;
 use crate::quota::QueueQuota;
 use crate::skew::{Clocks, FastProof, Skews};
 use crate::turns::GuardShare;
-use crate::{limits, protocols};
+use crate::{limits, network, protocols};
 
 /// A Tor stack: the one that all cores share, or one of several.
 pub struct TorStack {
@@ -68,11 +68,15 @@ pub struct TorStack {
     directory: Arc<dyn NetDirProvider>,
     /// How the guards are divided among the stacks of the process.
     plan: GuardPlan,
+    /// The guards that each stack had when the process started.
+    kept_guards: Arc<KeptGuards>,
     /// This stack's number, from 0.
     number: u16,
     /// The addresses that the configuration allows guards to have.
     reachable: Vec<AddrPortPattern>,
     allows_local_addrs: bool,
+    /// Whether the operator has set `cc_cwnd_max`.
+    has_window_override: bool,
     /// The clock skews that relays report.
     skews: Skews,
     /// The circuit counts of the stack's links, and its rate limit.
@@ -90,28 +94,6 @@ pub struct TorStack {
     #[expect(dead_code, reason = "kept for its Drop")]
     tasks: Vec<TaskHandle>,
 }
-
-/// The progress of the bootstrap, for display.
-#[derive(Clone, Debug, PartialEq)]
-pub struct BootstrapProgress {
-    /// 0.0 to 1.0.
-    pub fraction: f32,
-    /// A description of the current step.
-    pub text: String,
-    /// Why the bootstrap does not advance.
-    pub trouble: Option<String>,
-    /// The time by which the download will be tried again.
-    pub next_try: SystemTime,
-}
-
-/// How often a download is retried while there is no directory.
-const NETWORK_RETRY: Duration = Duration::from_secs(limits::NETWORK_RETRY_SECONDS);
-/// How often a new consensus is asked for while the last one has expired but is still usable.
-const DIRECTORY_RENEW: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SECONDS);
-/// Longest time from one replacement of arti's directory manager to the next.
-const DIRECTORY_RENEW_MAX: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SECONDS_MAX);
-/// How often the failures of connections are read during a bootstrap.
-const NETWORK_POLL: Duration = Duration::from_millis(limits::NETWORK_POLL_MS);
 
 impl TorStack {
     /// Make the first stack of a process, which owns the directory. `share` is this process's part
@@ -140,6 +122,7 @@ impl TorStack {
         protocols::check(provider.as_ref())?;
         let mut stack =
             TorStack::launch(managers, settings, plan, 0, provider, queue_quota, share)?;
+        stack.kept_guards = Arc::new(read_kept_guards(settings, plan)?);
         stack.fetcher = Some(fetcher);
         stack.locked_cache_download = locked_cache_download;
         Ok(Arc::new(stack))
@@ -201,8 +184,10 @@ impl TorStack {
         let mut stack =
             TorStack::launch(managers, settings, first.plan, number, directory, quota, share)?;
         stack.allows_local_addrs = first.allows_local_addrs;
+        stack.kept_guards = Arc::clone(&first.kept_guards);
         // Restrict the guards before any task of the managers runs and asks for a guard.
         stack.apply_relay_share();
+        stack.queue_state();
         Ok(Arc::new(stack))
     }
 
@@ -220,15 +205,17 @@ impl TorStack {
         let (advance_builds, tasks) = managers.launch(&directory, share)?;
         let load = Arc::new(Load::new(Arc::clone(&managers.guards.health), share));
         Ok(TorStack {
-            paths: managers.paths(settings, number, &load, &directory)?,
+            paths: managers.paths(settings, &load, &directory, &queue_quota)?,
             managers,
             fetcher: None,
             locked_cache_download: None,
             directory,
             plan,
+            kept_guards: Arc::default(),
             number,
             reachable: settings.reachable().to_vec(),
             allows_local_addrs: settings.allows_local_addrs,
+            has_window_override: settings.override_net_params.get("cc_cwnd_max").is_some(),
             skews: Skews::default(),
             load,
             advance_builds,
@@ -268,145 +255,14 @@ impl TorStack {
 
     fn apply_relay_share(&self) {
         let relay_share = self.plan.relay_share(self.number);
-        relay_share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
+        let manager = &self.managers.guards.manager;
+        relay_share.apply(&self.kept_guards, &self.reachable, manager, &self.directory);
     }
 
     /// Resolves when a consensus requires a subprotocol that this program lacks; the process must
     /// then exit. Warns of missing recommended subprotocols.
     pub async fn watch_protocols(&self) -> StackError {
         protocols::watch(self.directory.as_ref()).await
-    }
-
-    /// Fetch a directory that circuits can be built with, however long it takes. Cancel by
-    /// dropping.
-    ///
-    /// # Errors
-    /// When a local problem prevents the download. While another process locks the cache, also when
-    /// the download stalls.
-    pub async fn bootstrap(&self) -> Result<(), StackError> {
-        let Some(fetcher) = &self.fetcher else { return Ok(()) };
-        if let Some(download) = &self.locked_cache_download
-            && self.bootstrap_from_locked_cache(fetcher, download).await?
-        {
-            return Ok(());
-        }
-        loop {
-            match fetcher.manager().bootstrap().await {
-                Ok(()) if self.directory.netdir(Timeliness::Unchecked).is_ok() => return Ok(()),
-                // arti gives up at the first document that it cannot store.
-                Err(tor_dirmgr::Error::CantAdvanceState) if fetcher.has_unwritable_cache() => {
-                    fetcher.use_empty_cache()?;
-                }
-                // It also gives up when the network is down for long enough: try again.
-                Ok(()) | Err(tor_dirmgr::Error::CantAdvanceState) => {
-                    runtime::sleep(NETWORK_RETRY).await;
-                }
-                Err(error) => {
-                    if !fetcher.discard_permanent_cache(&error) {
-                        return Err(StackError::Bootstrap { problem: report(&error) });
-                    }
-                    fetcher.use_empty_cache()?;
-                }
-            }
-        }
-    }
-
-    /// Call `on_progress` with each step of the bootstrap and any problem, for as long as the
-    /// future is polled.
-    pub async fn watch_bootstrap(&self, mut on_progress: impl FnMut(BootstrapProgress)) {
-        let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
-        let mut managers = fetcher.watch_manager();
-        let mut directories = fetcher.manager().bootstrap_events();
-        let mut links = self.managers.chanmgr.bootstrap_events();
-        let mut skews = self.managers.circmgr.skew_events();
-        let mut directory = None;
-        let mut reported = DirectoryReport::default();
-        // Uses the monotonic clock, because the system time may be changed.
-        let mut retry_at = clock::now() + NETWORK_RETRY;
-        loop {
-            tokio::select! {
-                Some(status) = directories.next() => directory = Some(status),
-                Ok(()) = managers.changed() => directories = fetcher.manager().bootstrap_events(),
-                Some(status) = links.next() => reported.links = status.blockage(),
-                Some(skew) = skews.next() => reported.skew = skew,
-                // The counters of connections send no events, so they are polled.
-                () = runtime::sleep(NETWORK_POLL) => {}
-            }
-            let now = clock::wall();
-            if retry_at <= clock::now() {
-                self.retry_directory();
-                retry_at = clock::now() + NETWORK_RETRY;
-            }
-            let next_try = now + retry_at.saturating_duration_since(clock::now());
-            let Some(directory) = &directory else { continue };
-            reported.directory = directory.blockage(now);
-            let failures = connect_attempts().failures;
-            let trouble = network::why_no_directory(failures, &reported);
-            let fraction = directory.frac_at(now);
-            let text = directory.to_string();
-            on_progress(BootstrapProgress { fraction, text, trouble, next_try });
-        }
-    }
-
-    /// Make arti retry a directory download now. arti's own retry delay doubles without a bound, so
-    /// after a long outage it could sleep for hours although the network is back.
-    fn retry_directory(&self) {
-        let manager = self.fetcher.as_ref().map(|fetcher| fetcher.manager());
-        if let Some(task) = manager.as_ref().and_then(DirProvider::download_task_handle) {
-            task.fire();
-        }
-    }
-
-    /// Keep the directory current, for as long as the future is polled. While the consensus has
-    /// expired, make arti retry the download. If that does not help, replace arti's directory
-    /// manager. Also replace it if its cache would not serve the next process.
-    pub async fn keep_directory(&self) {
-        let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
-        let netdir = |timeliness| self.directory.netdir(timeliness).ok();
-        // When this task last made arti retry the download.
-        let mut asked_at: Option<Instant> = None;
-        // When the consensus was first seen expired. The manager is replaced `replace_after` later.
-        let mut expired_at = None;
-        let mut replace_after = DIRECTORY_RENEW * 3;
-        // When the manager was last replaced. It needs some time to fill an incomplete cache.
-        let mut replaced_at: Option<Instant> = None;
-        loop {
-            // Check periodically, and at once when this process gets the lock on the state.
-            let _ = runtime::timeout(NETWORK_RETRY, self.managers.state.wait_for_new_lock()).await;
-            let Some(newest) = netdir(Timeliness::Unchecked) else { continue };
-            let has_expired = newest.lifetime().valid_until() < clock::wall();
-            let is_usable = netdir(Timeliness::Timely).is_some();
-            if !has_expired {
-                asked_at = None;
-                expired_at = None;
-                replace_after = DIRECTORY_RENEW * 3;
-            }
-            let is_retry_due = asked_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW);
-            if !is_usable || (has_expired && is_retry_due) {
-                asked_at = Some(clock::now());
-                self.retry_directory();
-            }
-            let mut time_since_expiry = || clock::since(*expired_at.get_or_insert_with(clock::now));
-            let is_overdue = has_expired
-                && (fetcher.has_unwritable_cache() || time_since_expiry() >= replace_after);
-            let may_refill = replaced_at.is_none_or(|at| clock::since(at) >= DIRECTORY_RENEW);
-            if is_overdue
-                || fetcher.can_return_to_permanent_cache()
-                || (may_refill && fetcher.has_incomplete_cache())
-            {
-                replaced_at = Some(clock::now());
-                tracing::debug!("another manager asks for a directory");
-                if let Ok(Err(error)) =
-                    runtime::timeout(DIRECTORY_RENEW, fetcher.replace_manager()).await
-                {
-                    tracing::warn!("{error}");
-                }
-                // If the network has no consensus, or the clock is wrong, a new manager does not
-                // help: wait longer each time.
-                expired_at = None;
-                replace_after = (replace_after * 2).min(DIRECTORY_RENEW_MAX);
-            }
-        }
     }
 
     /// Returns a message that explains why there is no link to any relay; `None` if one is open or
@@ -459,6 +315,7 @@ impl TorStack {
             guards,
             load: Arc::clone(&self.load),
             allows_local_addrs: self.allows_local_addrs,
+            has_window_override: self.has_window_override,
             _tasks: tasks,
             _task_directory: task_directory,
             is_used,
@@ -526,6 +383,8 @@ impl TorStack {
         self.managers.circmgr.builder().update_network_parameters(netdir.params());
         for link in links.into_iter().filter(|link| !self.skews.has_link(link.number)) {
             let Some(identity) = link.first_hop().relay else { continue };
+            // arti stores its guards only once a minute, and this link may lead to a new one.
+            self.queue_state();
             let relay = netdir.by_id(&Ed25519Identity::new(identity));
             // A relay that the consensus does not list is a directory cache, which was dialled
             // before we had a consensus.

@@ -1,5 +1,5 @@
 //! The storage in which arti's managers keep the guards and vanguards of one Tor stack. It wraps
-//! arti's state files, and handles four cases differently:
+//! arti's state files, and handles five cases differently:
 //!
 //! * arti loads and stores its state under locks that data cores take, and a stack's tasks may run
 //!   on a data core. So arti gets a copy in memory, and the thread `disk` handles the files.
@@ -10,6 +10,10 @@
 //!   vanguards at once: arti would write them only with the next consensus.
 //! * A stack may use the guards of another stack, its *leader*. Such a *follower* reads the guards
 //!   from the leader's files, and writes only its vanguards to its own files.
+//! * With several stacks, the confirmed guards are in both of arti's samples
+//!   ([`crate::partition::kept_guards`]).
+//!
+//! The [classes](crate::classes) of the stack's relays are kept here too, as the vanguards are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,20 +22,25 @@ use std::time::Duration;
 use rustbalance_runtime::{self as runtime, blocking};
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::sync::Mutex;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 use tor_persist::{Error, FsStateMgr, LockStatus, StateMgr};
 
-use crate::engine::vanguards::StoredVanguards;
+use crate::classes::ClassRecord;
 use crate::limits;
+use crate::partition::kept_guards::join_samples;
+use crate::vanguards::StoredVanguards;
 
 /// The storage key of the guards.
-const GUARDS: &str = "guards";
+pub(crate) const GUARDS: &str = "guards";
 
 /// The storage key of the vanguards. A follower keeps them in its own files: arti reads vanguards
 /// only at the start, so two stacks with the same file would overwrite each other's sets.
 const VANGUARDS: &str = "vanguards";
+
+/// The storage key of the classes.
+const CLASSES: &str = "classes";
 
 /// arti's state files. A write without the lock is skipped.
 ///
@@ -51,6 +60,8 @@ struct CachedFiles {
     own: FsStateMgr,
     /// For a follower, the files of its leader.
     leader: Option<FsStateMgr>,
+    /// Whether the guards are read with [`join_samples`].
+    joins_samples: bool,
     /// Never locked during I/O.
     cache: Mutex<StateCache>,
     /// Limits how often a failed read or write is logged.
@@ -76,10 +87,13 @@ impl StateFiles {
     pub(crate) fn open(
         own: FsStateMgr,
         leader: Option<FsStateMgr>,
+        joins_samples: bool,
     ) -> Result<StateFiles, Box<Error>> {
-        let files = CachedFiles { own, leader, cache: Mutex::default(), warnings: Repeats::new() };
+        let cache = Mutex::default();
+        let files = CachedFiles { own, leader, joins_samples, cache, warnings: Repeats::new() };
         files.refresh()?;
         files.read(VANGUARDS)?;
+        files.warn_of_failure("read", CLASSES, files.read(CLASSES));
         let state = StateFiles { files: Arc::new(files), vanguards: StoredVanguards::default() };
         // arti's managers start with the guards that were just read, so they need no reload.
         let _ = state.try_lock()?;
@@ -90,6 +104,39 @@ impl StateFiles {
     /// be true for a follower.
     pub(crate) fn holds_own_lock(&self) -> bool {
         self.files.cache.lock().has_lock
+    }
+
+    /// Returns the stored classes. If they are damaged, the relays get their classes anew.
+    pub(crate) fn classes(&self) -> ClassRecord {
+        let cache = self.files.cache.lock();
+        let Some(stored) = cache.values.get(CLASSES) else { return ClassRecord::default() };
+        let record = ClassRecord::deserialize(stored).ok().filter(ClassRecord::is_valid);
+        record.unwrap_or_else(|| {
+            tracing::warn!("the stored classes of the relays are damaged: taking the consensus's");
+            ClassRecord::default()
+        })
+    }
+
+    /// Queues the classes for the thread `disk`.
+    pub(crate) fn store_classes(&self, record: &ClassRecord) {
+        self.queue(CLASSES, record);
+    }
+
+    /// Queues a value for the thread `disk`. Without the lock, the value waits for it.
+    fn queue(&self, key: &str, value: &impl Serialize) {
+        let queued = serde_json::to_value(value).map(|value| {
+            let mut cache = self.files.cache.lock();
+            let mut loaded_keys = [GUARDS, VANGUARDS, CLASSES].into_iter();
+            if let Some(key) = loaded_keys.find(|loaded| *loaded == key) {
+                cache.values.insert(key, value.clone());
+            }
+            if cache.unwritten.insert(key.to_owned(), value).is_none() && cache.has_lock {
+                let files = Arc::clone(&self.files);
+                let key = key.to_owned();
+                drop(blocking::on_disk(move || files.write(&key)));
+            }
+        });
+        self.files.warn_of_failure("store", key, queued);
     }
 
     /// Takes the lock on the stack's own files, if it is free. Returns whether it is held now.
@@ -130,21 +177,25 @@ impl StateFiles {
 }
 
 impl CachedFiles {
-    /// Tries the lock, and then reads the guards. With the lock, writes the vanguards that were
-    /// chosen without it. Blocks.
+    /// Tries the lock, and then reads the guards. With the lock, writes the vanguards and the
+    /// classes that were chosen without it. Blocks.
     fn refresh(&self) -> Result<(), Box<Error>> {
         let has_lock = self.own.try_lock()?.held();
         self.read(GUARDS)?;
         self.cache.lock().has_lock = has_lock;
         if has_lock {
             self.write(VANGUARDS);
+            self.write(CLASSES);
         }
         Ok(())
     }
 
     /// Reads one file into the cache. Blocks.
     fn read(&self, key: &'static str) -> Result<(), Box<Error>> {
-        if let Some(value) = self.source_of(key).load(key)? {
+        if let Some(mut value) = self.source_of(key).load(key)? {
+            if key == GUARDS && self.joins_samples {
+                join_samples(&mut value);
+            }
             self.cache.lock().values.insert(key, value);
         }
         Ok(())
@@ -157,7 +208,7 @@ impl CachedFiles {
     }
 
     fn source_of(&self, key: &str) -> &FsStateMgr {
-        self.leader.as_ref().filter(|_| key != VANGUARDS).unwrap_or(&self.own)
+        self.leader.as_ref().filter(|_| key != VANGUARDS && key != CLASSES).unwrap_or(&self.own)
     }
 
     fn warn_of_failure(&self, action: &str, key: &str, result: Result<(), impl std::fmt::Display>) {
@@ -186,18 +237,7 @@ impl StateMgr for StateFiles {
         } else if !self.can_store() {
             return Ok(());
         }
-        let queued = serde_json::to_value(value).map(|value| {
-            let mut cache = self.files.cache.lock();
-            if let Some(key) = [GUARDS, VANGUARDS].into_iter().find(|loaded| *loaded == key) {
-                cache.values.insert(key, value.clone());
-            }
-            if cache.unwritten.insert(key.to_owned(), value).is_none() && cache.has_lock {
-                let files = Arc::clone(&self.files);
-                let key = key.to_owned();
-                drop(blocking::on_disk(move || files.write(&key)));
-            }
-        });
-        self.files.warn_of_failure("store", key, queued);
+        self.queue(key, value);
         Ok(())
     }
 
@@ -234,7 +274,7 @@ mod tests {
     use rustbalance_runtime::blocking::{on_disk, wait_for_disk};
     use tor_persist::{FsStateMgr, LockStatus, StateMgr as _};
 
-    use super::StateFiles;
+    use super::{ClassRecord, StateFiles};
 
     /// Files below a directory.
     fn files(dir: &Path) -> FsStateMgr {
@@ -243,7 +283,7 @@ mod tests {
     }
 
     fn open(dir: &Path, leader: Option<&Path>) -> StateFiles {
-        StateFiles::open(files(dir), leader.map(files)).expect("the files can be read")
+        StateFiles::open(files(dir), leader.map(files), false).expect("the files can be read")
     }
 
     /// Reads a key, after all writes and a refresh.
@@ -303,6 +343,28 @@ mod tests {
         old.unlock().expect("it is locked");
         assert!(futures::executor::block_on(new.take_lock()));
         assert_eq!(stored().as_deref(), Some("the new one's"));
+    }
+
+    #[test]
+    fn classes_outlive_an_upgrade_and_damaged_ones_stop_no_start() {
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let stored = |class: u32| {
+            let relay = "/mCswuEdJoXN/XsT5IPgtFJDM963SqtJWvv8ajVdkJg";
+            let relay =
+                serde_json::json!({ "relay": relay, "is_guard": true, "sixteenths": class });
+            serde_json::json!({ "median_kb": 41_000, "relays": [relay] })
+        };
+        let record: ClassRecord = serde_json::from_value(stored(4)).expect("it is a record");
+        let old = open(dir.path(), None);
+        let new = open(dir.path(), None);
+        new.store_classes(&record);
+        old.unlock().expect("it is locked");
+        assert!(futures::executor::block_on(new.take_lock()));
+        assert_eq!(open(dir.path(), None).classes(), record);
+        for damaged in ["{".to_owned(), "[]".to_owned(), stored(0).to_string()] {
+            std::fs::write(dir.path().join("state/classes.json"), damaged).expect("it is writable");
+            assert_eq!(open(dir.path(), None).classes(), ClassRecord::default());
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! | limiting | [`token_bucket`], [`allowance`], [`limits`] |
 //! | whether clients are served | [`serving`] |
 //! | reports | [`service_status`], [`link_status`], [`probe_report`] |
-//! | the configuration | [`config_error`], [`workload`] |
+//! | the configuration | [`config_error`], [`workload`], [`capacity`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
@@ -18,6 +18,7 @@
 
 pub mod allowance;
 pub mod bounded_file;
+pub mod capacity;
 pub mod circuit_number;
 pub mod clock;
 pub mod config_error;

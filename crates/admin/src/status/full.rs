@@ -15,7 +15,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::merged::Merged;
-use super::{AnswersStatus, BackendStatusExtension, ProcessStatus, ServiceStatus, ServingStatus};
+use super::{
+    AnswersStatus, BackendStatusExtension, CapacityStatus, ProcessStatus, ServiceStatus,
+    ServingStatus,
+};
 
 /// A snapshot of the whole process, from `Running::full_status`. Its JSON form is what `rustbalance
 /// status --json` prints. Dereferences to [`ProcessStatus`].
@@ -46,6 +49,9 @@ pub struct StatusExtension {
     /// How clients have fared in the last five minutes. `None` if the status comes from an earlier
     /// release.
     pub recent: Option<RecentStatus>,
+    /// What the relays carry, and whether they or the cores are the limit. `None` if the process
+    /// has no instance, or if the status comes from an earlier release.
+    pub capacity: Option<CapacityStatus>,
     /// The disk of the state directory. `None` if it cannot be measured, or if the status comes
     /// from an earlier release.
     pub disk: Option<DiskStatus>,

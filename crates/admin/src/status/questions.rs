@@ -128,6 +128,14 @@ pub fn replies(
     ]
 }
 
+/// Returns the capacity in the form of a further reply, for a terminal.
+pub fn capacity(extension: &StatusExtension) -> Option<QuestionReply> {
+    let capacity = extension.capacity.as_ref()?;
+    let grade = if capacity.limit.is_some() { ReplyGrade::Warn } else { ReplyGrade::Plain };
+    let headline = capacity.to_string();
+    Some(QuestionReply { question: "Capacity", grade, headline, facts: Vec::new() })
+}
+
 /// Returns each service with its extension fields, which are empty if `extension` lacks them.
 pub fn services_of<'a>(
     status: &'a ProcessStatus,

@@ -101,6 +101,11 @@ pub(super) fn remove_layers(
     let non_relay = cells.iter().position(|cell| cell[COMMAND_AT] != cell::command::RELAY);
     let mut count = non_relay.unwrap_or(cells.len());
     let mut close_cause = non_relay.map(|at| match cells[at][COMMAND_AT] {
+        // A relay replaces the reason of a DESTROY that it passes on, so this one is the first
+        // relay's own.
+        cell::command::DESTROY if cells[at][BODY_AT] == cell::RESOURCELIMIT => {
+            CloseCause::ResourceLimit
+        }
         cell::command::DESTROY => CloseCause::Destroyed,
         _ => CloseCause::Unexpected,
     });

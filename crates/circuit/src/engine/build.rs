@@ -118,7 +118,7 @@ impl Engine {
         let data =
             [&rendezvous.cookie[..], &padded_answer(rendezvous.answer, &mut self.rng)].concat();
         let circuit = self.send_to_last_relay(key, command::RENDEZVOUS1, &data)?;
-        let window = Window::new(&rendezvous.parameters, now);
+        let window = Window::new(&rendezvous.parameters);
         let client = Client::new(circuit.id, hop, window, rendezvous.streams_max, now);
         circuit.client = Some(Box::new(client));
         Ok(())

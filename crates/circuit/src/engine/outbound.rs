@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Batch, Engine, Timer, client, set_pacing_timer, wake_writer};
+use super::{Batch, Engine, Timer, client, wake_writer};
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 use crate::crypto::{self, Run, Tag};
 use crate::event::{CircuitKey, LinkKey};
@@ -244,11 +244,9 @@ impl Engine {
     /// streams in the order in which they blocked.
     pub(super) fn wake_writers(&mut self, key: CircuitKey, now: Instant) {
         let Some(client) = client(&mut self.circuits, key) else { return };
-        set_pacing_timer(key, client, &mut self.timers, now);
-        let room = client.room(now);
+        let room = client.room();
         let writers = client.blocked_writers.len();
-        let is_too_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW
-            || client.window.paced_until(now).is_some();
+        let is_too_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW;
         if room == 0 || writers == 0 || is_too_early {
             return;
         }

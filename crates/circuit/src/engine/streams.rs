@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rustbalance_types::copy;
 
-use super::{Engine, Timer, client, set_pacing_timer};
+use super::{Engine, Timer, client};
 use crate::circuit::Slot;
 use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
 use crate::limits;
@@ -157,14 +157,13 @@ impl Engine {
         // write. A stream that has used up its turn stays blocked while the circuit has queued
         // cells. Sending those cells wakes the next writers.
         let turn = stream.turn_cells_left.filter(|turn| *turn > 0 || client.queued_cells() > 0);
-        let cells_max = client.room(now).min(stream_cells_max).min(turn.unwrap_or(usize::MAX));
+        let cells_max = client.room().min(stream_cells_max).min(turn.unwrap_or(usize::MAX));
         // Tell congestion control whether the circuit's window is too small for this write.
         client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
         let memory = &mut self.memory;
         let rng = &mut self.rng;
         let (cells, length) =
             client.queue_data(stream.id, &bytes[..length], owner, cells_max, memory, rng);
-        client.window.note_paced(cells, now);
         stream.flow.note_sent(cells, length);
         stream.turn_cells_left = turn.map(|turn| turn - cells);
         if length == 0 {
@@ -173,7 +172,6 @@ impl Engine {
             if stream_cells_max > 0 && !std::mem::replace(&mut stream.is_queued, true) {
                 client.blocked_writers.push_back(key);
             }
-            set_pacing_timer(circuit, client, &mut self.timers, now);
             return Err(StreamError::Blocked);
         }
         stream.writer_waits = false;

@@ -7,8 +7,8 @@ use rustbalance_tor::config::without_effect;
 use crate::problem::Problem;
 use crate::settings::{Config, Service};
 
-/// Returns a warning for each `[arti]` key that has no effect, and for each override of a circuit
-/// build timeout parameter (`cbt*`).
+/// Returns a warning for each `[arti]` key that has no effect, for each override of a circuit
+/// build timeout parameter (`cbt*`), and for each override that lifts a protection.
 pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
     let params = arti.get("override_net_params").and_then(toml::Value::as_table);
     let names = params.into_iter().flat_map(toml::Table::keys);
@@ -18,7 +18,30 @@ pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
              circuit timeout off, because with a short one load makes arti give up guards"
         )
     });
-    timeout_warnings.chain(without_effect(arti).map(|why| format!("[arti] {why}; remove the key")))
+    let lifted = params.into_iter().flatten().filter_map(|(name, value)| {
+        let price = price_of_override(name, value.as_integer()?)?;
+        Some(format!("[arti.override_net_params] {name:?}: {price}"))
+    });
+    let useless = without_effect(arti).map(|why| format!("[arti] {why}; remove the key"));
+    timeout_warnings.chain(lifted).chain(useless)
+}
+
+/// Returns the protection that this value of a network parameter costs, if any.
+fn price_of_override(name: &str, value: i64) -> Option<String> {
+    match name {
+        "cc_cwnd_max" => Some(
+            "this replaces RustBalance's cap on a circuit's cells in flight; above 868, a stall \
+             behind a guard can close downloads and make the guard refuse this address"
+                .to_owned(),
+        ),
+        "guard-n-primary-guards-to-use" | "guard-n-primary-dir-guards-to-use" if value > 2 => {
+            Some(format!(
+                "each stack shows this machine's address to up to {value} guards in place of 2; \
+                 for more bandwidth, write [turbo] bandwidth_mbit instead"
+            ))
+        }
+        _ => None,
+    }
 }
 
 /// Returns a problem if a backend is an onion service although `[arti]` forbids onion addresses.

@@ -14,6 +14,7 @@ use rustbalance_onion::config::{DefenceSettings, SingleOnion};
 use rustbalance_vault::config::Unlock;
 
 use super::admin::{self, check_admin};
+use super::bandwidth::check_bandwidth;
 use super::checker::{Checker, has_instances};
 use super::cluster::check_cluster;
 use super::control::check_control;
@@ -82,7 +83,8 @@ pub(super) fn check(
     super::pow::check_verifiers(&raw, ctor.instances, &mut checker);
     let all_have_remotes = raw.services.iter().all(|service| !service.remotes.is_empty());
     let has_externals = ctor.instances > 0 || all_have_remotes;
-    let turbo = check_turbo(&raw.turbo, !raw.services.is_empty(), has_externals, &mut checker);
+    let mut turbo = check_turbo(&raw.turbo, !raw.services.is_empty(), has_externals, &mut checker);
+    check_bandwidth(&raw, turbo.as_mut(), &mut checker);
     merge_thresholds(&mut raw, &mut checker);
     let hydra = check_hydra(&raw.hydra, turbo.as_ref(), &mut checker);
     let vault = check_vault(&raw.vault, &mut checker);

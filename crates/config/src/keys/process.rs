@@ -166,11 +166,23 @@ table! {
                 InstanceCount::Fixed(instances) => Shown::from(instances),
             };
 
+        /// The Mbit/s that the service has to carry. Small guards and vanguards then get fewer
+        /// clients, and the process takes one stack up to 400, two up to 700 and four up to 1200.
+        /// Each stack adds two guards that see the machine's address. More than 1200 needs
+        /// `stacks`.
+        ///
+        /// `rustbalance check` names the number of guards, and warns if the rate cannot be reached.
+        /// Not in single onion mode.
+        bandwidth_mbit: Number = unset("relays are used evenly", "400"), Restart,
+            |config| config.extension.bandwidth.map(|bandwidth| bandwidth.mbit);
+
         /// Tor stacks that the instances share: a number up to that of the instances, or
         /// `"per-instance"`. One stack is one set of guards, and one connection to each of them,
-        /// which is what guards expect of one address. More stacks have disjoint guards: more
-        /// bandwidth, but more relays that know the service's address.
+        /// which is what guards expect of one address. More stacks have disjoint guards, and so
+        /// more relays know the service's address. They add much bandwidth only with
+        /// `bandwidth_mbit`, which chooses their number if this key is absent.
         stacks: NumberOrPerInstance = number(1), Restart, |config| match config.turbo.stacks {
+            _ if config.extension.has_derived_stacks() => Shown::Nothing,
             StackCount::PerInstance => Shown::from("per-instance"),
             StackCount::Number(stacks) => Shown::from(stacks),
         };

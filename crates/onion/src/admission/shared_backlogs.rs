@@ -36,16 +36,19 @@ impl SharedBacklogs {
         accept: impl Fn(usize, &InstanceCounters, &[Introduction]),
     ) {
         self.add(instance, own_backlog);
+        // The other backlogs are read only after a call for help, not after each ordinary client.
+        let mut is_helping = true;
         loop {
             let next = match own_backlog.waiting() {
-                0 => self.longest(),
+                0 if is_helping => self.longest(),
+                0 => None,
                 _ => Some((instance, Arc::clone(own_backlog))),
             };
             let Some((owner, backlog)) = next else {
-                tokio::select! {
-                    () = own_backlog.addition() => {}
-                    () = self.help_needed.notified() => {}
-                }
+                is_helping = tokio::select! {
+                    () = own_backlog.addition() => false,
+                    () = self.help_needed.notified() => true,
+                };
                 continue;
             };
             let batch = backlog.take(INTRODUCTIONS_BATCH, clock::now());

@@ -114,6 +114,11 @@ pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 /// other cores only while it uses less than `limit / HOME_SHARE_DIVISOR` of each.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
+/// With several Tor stacks, a home that has this many circuits is no longer preferred to the other
+/// cores of its stack. Below that, a few clients stay on the cores of their links and wake no
+/// other.
+pub(crate) const HOME_CIRCUITS_OF_STACKS_MAX: u64 = 4;
+
 /// The part of a client's work that falls to the core which owns the link, whichever core serves
 /// the client: TLS, the socket, and sorting cells. That part is about an eighth of the work for a
 /// handshake, and a quarter of the work for a transferred byte.

@@ -12,6 +12,11 @@
 //! 3. the home, if it is free;
 //! 4. the least loaded of the home and two random instances. A core that owns links to guards works
 //!    for the other cores' clients too, so its load weighs more.
+//!
+//! Two rules apply to a process with several Tor stacks. Once the home has some circuits, the least
+//! loaded instance of its stack takes its place, so that later downloads use all cores. And if the
+//! relays are weighted, the client's stack is drawn by weight, and the list above has only that
+//! stack's instances. Neither ready stems nor load then change the shares of the guards.
 
 use std::sync::Arc;
 
@@ -27,6 +32,8 @@ pub(super) struct CoreFacts<Busy, Share> {
     pub(super) building_max: usize,
     /// Whether the clients' circuits lead through guards, and so begin as stems.
     pub(super) has_guards: bool,
+    /// The number of Tor stacks; core `n` belongs to the stack `n` modulo this.
+    pub(super) stacks: u16,
     /// Returns whether a core is short of CPU time.
     pub(super) is_busy: Busy,
     /// Returns a core's part of the links to guards, from 0 to 1.
@@ -42,48 +49,72 @@ pub(super) fn on_core(locals: &[Arc<LocalInstance>], core: u16) -> Option<&Arc<L
 
 impl<Busy: Fn(u16) -> bool, Share: Fn(u16) -> f64> CoreFacts<Busy, Share> {
     /// Returns the instance for a client, or `None` if the candidates are full, drain or lack
-    /// guards. One of that instance's ready stems then counts as taken.
+    /// guards. One of that instance's ready stems then counts as taken. The client stays in the
+    /// `weighted_stack`, if one is given, unless that stack cannot take it.
     pub(super) fn choose<'a>(
         &self,
         locals: &'a [Arc<LocalInstance>],
         home: Option<&'a Arc<LocalInstance>>,
+        weighted_stack: Option<u16>,
     ) -> Option<&'a Arc<LocalInstance>> {
-        let free_home = home.filter(|home| self.is_free(home));
-        let chosen = free_home
-            .filter(|home| !self.has_guards || home.entry.has_ready_stem())
-            .or_else(|| self.free_with_stem(locals))
-            .or(free_home)
-            .or_else(|| self.least_loaded(locals, home));
+        let of_stack = |stack| {
+            Vec::from_iter(locals.iter().filter(|local| local.entry.core % self.stacks == stack))
+        };
+        let home = match home {
+            Some(home) if self.stacks > 1 && home.load() >= limits::HOME_CIRCUITS_OF_STACKS_MAX => {
+                let others = of_stack(home.entry.core % self.stacks);
+                let count = others.len() * usize::from(self.stacks);
+                self.least_loaded(others.into_iter(), count).or(Some(home))
+            }
+            home => home,
+        };
+        let chosen = weighted_stack
+            .map(of_stack)
+            .and_then(|of_stack| self.choose_among(&of_stack, |local| *local, home, locals.len()))
+            .or_else(|| self.choose_among(locals, |local| local, home, locals.len()));
         chosen.inspect(|local| local.entry.claim_stem())
     }
 
-    /// Returns a random free instance that has a stem ready.
-    fn free_with_stem<'a>(
+    /// Applies the module's list to the instances of `candidates`. The process has `count`
+    /// instances.
+    fn choose_among<'a, 'b, Candidate>(
         &self,
-        locals: &'a [Arc<LocalInstance>],
+        candidates: &'b [Candidate],
+        instance: impl Fn(&'b Candidate) -> &'a Arc<LocalInstance>,
+        home: Option<&'a Arc<LocalInstance>>,
+        count: usize,
     ) -> Option<&'a Arc<LocalInstance>> {
-        if !self.has_guards || locals.is_empty() {
-            return None;
-        }
-        let (earlier, later) = locals.split_at(rand::rng().random_range(0..locals.len()));
-        later
-            .iter()
-            .chain(earlier)
-            .find(|local| local.entry.has_ready_stem() && self.is_free(local))
+        let free_home = home.filter(|home| self.is_free(home));
+        let free_with_stem = || {
+            if !self.has_guards || candidates.is_empty() {
+                return None;
+            }
+            let first = rand::rng().random_range(0..candidates.len());
+            let mut in_turn = candidates[first..].iter().chain(&candidates[..first]).map(&instance);
+            in_turn.find(|local| local.entry.has_ready_stem() && self.is_free(local))
+        };
+        free_home
+            .filter(|home| !self.has_guards || home.entry.has_ready_stem())
+            .or_else(free_with_stem)
+            .or(free_home)
+            .or_else(|| {
+                let drawn = candidates.sample(&mut rand::rng(), 2).map(&instance);
+                self.least_loaded(home.into_iter().chain(drawn), count)
+            })
     }
 
+    /// Returns the least loaded of `candidates`. The process has `count` instances.
     fn least_loaded<'a>(
         &self,
-        locals: &'a [Arc<LocalInstance>],
-        home: Option<&'a Arc<LocalInstance>>,
+        candidates: impl Iterator<Item = &'a Arc<LocalInstance>>,
+        count: usize,
     ) -> Option<&'a Arc<LocalInstance>> {
-        let candidates = home.into_iter().chain(locals.sample(&mut rand::rng(), 2));
         let weighted = candidates.filter(|local| takes_clients(local)).map(|local| {
             let share =
                 if self.has_guards { (self.guard_link_share)(local.entry.core) } else { 0.0 };
             // The part of this core's capacity that is left after the work for its links. Dividing
             // by that part makes a core with many links look more loaded.
-            let capacity_left = 1.0 - limits::LINK_WORK_SHARE * share * locals.len() as f64;
+            let capacity_left = 1.0 - limits::LINK_WORK_SHARE * share * count as f64;
             (local, (local.load() + 1) as f64 / capacity_left.max(f64::EPSILON))
         });
         weighted.min_by(|(_, load), (_, other)| load.total_cmp(other)).map(|(local, _)| local)
@@ -92,9 +123,8 @@ impl<Busy: Fn(u16) -> bool, Share: Fn(u16) -> f64> CoreFacts<Busy, Share> {
     /// Whether an instance has CPU time to spare, and uses only a small part of its limits on
     /// circuits being built and circuits open.
     ///
-    /// The process's prebuilt circuits and memory are divided among the cores. A core keeps most of
-    /// its part for the clients that it already has, so it stops being preferred long before it is
-    /// full.
+    /// A core keeps most of these limits for the clients that it already has, so it stops being
+    /// preferred long before it is full.
     fn is_free(&self, local: &LocalInstance) -> bool {
         let building = local.rendezvous_waiting() + local.counters.rendezvous_building() as usize;
         takes_clients(local)
@@ -141,11 +171,12 @@ mod tests {
             let facts = CoreFacts {
                 building_max: 400,
                 has_guards: true,
+                stacks: 1,
                 is_busy: |_| self.is_busy,
                 guard_link_share: |core| if has_link(core) { 0.5 } else { 0.0 },
             };
             let serve = |_| {
-                let chosen = facts.choose(&locals, on_core(&locals, 2));
+                let chosen = facts.choose(&locals, on_core(&locals, 2), None);
                 let counters = &chosen.expect("all instances have room").counters;
                 (
                     counters.open_rendezvous(),
@@ -187,6 +218,42 @@ mod tests {
         assert_eq!(case.shares(3), [0, 0, 3, 0]);
         assert_eq!(case.shares(10), [2, 0, 3, 5]);
         assert_eq!(case.shares(24), [2, 0, 17, 5]);
+    }
+
+    /// Returns the clients of each of 16 instances in four stacks, whose links are on the first
+    /// eight cores. The last instance has so many `stems` ready. `draw` returns a client's home,
+    /// and its stack if the relays are weighted.
+    fn shares_of_four_stacks(stems: usize, draw: impl Fn(u16) -> (u16, Option<u16>)) -> Vec<u64> {
+        let locals = service(16).local_instances();
+        locals[15].entry.ready_stems.store(stems, Ordering::Relaxed);
+        let facts = CoreFacts {
+            building_max: 400,
+            has_guards: true,
+            stacks: 4,
+            is_busy: |_| false,
+            guard_link_share: |core| if core < 8 { 0.125 } else { 0.0 },
+        };
+        let serve = |client| {
+            let (home, stack) = draw(client);
+            let chosen = facts.choose(&locals, on_core(&locals, home), stack);
+            chosen.expect("all instances have room").counters.open_rendezvous()
+        };
+        let _open = Vec::from_iter((0..1600).map(serve));
+        locals.iter().map(|local| local.load()).collect()
+    }
+
+    #[test]
+    fn with_several_stacks_clients_that_come_at_rest_reach_every_core() {
+        let shares = shares_of_four_stacks(0, |client| (client % 8, None));
+        assert!(shares[..8].iter().all(|share| (60..100).contains(share)), "{shares:?}");
+        assert!(shares[8..].iter().all(|share| (100..140).contains(share)), "{shares:?}");
+    }
+
+    #[test]
+    fn a_client_stays_in_the_stack_that_was_drawn_although_another_has_stems_ready() {
+        let shares = shares_of_four_stacks(1600, |client| (client % 2, Some(client % 2)));
+        let of_stack = |stack: usize| shares.iter().skip(stack).step_by(4).sum::<u64>();
+        assert_eq!([0, 1, 2, 3].map(of_stack), [800, 800, 0, 0]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use rustbalance_link::group::{draw_weighted_stack, stack_count};
 use rustbalance_link::registry::{guard_link_share, random_guard_core};
 use rustbalance_runtime::Full;
 use rustbalance_runtime::core::is_busy;
@@ -158,17 +159,7 @@ impl Dispatcher {
         mut request: RendezvousRequest,
     ) -> Result<usize, (NoInstance, RendezvousRequest)> {
         let locals = self.table.local_instances();
-        let link_core =
-            if self.is_single_onion { request.point.link_core() } else { random_guard_core() };
-        // The preferred instance: the one on the core that owns the link.
-        let home = link_core.and_then(|core| core_choice::on_core(&locals, core));
-        // Unlike our native circuit engine, arti chooses a circuit's guard itself. With arti, the
-        // core of the link is therefore unknown.
-        let home = home.filter(|home| self.is_single_onion || home.circuits.are_native());
-        let has_guards = !self.is_single_onion;
-        let cores =
-            CoreFacts { building_max: self.building_max, has_guards, is_busy, guard_link_share };
-        let chosen = cores.choose(&locals, home);
+        let chosen = self.choose_instance(&locals, &request);
         // The other instances are sorted and tried only if the chosen instance refuses.
         let fallbacks = std::iter::once_with(|| {
             let mut by_load: Vec<_> = locals.iter().filter(|local| local.has_room()).collect();
@@ -191,6 +182,30 @@ impl Dispatcher {
             }
         }
         Err((refusal, request))
+    }
+
+    /// Returns the instance that should serve a client; see [`core_choice`].
+    fn choose_instance<'a>(
+        &self,
+        locals: &'a [Arc<LocalInstance>],
+        request: &RendezvousRequest,
+    ) -> Option<&'a Arc<LocalInstance>> {
+        let has_guards = !self.is_single_onion;
+        let stacks = if has_guards { stack_count() } else { 1 };
+        let weighted_stack = if stacks > 1 { draw_weighted_stack() } else { None };
+        let link_core = if has_guards {
+            random_guard_core(|core| weighted_stack.is_none_or(|stack| core % stacks == stack))
+        } else {
+            request.point.link_core()
+        };
+        // The preferred instance: the one on the core that owns the link.
+        let home = link_core.and_then(|core| core_choice::on_core(locals, core));
+        // Unlike our native circuit engine, arti chooses a circuit's guard itself. With arti, the
+        // core of the link is therefore unknown.
+        let home = home.filter(|home| self.is_single_onion || home.circuits.are_native());
+        let building_max = self.building_max;
+        let cores = CoreFacts { building_max, has_guards, stacks, is_busy, guard_link_share };
+        cores.choose(locals, home, weighted_stack)
     }
 
     /// Waits for clients to refer to other nodes, and returns at most `count` encoded requests.

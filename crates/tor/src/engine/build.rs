@@ -146,15 +146,12 @@ impl StemBuilder {
         Some(link)
     }
 
-    /// Forget the cached guards and the links that no circuit uses. Also set the engine's memory
-    /// limit, and free its spare memory.
-    pub(super) fn trim(&self, memory_bytes_max: usize) {
+    /// Forget the cached guards and the links that no circuit uses, and free the engine's spare
+    /// memory.
+    pub(super) fn trim(&self) {
         self.planner.forget_guards();
         self.links.lock().retain(|_, link| link.strong_count() > 0);
-        self.driver.with(|state| {
-            state.engine.set_memory_bytes_max(memory_bytes_max);
-            state.engine.trim();
-        });
+        self.driver.with(|state| state.engine.trim());
     }
 }
 

@@ -28,6 +28,7 @@ use rustbalance_types::sync::Mutex;
 
 use super::circuit::CircuitInbox;
 use super::counts::EngineCounts;
+use crate::engine_memory::EngineAccount;
 use crate::limits;
 
 thread_local! {
@@ -66,6 +67,8 @@ pub(super) struct DrivenEngine {
     /// The deadline for which the driver's task has set its timer.
     deadline: Option<Instant>,
     counts: Arc<EngineCounts>,
+    /// The engine's part in the memory limit of the process.
+    memory: EngineAccount,
 }
 
 /// The ports that have been woken by their links. The driver's task reads only these ports, so idle
@@ -102,9 +105,9 @@ pub(super) enum StreamSide {
 }
 
 impl EngineDriver {
-    pub(super) fn start(counts: Arc<EngineCounts>, memory_bytes_max: usize) -> Arc<EngineDriver> {
+    pub(super) fn start(counts: Arc<EngineCounts>, memory: EngineAccount) -> Arc<EngineDriver> {
         let driver = Arc::new(EngineDriver(Mutex::new(DrivenEngine {
-            engine: Engine::new(Backend::detect(), rand::random(), memory_bytes_max),
+            engine: Engine::new(Backend::detect(), rand::random(), memory.equal_part()),
             ports: BTreeMap::new(),
             ready: Arc::default(),
             sendable: VecDeque::new(),
@@ -116,6 +119,7 @@ impl EngineDriver {
             task: None,
             deadline: None,
             counts,
+            memory,
         })));
         let weak = Arc::downgrade(&driver);
         let mut timer = None;
@@ -224,13 +228,20 @@ impl DrivenEngine {
         &mut self.streams[stream.index()][side as usize]
     }
 
+    /// Reports the engine's memory to the other cores, and sets its limit from theirs. That may
+    /// close circuits.
+    pub(super) fn update_memory_limit(&mut self) {
+        let bytes_max = self.memory.update(self.engine.memory_bytes());
+        self.engine.set_memory_bytes_max(bytes_max);
+    }
+
     /// Pass received cells to the engine, and send batches on the links that have room.
     fn exchange_cells(&mut self, task: &Waker, now: Instant) {
         self.engine.handle_timeout(now);
         self.ready.task.register(task);
+        self.update_memory_limit();
         self.receive(now);
-        if self.engine.memory_bytes() > self.engine.memory_bytes_max() / limits::BUSY_MEMORY_DIVISOR
-        {
+        if self.engine.memory_bytes() > self.memory.equal_part() / limits::BUSY_MEMORY_DIVISOR {
             runtime::core::note_busy();
         }
         if now < self.gathers_until && self.may_gather() {

@@ -10,11 +10,12 @@
 //! Among the guards with the best rank, a stem for a client prefers a *local* guard: one whose link
 //! runs on the same core. The client's cells then stay on that core. Each client still gets a
 //! random guard: a new client is handed to the core of a randomly drawn guard, unless that core is
-//! busy (ADR 0028).
+//! busy (ADR 0028). Guards of unequal [weight](crate::classes) are drawn without that preference,
+//! so their shares do not depend on the cores that the clients get.
 
 use std::time::{Duration, Instant};
 
-use rand::seq::IteratorRandom as _;
+use rand::seq::IndexedRandom as _;
 use rustbalance_link::shared::SharedLink;
 use rustbalance_runtime::core::is_serving;
 use rustbalance_runtime::{CoreId, current_core, time};
@@ -43,7 +44,8 @@ pub(super) struct GuardChoice {
 }
 
 impl GuardChoice {
-    /// Choose the guard of a stem: one that is not `avoided`, with the lowest `rank`.
+    /// Choose the guard of a stem: one that is not `avoided`, with the lowest `rank`, drawn by its
+    /// `weight`.
     pub(super) fn choose<Rank: Ord>(
         &mut self,
         paths: &StackPaths,
@@ -51,13 +53,16 @@ impl GuardChoice {
         kind: StemKind,
         avoided: Option<RelayIdSet>,
         rank: impl Fn(&Ed25519Identity) -> Rank,
+        weight: impl Fn(&Ed25519Identity) -> u32,
     ) -> Result<ChosenGuard, NativeError> {
         let now = time::cached_now();
         let mut link_cores = self.link_cores(paths);
         // A guard without an open link will be dialled. The stem that dials it needs an unused
         // monitor, to report the result to arti. So refill the cache in that case too.
         if self.cached_until.is_none_or(|until| until <= now) || link_cores.contains(&None) {
-            self.refill_cache(&paths.guards, netdir)?;
+            let count = netdir.params().guard_use_parallelism.get_u32() as usize;
+            self.refill_cache(&paths.guards, count)?;
+            paths.classes.note_guards(self.cached.iter().map(|(guard, _)| *guard).collect(), count);
             self.cached_until = Some(now + Duration::from_millis(limits::GUARD_CACHE_MS));
             link_cores = self.link_cores(paths);
         }
@@ -65,7 +70,8 @@ impl GuardChoice {
         let ranks: Vec<_> =
             self.cached.iter().map(|(guard, _)| is_allowed(guard).then(|| rank(guard))).collect();
         let preferred = current_core().filter(|_| kind == StemKind::Rendezvous);
-        let index = candidates(&ranks, &link_cores, preferred, is_serving).choose(&mut rand::rng());
+        let weights = Vec::from_iter(self.cached.iter().map(|(guard, _)| weight(guard)));
+        let index = draw(&ranks, &weights, &link_cores, preferred, is_serving);
         // If every cached guard is `avoided`, ask arti for another primary guard.
         let Some(index) = index else { return primary_guard(&paths.guards, avoided) };
         let (guard, monitor) = &mut self.cached[index];
@@ -79,19 +85,15 @@ impl GuardChoice {
         self.cached_until = None;
     }
 
-    /// Replace the cache with the guards that arti has in use now.
-    fn refill_cache(
-        &mut self,
-        guards: &GuardSupervisor,
-        netdir: &NetDir,
-    ) -> Result<(), NativeError> {
+    /// Replace the cache with the `count` guards that arti has in use now.
+    fn refill_cache(&mut self, guards: &GuardSupervisor, count: usize) -> Result<(), NativeError> {
         self.clear_cache();
         for _ in 0..limits::GUARD_DRAWS_MAX {
             let (guard, monitor) = primary_guard(guards, None)?;
             if self.cached.iter().all(|(known, _)| *known != guard) {
                 self.cached.push((guard, monitor));
             }
-            if self.cached.len() >= netdir.params().guard_use_parallelism.get_u32() as usize {
+            if self.cached.len() >= count {
                 break;
             }
         }
@@ -127,6 +129,19 @@ fn primary_guard(
     Ok((*guard.ed_identity().ok_or(NO_GUARD)?, Some(monitor)))
 }
 
+/// Draws one of the [`candidates`] by its weight. `preferred` counts only if all weights are equal.
+fn draw<Rank: Ord>(
+    ranks: &[Option<Rank>],
+    weights: &[u32],
+    link_cores: &[Option<CoreId>],
+    preferred: Option<CoreId>,
+    serves_clients: impl Fn(u16) -> bool,
+) -> Option<usize> {
+    let preferred = preferred.filter(|_| weights.iter().all(|weight| *weight == weights[0]));
+    let candidates = Vec::from_iter(candidates(ranks, link_cores, preferred, serves_clients));
+    candidates.choose_weighted(&mut rand::rng(), |index| weights[*index]).ok().copied()
+}
+
 /// Returns the guards to choose from, as indices into `ranks` and `link_cores`. These have each
 /// guard's rank, or `None` if it may not be chosen, and the core of its link.
 ///
@@ -150,7 +165,21 @@ fn candidates<Rank: Ord>(
 
 #[cfg(test)]
 mod tests {
-    use super::{CoreId, candidates};
+    use super::{CoreId, candidates, draw};
+
+    #[test]
+    fn a_small_guard_gets_a_fifth_of_the_stems_on_its_own_core_too_unless_the_other_fails() {
+        let link_cores = [0, 1].map(|core| Some(CoreId::data(core)));
+        let of_small = |ranks: [_; 2], core| {
+            let drawn = (0..10_000).map(|_| draw(&ranks, &[4, 16], &link_cores, core, |_| true));
+            drawn.filter(|guard| *guard == Some(0)).count()
+        };
+        for core in link_cores {
+            let count = of_small([Some(0); 2], core);
+            assert!((1750..=2250).contains(&count), "{count} on {core:?}");
+        }
+        assert_eq!(of_small([Some(0), Some(1)], link_cores[1]), 10_000);
+    }
 
     #[test]
     fn a_core_leaves_its_own_guard_for_one_that_does_better() {

@@ -16,8 +16,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rand::RngExt as _;
-use rand::seq::{IteratorRandom as _, SliceRandom as _};
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use rustbalance_link::CoreRuntime;
+use rustbalance_runtime::time;
 use rustbalance_types::sync::Mutex;
 use tor_chanmgr::ChanMgr;
 use tor_circmgr::CircMgrConfig as _;
@@ -26,20 +27,24 @@ use tor_guardmgr::{VanguardConfig, VanguardMode};
 use tor_linkspec::{HasRelayIds as _, RelayIds};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::params::NetParameters;
-use tor_netdir::{FamilyRules, NetDir, NetDirProvider, Relay, SubnetConfig, WeightRole};
+use tor_netdir::{
+    FamilyRules, NetDir, NetDirProvider, Relay, SubnetConfig, Timeliness, WeightRole,
+};
 use tor_relay_selection::{LowLevelRelayPredicate as _, RelayUsage};
 
 use super::counts::EngineCounts;
 use super::error::NativeError;
 use super::substitutes::Substitutes;
-use super::vanguards::{StoredVanguard, StoredVanguards};
+use crate::classes::RelayClasses;
 use crate::config::ArtiSettings;
 use crate::direct::DirectLinks;
+use crate::engine_memory::EngineMemory;
 use crate::error::StackError;
 use crate::guards::GuardSupervisor;
 use crate::health::HopPosition;
-use crate::limits;
 use crate::load::Load;
+use crate::state::StateFiles;
+use crate::vanguards::{StoredVanguard, StoredVanguards};
 
 /// How often a middle hop is drawn at random. If no draw gives a suitable relay, all relays are
 /// searched.
@@ -58,8 +63,12 @@ pub(crate) struct StackPaths {
     pub(super) load: Arc<Load>,
     pub(super) directory: Arc<dyn NetDirProvider>,
     pub(crate) counts: Arc<EngineCounts>,
-    /// Bytes that the engines of the process may hold.
-    pub(super) memory_bytes_max: u64,
+    /// The memory limit of all engines of the process.
+    pub(super) memory: Arc<EngineMemory>,
+    /// The bandwidth classes of the guards and vanguards.
+    pub(crate) classes: RelayClasses,
+    /// Where the classes are stored.
+    state: StateFiles,
     has_reduced_padding: bool,
     /// Whether relays pad their side of our links, as they do with normal padding.
     pub(super) has_padding_of_relays: bool,
@@ -95,18 +104,20 @@ pub(super) struct RelayChooser {
 type Middles = Vec<(f64, Ed25519Identity)>;
 
 impl StackPaths {
-    /// Create the state for a stack. `vanguards` is where the current vanguard sets are read from.
+    /// Create the state for a stack. The current vanguard sets are read from `state`.
     /// In the mode `full` arti's vanguard manager writes the sets. In the mode `lite` this function
     /// starts another manager to write them.
     pub(crate) fn new(
         settings: &ArtiSettings,
-        stack: u16,
         guards: Arc<GuardSupervisor>,
         links: Arc<ChanMgr<CoreRuntime>>,
         load: Arc<Load>,
         directory: Arc<dyn NetDirProvider>,
-        vanguards: StoredVanguards,
+        state: StateFiles,
+        memory: Arc<EngineMemory>,
     ) -> Result<StackPaths, StackError> {
+        let stack = guards.stack;
+        let vanguards = state.vanguards.clone();
         let mode = AsRef::<VanguardConfig>::as_ref(settings.config()).mode();
         let vanguard_manager = (mode == VanguardMode::Lite)
             .then(|| vanguards.start_manager(&directory))
@@ -121,14 +132,26 @@ impl StackPaths {
             load,
             directory,
             counts: Arc::default(),
-            memory_bytes_max: settings
-                .data_bytes_max()
-                .unwrap_or(limits::ENGINE_MEMORY_BYTES_DEFAULT),
+            memory,
+            classes: RelayClasses::new(stack, settings.has_weighted_relays(), state.classes()),
+            state,
             has_reduced_padding: settings.padding() == "reduced",
             has_padding_of_relays: settings.padding() == "normal",
             chooser: RelayChooser::new(mode, vanguards, subnets),
             _vanguards: vanguard_manager,
         })
+    }
+
+    /// Reviews the classes of the guards and vanguards if that is due, and stores any change. In
+    /// single onion mode these relays carry no client, and have no classes.
+    pub(super) fn review_classes(&self) {
+        if self.direct.is_none()
+            && let Ok(netdir) = self.directory.netdir(Timeliness::Timely)
+            && let Some(record) =
+                self.classes.review(&netdir, || self.chooser.layers(&netdir), time::cached_now())
+        {
+            self.state.store_classes(&record);
+        }
     }
 
     /// Returns the minimum and maximum idle time before a link is padded.
@@ -160,8 +183,8 @@ impl RelayChooser {
     }
 
     /// Choose the relays of a stem that starts at `guard`. If `point` is given, the stem [can lead
-    /// to](Self::can_lead_to) that relay. For a vanguard hop, the suitable vanguard with the lowest
-    /// `rank` is chosen; ties are broken at random.
+    /// to](Self::can_lead_to) that relay. For a vanguard hop, one of the suitable vanguards with
+    /// the lowest `rank` is drawn, by its `weight`.
     pub(super) fn choose_stem<'a, Rank: Ord>(
         &self,
         netdir: &'a Arc<NetDir>,
@@ -169,6 +192,7 @@ impl RelayChooser {
         kind: StemKind,
         point: Option<&RelayIds>,
         rank: impl Fn(HopPosition) -> Rank,
+        weight: impl Fn(HopPosition) -> u32,
     ) -> Result<Vec<Relay<'a>>, NativeError> {
         let sets = self.vanguards.sets();
         let l2 = Some(&sets.l2_vanguards[..]);
@@ -194,16 +218,31 @@ impl RelayChooser {
                     .ok_or(NativeError::NoRelay("middle hop"))?,
                 Some(set) => {
                     let relays = self.layer_relays(netdir, set).into_iter();
-                    let mut usable: Vec<_> = relays.filter(|relay| is_usable(relay)).collect();
-                    usable.shuffle(&mut rand::rng());
-                    let chosen =
-                        usable.into_iter().min_by_key(|relay| rank((index + 1, *relay.id())));
-                    chosen.ok_or(NativeError::NoRelay("vanguard"))?
+                    let position = |relay: &Relay<'_>| (index + 1, *relay.id());
+                    let usable = relays.filter(|relay| is_usable(relay));
+                    let mut best =
+                        Vec::from_iter(usable.map(|relay| (rank(position(&relay)), relay)));
+                    best.sort_unstable_by(|(rank, _), (other, _)| rank.cmp(other));
+                    best.truncate(best.partition_point(|(rank, _)| *rank == best[0].0));
+                    let drawn = best
+                        .choose_weighted(&mut rand::rng(), |(_, relay)| weight(position(relay)));
+                    drawn.map_err(|_| NativeError::NoRelay("vanguard"))?.1.clone()
                 }
             };
             hops.push(hop);
         }
         Ok(hops)
+    }
+
+    /// Returns the relays of each layer of vanguards that paths have.
+    fn layers<'a>(&self, netdir: &'a Arc<NetDir>) -> Vec<Vec<Relay<'a>>> {
+        let sets = self.vanguards.sets();
+        let in_use: &[&[StoredVanguard]] = match self.mode {
+            VanguardMode::Disabled => &[],
+            VanguardMode::Lite => &[&sets.l2_vanguards],
+            _ => &[&sets.l2_vanguards, &sets.l3_vanguards],
+        };
+        in_use.iter().map(|set| self.layer_relays(netdir, set)).collect()
     }
 
     /// Returns the relays of a vanguard set, with a substitute for each relay that has lost the
@@ -313,100 +352,4 @@ fn middle_usage() -> RelayUsage {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::sync::Arc;
-    use std::time::Duration;
-
-    use rustbalance_types::clock;
-    use serde_json::json;
-    use tor_linkspec::RelayIds;
-    use tor_netdir::testnet::construct_custom_netdir;
-    use tor_netdoc::types::relay_flags::RelayFlag;
-
-    use super::{Ed25519Identity, RelayChooser, StoredVanguards, SubnetConfig, VanguardMode};
-    use crate::engine::point_paths::{PointPath, PointPaths};
-
-    /// Relay number `n` of arti's test network has the identity `[n; 32]`.
-    fn identity(number: u8) -> Ed25519Identity {
-        [number; 32].into()
-    }
-
-    /// The second hops of many stems, where the `unstable` relays have lost that flag.
-    fn second_hops(chooser: &RelayChooser, unstable: &[u8]) -> BTreeSet<u8> {
-        let netdir = construct_custom_netdir(|number, relay, _| {
-            if unstable.iter().any(|unstable| usize::from(*unstable) == number) {
-                relay.rs.set_flags(RelayFlag::Running | RelayFlag::Valid | RelayFlag::Fast);
-            }
-        });
-        let netdir = netdir.expect("arti makes its test network").unwrap_if_sufficient();
-        let netdir = Arc::new(netdir.expect("every relay has a microdescriptor"));
-        let mut hops = BTreeSet::new();
-        // Two guards, since either may be the substitute.
-        for guard in [20, 21].repeat(100) {
-            let guard = netdir.by_id(&identity(guard)).expect("the guard is listed");
-            let stem = chooser
-                .choose_stem(&netdir, guard, super::StemKind::Rendezvous, None, |_| false)
-                .expect("there are relays");
-            hops.insert(stem[1].id().as_bytes()[0]);
-        }
-        hops
-    }
-
-    #[test]
-    fn the_points_of_an_instance_share_no_vanguard_also_after_replacements() {
-        let netdir = construct_custom_netdir(|_, _, _| {}).expect("arti makes its test network");
-        let netdir = Arc::new(netdir.unwrap_if_sufficient().expect("no microdescriptor lacks"));
-        let stored = |number: u8| {
-            let id = RelayIds::builder().ed_identity(identity(number)).build();
-            json!({ "id": id.expect("one identity suffices"), "when": clock::wall() })
-        };
-        let vanguards = StoredVanguards::default();
-        let second = [1, 2, 3, 4].map(stored);
-        let third = [5, 6, 7, 8, 9, 10].map(stored);
-        vanguards.note(&json!({ "l2_vanguards": second, "l3_vanguards": third }));
-        let chooser = RelayChooser::new(VanguardMode::Full, vanguards, SubnetConfig::default());
-        let paths = PointPaths::default();
-        // Replaced points linger, so every path stays alive.
-        let mut built: Vec<PointPath> = Vec::new();
-        for slot in [0, 1, 2].repeat(20) {
-            let slot = paths.slot(Some(slot));
-            let guard = netdir.by_id(&identity(20)).expect("the guard is listed");
-            let rank = |(_, relay)| slot.uses_of(&relay);
-            let stem =
-                chooser.choose_stem(&netdir, guard, super::StemKind::Introduction, None, rank);
-            let path = stem.expect("there are relays")[1..].iter().map(|hop| *hop.id()).collect();
-            slot.record(&path);
-            built.push(path);
-            let published = built.iter().rev().take(3).flat_map(|path| path.iter());
-            assert_eq!(published.collect::<BTreeSet<_>>().len(), 2 * built.len().min(3));
-        }
-        let used: BTreeSet<_> = built.iter().flat_map(|path| path.iter()).collect();
-        assert_eq!(used.len(), 10, "every vanguard gets its share");
-    }
-
-    #[test]
-    fn a_vanguard_that_has_lost_a_flag_has_one_substitute_also_after_a_restart() {
-        let expiry = clock::wall() + Duration::from_secs(3600);
-        println!("the vanguards expire from {expiry:?} on");
-        let stored = |number: u8| {
-            let id = RelayIds::builder().ed_identity(identity(number)).build();
-            let when = expiry + Duration::from_secs(number.into());
-            json!({ "id": id.expect("one identity suffices"), "when": when })
-        };
-        let vanguards = StoredVanguards::default();
-        vanguards.note(&json!({ "l2_vanguards": ([1, 2, 3, 4].map(stored)), "l3_vanguards": [] }));
-        let start =
-            || RelayChooser::new(VanguardMode::Lite, vanguards.clone(), SubnetConfig::default());
-        let chooser = start();
-        let whole = BTreeSet::from([1, 2, 3, 4]);
-        assert_eq!(second_hops(&chooser, &[]), whole);
-        let replaced = second_hops(&chooser, &[4]);
-        let substitute = *(&replaced - &whole).first().expect("the vanguard has a substitute");
-        assert_eq!(replaced, BTreeSet::from([1, 2, 3, substitute]));
-        assert_eq!(second_hops(&start(), &[4]), replaced);
-        let again = second_hops(&chooser, &[4, substitute]);
-        assert!(again.len() == 4 && !again.contains(&4) && !again.contains(&substitute));
-        assert_eq!(second_hops(&chooser, &[]), whole);
-    }
-}
+mod tests;

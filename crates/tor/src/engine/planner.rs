@@ -24,6 +24,7 @@ use super::error::NativeError;
 use super::guard_choice::{GuardChoice, NO_GUARD};
 use super::paths::StemKind;
 use super::point_paths::{PathSlot, PointPath};
+use crate::classes::{RelayClasses, StackClasses};
 use crate::guards::GuardAccess;
 use crate::health::{HopPosition, RelayVerdict, Verdicts};
 use crate::limits;
@@ -45,6 +46,8 @@ pub(super) struct StemNeeds<'a> {
     pub(super) slot: Option<PathSlot<'a>>,
     /// Given for a *trial*, a test circuit: the relay through which the stem has to lead.
     pub(super) trial: Option<HopPosition>,
+    /// Whether a client will get the stem. No other stem is [weighted](crate::classes).
+    pub(super) is_for_client: bool,
 }
 
 /// The relays chosen for a stem, before it is built.
@@ -68,7 +71,16 @@ pub(crate) struct PathPlanner {
 
 impl<'a> StemNeeds<'a> {
     pub(super) fn new(kind: StemKind, point: Option<&'a RelayIds>) -> StemNeeds<'a> {
-        StemNeeds { kind, point, slot: None, trial: None }
+        StemNeeds { kind, point, slot: None, trial: None, is_for_client: false }
+    }
+
+    pub(super) fn for_client(point: Option<&'a RelayIds>) -> StemNeeds<'a> {
+        StemNeeds { is_for_client: true, ..StemNeeds::new(StemKind::Rendezvous, point) }
+    }
+
+    /// Returns the classes by which the stem's relays are drawn; `None` if they are drawn evenly.
+    fn weights(&self, classes: &RelayClasses) -> Option<Arc<StackClasses>> {
+        (self.is_for_client && classes.is_weighted).then(|| classes.current()).flatten()
     }
 
     /// Returns the rank of a relay; of the relays that may be at a hop, the lowest is chosen. The
@@ -164,10 +176,13 @@ impl PathPlanner {
     }
 
     fn choose(&self, access: GuardAccess, needs: StemNeeds<'_>) -> Result<StemPlan, NativeError> {
-        let StackPaths { directory, chooser, guards, .. } = &*self.paths;
+        let StackPaths { directory, chooser, guards, classes, .. } = &*self.paths;
         let netdir = directory.netdir(Timeliness::Timely).map_err(|_| NO_GUARD)?;
         let verdicts = guards.health.verdicts();
         let rank = |position| needs.rank(&verdicts, position);
+        let weights = needs.weights(classes);
+        let weight =
+            |(hop, relay)| weights.as_ref().map_or(1, |classes| classes.weight(hop, &relay));
         // With vanguards the guard may equal the point: otherwise a client could discover the guard
         // by choosing it as rendezvous point.
         let avoided = needs.point.filter(|_| chooser.mode == VanguardMode::Disabled);
@@ -175,7 +190,15 @@ impl PathPlanner {
         let (guard, monitor) = match (access, avoided) {
             (GuardAccess::Primary, avoided) => {
                 let rank = |guard: &_| rank((0, *guard));
-                self.guards.lock().choose(&self.paths, &netdir, needs.kind, avoided, rank)?
+                let weight = |guard: &_| weight((0, *guard));
+                self.guards.lock().choose(
+                    &self.paths,
+                    &netdir,
+                    needs.kind,
+                    avoided,
+                    rank,
+                    weight,
+                )?
             }
             (GuardAccess::Only(guard), Some(avoided)) if avoided.contains(&guard) => {
                 return Err(NativeError::NoRelay("point"));
@@ -186,7 +209,7 @@ impl PathPlanner {
             self.forget_guards();
             return Err(NO_GUARD);
         };
-        let stem = chooser.choose_stem(&netdir, relay, needs.kind, needs.point, rank)?;
+        let stem = chooser.choose_stem(&netdir, relay, needs.kind, needs.point, rank, weight)?;
         let relays: PointPath = stem.iter().map(|relay| *relay.id()).collect();
         // Drop a trial if its relay is no longer in use, or if the guard before that relay takes no
         // circuits.
@@ -208,4 +231,31 @@ fn family(netdir: &NetDir, relay: &RelayIds) -> RelayIdSet {
         family.extend(netdir.known_family_members(&listed).map(|member| *member.id()));
     }
     family
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rustbalance_types::clock;
+    use tor_netdir::testnet::construct_netdir;
+
+    use super::{RelayClasses, StemKind, StemNeeds};
+    use crate::classes::ClassRecord;
+
+    #[test]
+    fn only_stems_for_clients_are_weighted_and_only_with_the_setting() {
+        let netdir = construct_netdir().unwrap_if_sufficient();
+        let netdir = Arc::new(netdir.expect("every relay has a microdescriptor"));
+        let others = [StemKind::Rendezvous, StemKind::Introduction];
+        for is_weighted in [false, true] {
+            let classes = RelayClasses::new(0, is_weighted, ClassRecord::default());
+            classes.note_guards(vec![[20; 32].into()], 1);
+            classes.review(&netdir, Vec::new, clock::now());
+            assert_eq!(StemNeeds::for_client(None).weights(&classes).is_some(), is_weighted);
+            assert!(
+                others.iter().all(|kind| StemNeeds::new(*kind, None).weights(&classes).is_none())
+            );
+        }
+    }
 }

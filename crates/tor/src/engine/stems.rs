@@ -27,14 +27,14 @@ use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rand::RngExt as _;
-use rustbalance_runtime::core::{data_core_count, is_busy};
+use rustbalance_runtime::core::is_busy;
 use rustbalance_runtime::{self as runtime, CoreId, current_core, time};
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::{CircTarget, RelayIds};
 use tor_netdir::{NetDir, Timeliness};
 
 use super::build::{self, Stem, StemBuilder};
-use super::driver::EngineDriver;
+use super::driver::{DrivenEngine, EngineDriver};
 use super::error::NativeError;
 use super::paths::StemKind;
 use super::planner::{PathPlanner, StemNeeds};
@@ -174,6 +174,11 @@ impl StemDemand {
         self.last_client_at = now;
     }
 
+    fn has_recent_client(&self, now: Instant) -> bool {
+        let span = Duration::from_secs(limits::health::SLOW_TRIALS_SECONDS);
+        self.peak_clients > 0.0 && now < self.last_client_at + span
+    }
+
     fn note_built(&mut self, time: Duration) {
         self.build_seconds += (time.as_secs_f64() - self.build_seconds) / 8.0;
     }
@@ -188,7 +193,7 @@ impl StemDemand {
 impl CoreEngine {
     pub(crate) fn start(planner: Arc<PathPlanner>) -> CoreEngine {
         let paths = &planner.paths;
-        let driver = EngineDriver::start(Arc::clone(&paths.counts), core_memory_bytes_max(paths));
+        let driver = EngineDriver::start(Arc::clone(&paths.counts), paths.memory.open_account());
         let demand = StemDemand::new(time::cached_now());
         let state = Mutex::new(Stems {
             ready: Vec::new(),
@@ -349,8 +354,7 @@ impl StemPool {
         let pool = Arc::clone(self);
         runtime::spawn(async move {
             let (number, point) = request.unzip();
-            let mut build =
-                pin!(pool.builder.build(StemNeeds::new(StemKind::Rendezvous, point.as_ref())));
+            let mut build = pin!(pool.builder.build(StemNeeds::for_client(point.as_ref())));
             let in_time = runtime::timeout(late_after, &mut build).await.ok();
             let was_late = in_time.is_none();
             let built = match in_time {
@@ -427,7 +431,7 @@ impl StemPool {
         while let Some(pool) = pool.upgrade() {
             pool.drop_unneeded_stems();
             pool.refill();
-            pool.builder.trim(core_memory_bytes_max(&pool.builder.planner.paths));
+            pool.builder.trim();
             let guards = Arc::clone(&pool.builder.planner.paths.guards);
             drop(pool);
             // Check early when a guard becomes reachable again: all stems were lost when the last
@@ -438,12 +442,16 @@ impl StemPool {
     }
 
     /// Starts trials, and replaces the stems that lead through a relay with a new verdict, until
-    /// the pool is dropped.
+    /// the pool is dropped. Also reviews the relays' classes, and applies the memory limit to an
+    /// engine whose circuits have all stalled.
     async fn follow_health(pool: Weak<StemPool>) {
         let changes = pool.upgrade().map(|pool| pool.builder.planner.paths.guards.health.changes());
         let Some(mut changes) = changes else { return };
         while let Some(pool) = pool.upgrade() {
-            trials::start_due(&pool.builder);
+            let has_clients = pool.state.lock().demand.has_recent_client(time::cached_now());
+            trials::start_due(&pool.builder, has_clients);
+            pool.builder.planner.paths.review_classes();
+            pool.builder.driver.with(DrivenEngine::update_memory_limit);
             if changes.borrow_and_update().has_changed() {
                 pool.drop_unneeded_stems();
                 pool.refill();
@@ -470,11 +478,6 @@ impl StemPool {
         });
         state.report_ready_count();
     }
-}
-
-/// Returns the bytes that one core's engine may hold: an equal part of the process's limit.
-fn core_memory_bytes_max(paths: &StackPaths) -> usize {
-    usize::try_from(paths.memory_bytes_max).unwrap_or(usize::MAX) / data_core_count().max(1)
 }
 
 #[cfg(test)]

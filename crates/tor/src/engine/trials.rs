@@ -13,12 +13,13 @@ use super::paths::StemKind;
 use super::planner::StemNeeds;
 use crate::limits::health as limits;
 
-/// Reads the state of the links, and starts the trials that are due.
-pub(super) fn start_due(builder: &Arc<StemBuilder>) {
+/// Reads the state of the links, and starts the trials that are due. A relay that is only suspected
+/// of being slow gets none unless the core `has_clients`.
+pub(super) fn start_due(builder: &Arc<StemBuilder>, has_clients: bool) {
     let paths = &builder.planner.paths;
     paths.load.poll_health();
     let quiet_max = quiet_max(paths);
-    while let Some(position) = paths.guards.health.take_trial(quiet_max) {
+    while let Some(position) = paths.guards.health.take_trial(quiet_max, has_clients) {
         // A trial does not wait for the rate limit on circuits, because the next trial is due soon
         // anyway.
         if !paths.load.take_spare_turn() {

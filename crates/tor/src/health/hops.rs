@@ -13,6 +13,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::build_timeout::BuildTimeout;
@@ -46,6 +48,8 @@ pub(super) struct HopRecords {
     records: BTreeMap<HopPosition, HopRecord>,
     /// The times of the latest builds through each guard, the oldest first.
     build_times: BTreeMap<Ed25519Identity, GuardBuildTimes>,
+    /// Draws the times of trials.
+    rng: StdRng,
 }
 
 #[derive(Debug)]
@@ -96,11 +100,12 @@ impl GuardBuildTimes {
 
 impl HopRecords {
     /// Creates the record for paths with this number of vanguard layers.
-    pub(super) fn new(vanguard_layers: usize) -> HopRecords {
+    pub(super) fn new(vanguard_layers: usize, seed: [u8; 32]) -> HopRecords {
         HopRecords {
             fixed_hops: 1 + vanguard_layers,
             records: BTreeMap::new(),
             build_times: BTreeMap::new(),
+            rng: StdRng::from_seed(seed),
         }
     }
 
@@ -199,14 +204,22 @@ impl HopRecords {
         }
     }
 
-    /// Returns a relay that is due for a trial, and schedules its next trial.
-    pub(super) fn take_trial(&mut self, now: Instant) -> Option<HopPosition> {
+    /// Returns a relay that is due for a trial, and schedules its next trial. A relay that is only
+    /// suspected of being slow is due only if the caller `has_clients`: a distant relay is slow for
+    /// good, and would see trials for as long as the service is idle.
+    pub(super) fn take_trial(&mut self, has_clients: bool, now: Instant) -> Option<HopPosition> {
+        let longest = Duration::from_millis(limits::TRIAL_MS_MAX);
         self.records.iter_mut().find_map(|(position, record)| {
             let (verdict, since) = record.verdict();
-            (verdict != RelayVerdict::Good && record.next_trial_at <= now).then(|| {
+            let is_wanted =
+                has_clients || since.is_some() || record.failed_builds > 0 || record.is_overdue;
+            (verdict != RelayVerdict::Good && is_wanted && record.next_trial_at <= now).then(|| {
                 let since = since.unwrap_or(*record.first_trial_at.get_or_insert(now));
-                record.next_trial_at =
-                    now + back_off(since, limits::TRIAL_MS_MIN, limits::TRIAL_MS_MAX, now);
+                let mut pause = back_off(since, limits::TRIAL_MS_MIN, limits::TRIAL_MS_MAX, now);
+                if pause == longest {
+                    pause = self.rng.random_range(longest / 2..=longest);
+                }
+                record.next_trial_at = now + pause;
                 *position
             })
         })

@@ -18,8 +18,10 @@ pub(super) struct RelayHealth {
 }
 
 impl RelayHealth {
-    pub(super) fn new(vanguard_layers: usize) -> RelayHealth {
-        RelayHealth { guards: GuardRecords::default(), hops: HopRecords::new(vanguard_layers) }
+    /// `seed` decides the random times of trials.
+    pub(super) fn new(vanguard_layers: usize, seed: [u8; 32]) -> RelayHealth {
+        let hops = HopRecords::new(vanguard_layers, seed);
+        RelayHealth { guards: GuardRecords::default(), hops }
     }
 
     /// Updates the guards from the state of all open links, and expires old verdicts.
@@ -42,13 +44,18 @@ impl RelayHealth {
 
     /// Returns a relay that is due for a trial. `quiet_max` is the longest time for which a healthy
     /// guard sends nothing.
-    pub(super) fn take_trial(&mut self, quiet_max: Duration, now: Instant) -> Option<HopPosition> {
+    pub(super) fn take_trial(
+        &mut self,
+        quiet_max: Duration,
+        has_clients: bool,
+        now: Instant,
+    ) -> Option<HopPosition> {
         let guard = self.guards.take_trial(quiet_max, now).map(|guard| (0, guard));
         guard.or_else(|| {
             // Skip a guard that refuses circuits, is silent or is rationed: a trial could not show
             // whether it extends circuits.
             let verdicts = self.verdicts(now);
-            let mut due = std::iter::from_fn(|| self.hops.take_trial(now));
+            let mut due = std::iter::from_fn(|| self.hops.take_trial(has_clients, now));
             due.find(|position| verdicts.of(*position) <= RelayVerdict::Failing)
         })
     }

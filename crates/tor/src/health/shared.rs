@@ -36,7 +36,7 @@ struct HealthState {
 
 impl StackHealth {
     pub(crate) fn new(stack: u16, vanguard_layers: usize, chooses_guards: bool) -> StackHealth {
-        let record = RelayHealth::new(vanguard_layers);
+        let record = RelayHealth::new(vanguard_layers, rand::random());
         let state =
             HealthState { record, polled_at: time::cached_now(), are_guards_refusing: false };
         StackHealth {
@@ -138,7 +138,7 @@ impl StackHealth {
 
     /// Returns a relay that is due for a trial. `quiet_max` is the longest time for which a healthy
     /// guard sends nothing.
-    pub(crate) fn take_trial(&self, quiet_max: Duration) -> Option<HopPosition> {
-        self.state.lock().record.take_trial(quiet_max, time::cached_now())
+    pub(crate) fn take_trial(&self, quiet_max: Duration, has_clients: bool) -> Option<HopPosition> {
+        self.state.lock().record.take_trial(quiet_max, has_clients, time::cached_now())
     }
 }

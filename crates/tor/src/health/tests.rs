@@ -76,7 +76,7 @@ fn each_seed(test: impl Fn(&mut World)) {
         let mut world = World {
             rng: StdRng::seed_from_u64(seed),
             now,
-            health: RelayHealth::new(2),
+            health: RelayHealth::new(2, [seed as u8; 32]),
             links: [0, 1].map(|guard| GuardLink { hop: hop(guard), second_link: None }),
             troubles: BTreeMap::new(),
             pending: Vec::new(),
@@ -105,7 +105,7 @@ impl World {
                 }
             }
             if step % (health::POLL_MS / STEP_MS) == 0 {
-                self.poll();
+                self.poll(has_clients);
             }
             if has_clients {
                 self.serve_client(&mut tally);
@@ -114,7 +114,7 @@ impl World {
         tally
     }
 
-    fn poll(&mut self) {
+    fn poll(&mut self, has_clients: bool) {
         for (link, guard) in self.links.iter_mut().zip(0..) {
             if self.troubles.get(&guard) != Some(&Trouble::Frozen) {
                 link.hop.heard_at = Some(self.now);
@@ -122,7 +122,9 @@ impl World {
             }
         }
         self.health.note_links(&self.links, self.now);
-        while let Some(trial @ (hop, relay)) = self.health.take_trial(QUIET_MAX, self.now) {
+        while let Some(trial @ (hop, relay)) =
+            self.health.take_trial(QUIET_MAX, has_clients, self.now)
+        {
             assert!(LAYERS[hop].contains(&relay.as_bytes()[0]), "no relay is added");
             if self.take_turn() {
                 let path = self.choose(Some(trial));
@@ -278,6 +280,24 @@ fn few_clients_meet_a_troubled_vanguard_and_points_leave_it() {
 }
 
 #[test]
+fn the_trials_of_a_slow_vanguard_have_no_period_and_end_while_there_is_no_client() {
+    each_seed(|world| {
+        world.troubles.insert(10, Trouble::Slow);
+        world.run(120, true);
+        let mut trials = Vec::new();
+        for second in 0..3 * health::VERDICT_SECONDS_MAX {
+            world.run(1, false);
+            trials.extend((world.creates != [0; 2]).then_some(second));
+        }
+        let mut pauses = Vec::from_iter(trials.windows(2).map(|pair| pair[1] - pair[0]));
+        pauses.sort_unstable();
+        pauses.dedup();
+        assert!(pauses.len() > 4, "{trials:?}");
+        assert!(trials.last() < Some(&health::VERDICT_SECONDS_MAX), "{trials:?}");
+    });
+}
+
+#[test]
 fn on_a_healthy_network_no_point_moves_and_trials_are_few() {
     each_seed(|world| {
         let mut creates = 0;
@@ -323,7 +343,7 @@ fn an_attacker_who_slows_relays_excludes_one_of_a_layer_for_a_bounded_time() {
 fn a_hop_that_a_client_has_named_counts_against_no_relay() {
     for (layers, stem) in [(0, &[0, 30, 31][..]), (1, &[0, 10, 30]), (2, &[0, 10, 20, 30])] {
         let stem: Vec<_> = stem.iter().copied().map(id).collect();
-        let mut health = RelayHealth::new(layers);
+        let mut health = RelayHealth::new(layers, [0; 32]);
         let now = clock::now();
         assert!(health.hops.last_judged_hop() < stem.len());
         for _ in 0..100 {

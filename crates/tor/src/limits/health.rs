@@ -63,8 +63,13 @@ pub(crate) const GUARDS_TIMED_MAX: usize = 8;
 /// The shortest time between two trials of a relay. It doubles while the verdict holds.
 pub(crate) const TRIAL_MS_MIN: u64 = 2_000;
 
-/// The longest time between two trials of a relay.
+/// The longest time between two trials of a relay. Once the time has grown to this, it is drawn at
+/// random from the upper half, because a fixed period would be a mark.
 pub(crate) const TRIAL_MS_MAX: u64 = 30_000;
+
+/// A vanguard that is suspected of being slow gets trials from a core for this long after the
+/// core's last client.
+pub(crate) const SLOW_TRIALS_SECONDS: u64 = 60;
 
 /// The longest time for which a vanguard is passed over as slow. Any other verdict ends if no build
 /// has confirmed it for this long.

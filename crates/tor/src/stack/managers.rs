@@ -1,5 +1,6 @@
 //! Makes and starts arti's link, guard and circuit managers for one `TorStack`.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustbalance_link::CoreRuntime;
@@ -9,7 +10,7 @@ use tor_circmgr::CircMgr;
 use tor_guardmgr::{GuardMgr, VanguardConfig, VanguardMode};
 use tor_netdir::NetDirProvider;
 use tor_netdir::params::NetParameters;
-use tor_persist::FsStateMgr;
+use tor_persist::{FsStateMgr, StateMgr as _};
 use tor_rtcompat::scheduler::TaskHandle;
 
 use super::inherited_links::{self, VerifiedLinks};
@@ -21,8 +22,9 @@ use crate::guards::GuardSupervisor;
 use crate::health::StackHealth;
 use crate::load::Load;
 use crate::partition::GuardPlan;
+use crate::partition::kept_guards::KeptGuards;
 use crate::quota::QueueQuota;
-use crate::state::StateFiles;
+use crate::state::{GUARDS, StateFiles};
 use crate::turns::GuardShare;
 
 pub(super) struct Managers {
@@ -97,21 +99,22 @@ impl Managers {
         Ok((AdvanceBuilds::new(circuits, share), links))
     }
 
-    /// Create the state that the circuit engines of stack `number` share. Returns `None` if
+    /// Create the state that the circuit engines of the stack share. Returns `None` if
     /// clients' circuits run on arti instead of on our own engine.
     pub(super) fn paths(
         &self,
         settings: &ArtiSettings,
-        number: u16,
         load: &Arc<Load>,
         directory: &Arc<dyn NetDirProvider>,
+        queue_quota: &QueueQuota,
     ) -> Result<Option<Arc<StackPaths>>, StackError> {
         let guards = Arc::clone(&self.guards);
         let links = Arc::clone(&self.chanmgr);
         let load = Arc::clone(load);
         let directory = Arc::clone(directory);
-        let vanguards = self.state.vanguards.clone();
-        let paths = || StackPaths::new(settings, number, guards, links, load, directory, vanguards);
+        let state = self.state.clone();
+        let memory = Arc::clone(&queue_quota.engines);
+        let paths = || StackPaths::new(settings, guards, links, load, directory, state, memory);
         let paths = settings.has_native_circuits().then(paths).transpose()?;
         if let Some(direct) = paths.as_ref().and_then(|paths| paths.direct.as_ref()) {
             direct.count_inherited(&self.inherited.direct);
@@ -120,19 +123,42 @@ impl Managers {
     }
 }
 
-/// Opens the storage of stack `number`: the directory `state` (`state-N` for stack N above 0), next
-/// to the cache of the Tor directory. Blocks.
+/// Returns the directory of each stack's storage: `state`, or `state-N` for stack N above 0, next
+/// to the cache of the Tor directory.
+fn state_dirs(settings: &ArtiSettings) -> Result<impl Fn(u16) -> PathBuf + use<>, StackError> {
+    let directory = settings.config().dir_mgr_config();
+    let cache_dir = directory.map_err(cannot("read arti's configuration"))?.cache_dir;
+    Ok(move |stack| match stack {
+        0 => cache_dir.with_file_name("state"),
+        _ => cache_dir.with_file_name(format!("state-{stack}")),
+    })
+}
+
+/// Reads which guards the stacks of `plan` have had. A file that cannot be read is skipped here,
+/// and ends the start of its stack. Blocks.
+pub(super) fn read_kept_guards(
+    settings: &ArtiSettings,
+    plan: GuardPlan,
+) -> Result<KeptGuards, StackError> {
+    let state_dir = state_dirs(settings)?;
+    let stored = |leader| {
+        let dir = Some(state_dir(leader)).filter(|dir| dir.exists())?;
+        let files = FsStateMgr::from_path_and_mistrust(dir, settings.config().fs_mistrust());
+        files.ok()?.load(GUARDS).ok()?
+    };
+    Ok(KeptGuards::new(&Vec::from_iter(
+        plan.leaders().map(|leader| stored(leader).unwrap_or_default()),
+    )))
+}
+
+/// Opens the storage of stack `number`. Blocks.
 pub(super) fn open_state(
     settings: &ArtiSettings,
     plan: GuardPlan,
     number: u16,
 ) -> Result<StateFiles, StackError> {
     let config = settings.config();
-    let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
-    let state_dir = |stack: u16| match stack {
-        0 => directory.cache_dir.with_file_name("state"),
-        _ => directory.cache_dir.with_file_name(format!("state-{stack}")),
-    };
+    let state_dir = state_dirs(settings)?;
     let state_error = |error: tor_persist::Error| StackError::State {
         path: state_dir(number),
         problem: report(&error),
@@ -144,7 +170,9 @@ pub(super) fn open_state(
     // If another stack chooses this stack's guards, they are read from that stack's files.
     let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
     let leader = leader.map(files).transpose()?;
-    let state = StateFiles::open(files(number)?, leader).map_err(|error| state_error(*error))?;
+    let had_several_stacks = plan.stacks() > 1 || state_dir(1).exists();
+    let state = StateFiles::open(files(number)?, leader, had_several_stacks);
+    let state = state.map_err(|error| state_error(*error))?;
     // With `shares_state` another process may hold the lock, which is no error. This process takes
     // the lock once the other one has ended.
     if !state.holds_own_lock() && !settings.shares_state {

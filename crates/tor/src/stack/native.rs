@@ -3,16 +3,40 @@
 //! [`CircuitPool`] are part of the library's public interface and the engine is not.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rustbalance_circuit::CloseCause;
 
 use super::{CircuitPool, TorStack};
+use crate::classes;
 use crate::engine::CoreEngine;
+use crate::window_cap::WindowCap;
 
 /// Returns the circuit engine of the pool's core; `None` if arti carries that core's circuits.
 pub fn pool_engine(pool: &CircuitPool) -> Option<&CoreEngine> {
     pool.engine.as_ref()
+}
+
+/// Returns the cap on the window of a client's circuit, on either engine. `is_direct` means that
+/// the circuit has one hop.
+pub fn window_cap(pool: &CircuitPool, is_direct: bool) -> WindowCap {
+    if pool.has_window_override {
+        WindowCap::Overridden
+    } else if is_direct {
+        WindowCap::Direct
+    } else {
+        WindowCap::Guard
+    }
+}
+
+/// Returns what the guards and vanguards of these stacks are estimated to carry, in Mbit/s: a power
+/// of two. `None` until a stack has chosen them, in single onion mode, and with arti's circuits.
+pub fn relays_mbit(stacks: &[Arc<TorStack>]) -> Option<u64> {
+    let all = || stacks.iter().filter_map(|stack| Some(&stack.paths.as_ref()?.classes));
+    let current = Vec::from_iter(all().filter_map(|classes| classes.current()));
+    let is_weighted = all().any(|classes| classes.is_weighted);
+    classes::estimate_mbit(&Vec::from_iter(current.iter().map(Arc::as_ref)), is_weighted)
 }
 
 /// Add the counters of a stack's engines to two totals: `closed` counts closed circuits by cause,

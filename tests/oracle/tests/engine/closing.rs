@@ -53,6 +53,13 @@ fn bytes_before_a_destroy_can_be_read_and_none_after_it() {
 }
 
 #[test]
+fn a_destroy_for_a_full_queue_has_a_cause_of_its_own() {
+    let mut visit = Visit::new(VEGAS);
+    visit.path().guard_sends_with(DESTROY, &[5]);
+    visit.finish_with(CloseCause::ResourceLimit, USUAL_BYTES);
+}
+
+#[test]
 fn a_truncated_of_any_relay_closes_the_circuit() {
     for relay in 0..HANDSHAKES.len() {
         let mut visit = Visit::through(Network::new(1), &HANDSHAKES, VEGAS);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustbalance_circuit::message::command::XON;
 use rustbalance_circuit::message::reason;
-use rustbalance_circuit::{Event, StreamError, StreamKey, limits};
+use rustbalance_circuit::{Event, StreamError, StreamKey, VegasParameters, limits};
 
 use crate::client::{FULL, xon};
 use crate::network::{FLOWS, HANDSHAKES, Network, VEGAS};
@@ -177,23 +177,19 @@ fn a_bulk_circuit_delays_a_small_page_by_less_than_a_batch() {
 
 /// A relay closes a circuit for which it has queued 1,000 cells.
 #[test]
-fn after_a_pause_a_large_window_leaves_over_a_round_trip_and_not_at_once() {
-    let (mut visit, one_way) = (Visit::new(VEGAS), Duration::from_millis(150));
+fn a_far_download_reaches_the_largest_window_and_never_has_more_cells_in_flight() {
+    let capped = VegasParameters { cwnd_max: 868, ..VegasParameters::PUBLIC_NETWORK };
+    let (mut visit, one_way) = (Visit::new(Some(capped)), Duration::from_millis(150));
     visit.network.links[0].delay = one_way;
-    let begun = visit.network.now;
     assert_eq!(visit.download(6_000_000), 6_000_000);
-    println!("the window has grown in {:?}", visit.network.now - begun);
     visit.network.now += Duration::from_secs(1);
-    let (start, page, mut sent) = (visit.network.now, vec![1; 4_000_000], Vec::new());
-    while visit.network.now < start + one_way * 9 / 5 {
-        let cells = visit.network.fill(visit.stream, &page).div_ceil(FULL);
-        sent.push((visit.network.now - start, cells));
+    // No SENDME returns in this time, as in a stall.
+    let (start, page, mut sent) = (visit.network.now, vec![1; 4_000_000], 0);
+    while visit.network.now < start + one_way {
+        sent += visit.network.fill(visit.stream, &page).div_ceil(FULL);
         assert!(visit.network.advance());
     }
-    let within = |time| sent.iter().filter(|(at, _)| *at <= time).map(|(_, n)| n).sum::<usize>();
-    let (at_once, all) = (within(Duration::ZERO), within(2 * one_way));
-    assert!((450..=limits::BURST_CELLS_MAX as usize).contains(&at_once), "{at_once}");
-    assert!(all > 1500 && within(one_way / 2) < all * 2 / 3, "{all}: {sent:?}");
+    assert!((868 - 31..=868).contains(&sent), "{sent}");
     visit.finish(USUAL_BYTES);
 }
 

@@ -365,8 +365,13 @@ impl Path {
 
     /// The guard sends a cell whose body is zero.
     pub fn guard_sends(&mut self, command: u8) {
+        self.guard_sends_with(command, &[]);
+    }
+
+    /// The same, with a body.
+    pub fn guard_sends_with(&mut self, command: u8, body: &[u8]) {
         self.flush();
-        self.outbox.push(cell_of(command, &[]));
+        self.outbox.push(cell_of(command, body));
     }
 
     fn pass_inward(&mut self, relays: usize, mut cell: Cell) {

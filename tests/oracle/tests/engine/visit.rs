@@ -70,8 +70,8 @@ impl Visit {
         self.network.settle();
         let closed = Event::Closed(self.network.paths[path].key, cause);
         assert!(self.network.take(closed), "not {cause:?}: {:?}", self.network.events.last());
-        let is_remote =
-            matches!(cause, CloseCause::Destroyed | CloseCause::Refused | CloseCause::LinkLost);
+        use CloseCause::{Destroyed, LinkLost, Refused, ResourceLimit};
+        let is_remote = matches!(cause, Destroyed | Refused | LinkLost | ResourceLimit);
         assert_eq!(self.network.paths[path].is_destroyed, !is_remote);
     }
 

@@ -227,7 +227,7 @@ fn content(
         (process::health(view.status, is_down))
         (questions::section(view.status, extension, now))
         (process::alarms(view.status, now))
-        (turbo::section(view.status, csrf))
+        (turbo::section(view.status, extension.capacity.as_ref(), csrf))
         (charts::section(view.history.process_series()))
         (service::sections(view, extension, csrf, now))
         div .columns {

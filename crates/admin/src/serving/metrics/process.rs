@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use rustbalance_types::clock::unix_seconds;
 
 use super::family::{Family, counter, gauge, info};
-use crate::status::TurboStatus;
+use crate::status::{CapacityStatus, FullStatus, TurboStatus};
 
 pub(super) static FAMILIES: &[Family] = &[
     info("build", &["version"], "Version of the running program.", |status, out| {
@@ -70,6 +70,27 @@ pub(super) static FAMILIES: &[Family] = &[
         let stacks: BTreeSet<u16> = status.links.iter().map(|link| link.stack).collect();
         out.add(&[], stacks.len() as u64);
     }),
+    gauge(
+        "relays_estimate_bytes_per_second",
+        &[],
+        "What the guards and vanguards are estimated to carry: a power of two in Mbit/s.",
+        |status, out| {
+            let mbit = capacity(status, |capacity| capacity.relays_mbit);
+            out.add_if_known(&[], mbit.map(|mbit| mbit.saturating_mul(1_000_000 / 8)));
+        },
+    ),
+    gauge(
+        "capacity_used_ratio",
+        &["resource"],
+        "The used part of the relays' estimate and of the busiest core, in the last half minute.",
+        |status, out| {
+            let relays = capacity(status, |capacity| capacity.relays_used_percent);
+            let cores = capacity(status, |capacity| capacity.cores_used_percent);
+            for (resource, percent) in [("relays", relays), ("cores", cores)] {
+                out.add_if_known(&[&resource], percent.map(|percent| percent as f64 / 100.0));
+            }
+        },
+    ),
     gauge(
         "guards_last_day",
         &[],
@@ -205,6 +226,10 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
 ];
+
+fn capacity(status: &FullStatus, figure: fn(&CapacityStatus) -> Option<u64>) -> Option<u64> {
+    figure(status.extension.capacity.as_ref()?)
+}
 
 /// Returns `None` if `status` has only default values. That is the case in a process that runs only
 /// C tor daemons, and no in-process instance.

@@ -118,6 +118,8 @@ fn full() -> Value {
 fn add_answers(document: &mut Value) {
     let durations = json!({ "bounds_ms": [10, 500], "counts": [1, 1, 1], "sum_ms": 1 });
     document["recent"] = json!({ "served": 1, "failed": 1 });
+    document["capacity"] =
+        json!({ "relays_mbit": 1, "relays_used_percent": 1, "cores_used_percent": 1 });
     let link = &mut document["links"][0];
     link["purpose"] = json!("guard");
     (link["bytes_in_per_second"], link["bytes_out_per_second"]) = (json!(1), json!(1));
@@ -233,10 +235,12 @@ fn a_scrape_says_the_numbers_of_the_status_document() {
     let mut missing = Vec::new();
     let mut visit = |pointer: &str, value: &Value| {
         let Some(number) = value.as_u64() else { return };
-        // Durations are there in seconds; those of histograms have a test of their own.
-        let shown = match pointer.contains("_ms") {
-            true => (number as f64 / 1000.0).to_string(),
-            false => number.to_string(),
+        // A metric has its base unit. The durations of histograms have a test of their own.
+        let shown = match pointer {
+            _ if pointer.contains("_ms") => (number as f64 / 1000.0).to_string(),
+            _ if pointer.ends_with("_percent") => (number as f64 / 100.0).to_string(),
+            _ if pointer.ends_with("_mbit") => (number * 125_000).to_string(),
+            _ => number.to_string(),
         };
         let of_histogram = pointer.contains("/counts/") || pointer.contains("/bounds_ms/");
         if !of_histogram && !left_out.contains(&pointer) && !all.contains(&shown) {

@@ -27,7 +27,7 @@ use crate::turbo::wanted_instances;
 /// The services' lines take at most the screen's height divided by this number.
 pub(super) const SERVICES_HEIGHT_DIVISOR: usize = 6;
 /// The most lines that the summary has in addition to the services' lines.
-pub(super) const OTHER_LINES_MAX: usize = 15;
+pub(super) const OTHER_LINES_MAX: usize = 17;
 /// A screen with fewer lines than this shows only the most important parts of the summary.
 const LARGE_SCREEN_LINES: u16 = 15;
 /// On a screen with at least this many lines, each reply may take two lines.
@@ -75,11 +75,13 @@ fn truncated_line(text: &str, columns: usize, style: Style, palette: Palette) ->
     Line::styled(truncate(text, columns, palette.ellipsis()), style)
 }
 
-/// Returns the replies to the three questions. A small screen gets only the first.
+/// Returns the replies to the three questions, and the capacity. A small screen gets only the first
+/// reply.
 fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width).saturating_sub(QUESTION_COLUMNS);
-    let replies_max = if area.height >= LARGE_SCREEN_LINES { 3 } else { 1 };
-    let replies = questions::replies(&sample.status, &sample.extension, clock::wall());
+    let replies_max = if area.height >= LARGE_SCREEN_LINES { 4 } else { 1 };
+    let mut replies = questions::replies(&sample.status, &sample.extension, clock::wall());
+    replies.extend(questions::capacity(&sample.extension));
     let mut lines = Vec::new();
     for reply in replies.iter().take(replies_max) {
         let style = palette.tone(match reply.grade {
@@ -281,8 +283,8 @@ fn problems(status: &ProcessStatus) -> Vec<String> {
     let members = status.cluster.iter().flat_map(|cluster| &cluster.members);
     let silent = members.filter(|member| member.state == NodeState::Suspect);
     problems.extend(silent.map(|member| format!("node {} does not answer", member.node)));
-    // Reserve twelve lines: two for a failed poll, six for the replies, one each for the traffic,
-    // the process and the cluster, and a blank line.
-    problems.truncate(OTHER_LINES_MAX - 12);
+    // Reserve 14 lines: two for a failed poll, eight for the replies and the capacity, one each for
+    // the traffic, the process and the cluster, and a blank line.
+    problems.truncate(OTHER_LINES_MAX - 14);
     problems
 }

@@ -14,6 +14,7 @@ use rustbalance_tor::circuits::{CircuitError, padded_answer};
 use rustbalance_tor::engine::{NativeCircuit, NativeError};
 use rustbalance_tor::load::CountedCircuit;
 use rustbalance_tor::stack::{CircuitPool, native};
+use rustbalance_tor::window_cap::WindowCap;
 use tokio::sync::Semaphore;
 use tor_cell::relaycell::RelayCmd;
 use tor_cell::relaycell::msg::Rendezvous1;
@@ -44,15 +45,17 @@ fn virtual_hop_capabilities(congestion_control: bool) -> Protocols {
     }
 }
 
-/// Returns the consensus's parameters, with C tor's default for slow start in place of arti's. The
-/// default matters, because the public network's consensus does not set this parameter. By default,
-/// C tor grows its congestion window by 100% in each round trip, and arti by 50%.
-fn with_c_tor_slow_start(params: &NetParameters) -> NetParameters {
+/// Returns the parameters of the virtual hop: those of the consensus, with the windows below `cap`,
+/// and with C tor's default for slow start in place of arti's. The default matters, because the
+/// public network's consensus does not set this parameter. By default, C tor grows its congestion
+/// window by 100% in each round trip, and arti by 50%.
+fn virtual_hop_params(params: &NetParameters, cap: WindowCap) -> NetParameters {
     /// arti's default of `cc_cwnd_inc_pct_ss`.
     const ARTI_PERCENT: i32 = 50;
     /// C tor's default, `CWND_INC_PCT_SS_DFLT`.
     const C_TOR_PERCENT: i32 = 100;
     let mut params = params.clone();
+    cap.apply(&mut params);
     if params.cc_cwnd_inc_pct_ss.as_percent().get() == ARTI_PERCENT {
         let percent = BoundedInt32::saturating_new(C_TOR_PERCENT);
         params.cc_cwnd_inc_pct_ss = Percentage::new(percent);
@@ -97,7 +100,7 @@ impl ClientCircuitError {
 /// A circuit to a rendezvous point. Dropping it closes it.
 pub(crate) enum RendezvousCircuit {
     /// On the native engine, with the directory that has the parameters of the virtual hop.
-    Native(NativeCircuit, Arc<NetDir>),
+    Native(NativeCircuit, Arc<NetDir>, WindowCap),
     Arti(Box<ArtiCircuit>),
 }
 
@@ -125,14 +128,16 @@ impl RendezvousCircuit {
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
         tries_direct: bool,
     ) -> Result<RendezvousCircuit, ClientCircuitError> {
+        let cap = native::window_cap(pool, false);
         if let Some(engine) = native::pool_engine(pool) {
             if tries_direct && let Some(direct) = engine.direct_circuit_to(netdir, target).await {
-                return Ok(RendezvousCircuit::Native(direct?, Arc::clone(netdir)));
+                let cap = native::window_cap(pool, true);
+                return Ok(RendezvousCircuit::Native(direct?, Arc::clone(netdir), cap));
             }
             let circuit = engine.circuit_to(netdir, target).await?;
-            return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
+            return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir), cap));
         }
-        let params = onion_circparams_from_netparams(&with_c_tor_slow_start(netdir.params()))
+        let params = onion_circparams_from_netparams(&virtual_hop_params(netdir.params(), cap))
             .map_err(|_| CircuitError::Parameters)?;
         let tunnel = pool.circuits().get_or_launch_svc_rend(netdir, target.clone());
         let tunnel = pool.build(Box::pin(tunnel)).await.map_err(CircuitError::from)?;
@@ -154,10 +159,10 @@ impl RendezvousCircuit {
         let (keys, answer) = client.into_parts().ok_or(ClientCircuitError::Handshake)?;
         let answer = answer.first_chunk().ok_or(ClientCircuitError::Handshake)?;
         let (tunnel, new_streams) = match self {
-            RendezvousCircuit::Native(circuit, netdir) => {
+            RendezvousCircuit::Native(circuit, netdir, cap) => {
                 let keys = keys.first_chunk().ok_or(ClientCircuitError::Handshake)?;
                 let cookie = cookie.into();
-                let params = with_c_tor_slow_start(netdir.params());
+                let params = virtual_hop_params(netdir.params(), cap);
                 // Adds the virtual hop and sends RENDEZVOUS1.
                 circuit.join_client(
                     (&cookie, answer, keys),
@@ -227,7 +232,10 @@ mod tests {
         let percent = |line: &str| {
             let params =
                 super::NetParameters::from_map(&line.parse().expect("they are parameters"));
-            super::with_c_tor_slow_start(&params).cc_cwnd_inc_pct_ss.as_percent().get()
+            super::virtual_hop_params(&params, super::WindowCap::Guard)
+                .cc_cwnd_inc_pct_ss
+                .as_percent()
+                .get()
         };
         assert_eq!((percent("cc_alg=2"), percent("cc_cwnd_inc_pct_ss=75")), (100, 75));
     }

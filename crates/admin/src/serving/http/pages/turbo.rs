@@ -1,6 +1,6 @@
 //! Renders the dashboard's Turbo section. *Turbo* runs several instances in one process, each with
 //! its own introduction points and circuits. The section has a form that switches Turbo on or off
-//! and sets the number of instances, and a status line for each service.
+//! and sets the number of instances, a status line for each service, and the process's capacity.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,9 @@ use maud::{Markup, html};
 use super::parts::csrf_field;
 use super::words::{self, plural};
 use crate::limits;
-use crate::status::{ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus};
+use crate::status::{
+    CapacityStatus, ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus,
+};
 
 /// With up to this many services, each has a status line of its own. With more, services with the
 /// same status text share a line, and their onion addresses appear only in their own sections.
@@ -22,7 +24,11 @@ const SLIDER_END_MIN: u16 = 4;
 const SCALE_LABELS_MAX: u16 = 12;
 
 /// Renders the section at the top of the dashboard.
-pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
+pub(super) fn section(
+    status: &ProcessStatus,
+    capacity: Option<&CapacityStatus>,
+    csrf: &str,
+) -> Markup {
     let turbo = &status.turbo_status;
     html! {
         section #turbo .turbo aria-labelledby="turbo-title" {
@@ -41,6 +47,9 @@ pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
                     },
                     _ => (grouped_lines(&status.services)),
                 }
+            }
+            @if let Some(capacity) = capacity {
+                p #capacity .line { b { "Capacity:" } " " (capacity) }
             }
         }
     }

@@ -24,19 +24,19 @@ use crate::error::{StackError, cannot};
 
 /// The vanguard sets, in the format in which arti stores them.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct VanguardSets {
+pub(crate) struct VanguardSets {
     /// The vanguards of the second layer.
-    pub(super) l2_vanguards: Vec<StoredVanguard>,
+    pub(crate) l2_vanguards: Vec<StoredVanguard>,
     /// The vanguards of the third layer.
-    pub(super) l3_vanguards: Vec<StoredVanguard>,
+    pub(crate) l3_vanguards: Vec<StoredVanguard>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct StoredVanguard {
-    pub(super) id: RelayIds,
+pub(crate) struct StoredVanguard {
+    pub(crate) id: RelayIds,
     /// When the vanguard expires. This time is random, exact to the nanosecond, and known only to
     /// this machine, so it can serve as a secret.
-    pub(super) when: SystemTime,
+    pub(crate) when: SystemTime,
 }
 
 /// The sets that a vanguard manager has stored most recently. Clones share them.
@@ -52,13 +52,13 @@ impl StoredVanguards {
         *self.0.write() = Arc::new(sets.unwrap_or_default());
     }
 
-    pub(super) fn sets(&self) -> Arc<VanguardSets> {
+    pub(crate) fn sets(&self) -> Arc<VanguardSets> {
         Arc::clone(&self.0.read())
     }
 
     /// Start a vanguard manager that stores its sets in `self`, and not on disk. The manager runs
     /// until it is dropped.
-    pub(super) fn start_manager(
+    pub(crate) fn start_manager(
         &self,
         directory: &Arc<dyn NetDirProvider>,
     ) -> Result<Arc<VanguardMgr<CoreRuntime>>, StackError> {

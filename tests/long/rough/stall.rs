@@ -1,0 +1,65 @@
+//! The second hops stall while downloads have large windows, so all cells in flight end up in the
+//! queues of the guards.
+
+use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixListener;
+
+use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::rough::RoughOptions;
+use support::rough::{RoughService, last_for};
+use support::service::Spec;
+
+/// Five full queues at one guard make it refuse our address.
+const DOWNLOADS: usize = 12;
+const BYTES: usize = 1_500_000;
+
+/// Returns the downloads that arrive whole, the circuits that the guards close for a full queue,
+/// and whether a guard marks the address. Each window begins as large as that of a fast, far
+/// download grows, so the machine need not carry such downloads. `more` are further parameters.
+fn stall(more: &str) -> (usize, u64, bool) {
+    let dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let socket = dir.path().join("backend");
+    let backend = UnixListener::bind(&socket).expect("the directory is writable");
+    let spec = Spec {
+        port_lines: format!(
+            "[[service.port]]\nvirtual = 81\nbackends = [\"unix:{}\"]",
+            socket.display()
+        ),
+        turbo_lines: format!("[arti.override_net_params]\ncc_cwnd_init = 1700\n{more}"),
+        ..Spec::default()
+    };
+    let site =
+        RoughService::start_with(RoughOptions { quiet: true, ..RoughOptions::default() }, spec);
+    let open = |_| {
+        let stream = site.clients[0].stream(&site.service.onion, 81, &fresh_user());
+        (stream.expect("the service serves"), backend.accept().expect("the stream arrives").0)
+    };
+    let streams = Vec::from_iter((0..DOWNLOADS).map(open));
+    let second = site.rough.vanguards(2);
+    second.iter().for_each(|relay| relay.freeze().expect("the relay runs"));
+    let whole = std::thread::scope(|scope| {
+        let downloads = Vec::from_iter(streams.into_iter().map(|(mut client, mut backend)| {
+            scope.spawn(move || backend.write_all(&vec![7; BYTES]));
+            scope.spawn(move || client.read_exact(&mut vec![0; BYTES]).is_ok())
+        }));
+        last_for(3);
+        second.iter().for_each(|relay| relay.thaw().expect("the relay runs"));
+        let results = downloads.into_iter().map(|download| download.join().expect("none panics"));
+        results.filter(|is_whole| *is_whole).count()
+    });
+    let closed = &site.service.status()["network"]["circuits_closed_total"]["resource_limit"];
+    assert_eq!(site.relays_added(), [].into());
+    (whole, closed.as_u64().expect("the cause is counted"), !site.marked_by().is_empty())
+}
+
+#[test]
+fn a_stall_behind_the_guards_closes_no_download_and_marks_no_address() {
+    assert_eq!(stall(""), (DOWNLOADS, 0, false));
+}
+
+#[test]
+fn without_the_cap_the_same_stall_closes_downloads_which_the_status_counts() {
+    let (whole, closed, is_marked) = stall("cc_cwnd_max = 5000");
+    println!("{whole} downloads are whole, {closed} closed; marked: {is_marked}");
+    assert!(closed >= 5 && whole + closed as usize == DOWNLOADS, "{whole}, {closed}");
+}
