@@ -206,8 +206,10 @@ fn sixteen_instances_close_no_download_for_memory_that_the_process_has() {
     assert_eq!(waited["users"], 1000, "{waited}");
     let mut status =
         Command::new(Path::new(env!("CARGO_BIN_EXE_far-end")).with_file_name("rustbalance"));
-    let said =
-        status.args(["status", "--json", "--state-dir"]).arg(dir.path().join("state")).output();
+    let said = status
+        .args(["status", "--json", "--socket"])
+        .arg(dir.path().join("state/admin.sock"))
+        .output();
     let status: Value = serde_json::from_slice(&said.expect("it was built").stdout).expect("JSON");
     assert_eq!(status["network"]["circuits_closed_total"]["memory"], 0, "{}", status["memory"]);
 }

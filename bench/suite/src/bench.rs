@@ -1,4 +1,5 @@
-//! One run: subjects take turns, rounds with a failure are void, samples are written as they come.
+//! One run: it writes samples as they come, and measures subjects in turns. A round with a failure
+//! is void.
 
 use std::fs::File;
 use std::path::Path;
@@ -10,6 +11,7 @@ use crate::cost::{Tree, machine_busy};
 use crate::sample::{Sample, Values};
 use crate::site::Site;
 use crate::subject::{Kind, Subject};
+use crate::turns;
 
 /// How thorough a run is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +56,7 @@ pub struct Bench {
     pub samples: Vec<Sample>,
     /// Where it is written as it comes.
     raw: File,
-    /// CPU that the machine takes while there are no requests, in CPU seconds a second.
-    pub idle: f64,
-    /// How often that was measured.
+    /// How often the idle machine was measured.
     idles: usize,
     /// When it began.
     started: Instant,
@@ -76,7 +76,7 @@ impl Bench {
         let raw = file.with_context(|| format!("cannot make {}", raw.display()))?;
         let started = Instant::now();
         let samples = Vec::new();
-        Ok(Bench { site, level, samples, raw, idle: 0.0, idles: 0, started, steps_done: 0, steps })
+        Ok(Bench { site, level, samples, raw, idles: 0, started, steps_done: 0, steps })
     }
 
     /// Measure how busy the machine is without requests, for the subjects that run.
@@ -87,14 +87,14 @@ impl Bench {
         let span = Duration::from_secs(self.level.pick(1, 5, 10));
         let (busy, started) = (machine_busy(), Instant::now());
         std::thread::sleep(span);
-        self.idle = (machine_busy() - busy).as_secs_f64() / started.elapsed().as_secs_f64();
-        self.say(&format!("the idle machine takes {:.2} CPU seconds a second", self.idle));
+        let idle = (machine_busy() - busy).as_secs_f64() / started.elapsed().as_secs_f64();
+        self.say(&format!("the idle machine takes {idle:.2} CPU seconds a second"));
         self.record(Sample {
             suite: "machine",
             case: "without clients".to_owned(),
             subject: "all that runs".to_owned(),
             round: self.idles,
-            values: Values::from([("cpu_seconds_per_second", self.idle)]),
+            values: Values::from([("cpu_seconds_per_second", idle)]),
             void: None,
         })?;
         self.idles += 1;
@@ -158,12 +158,12 @@ impl Bench {
         measure: impl Fn(&Site, &Subject) -> Result<Values>,
     ) -> Result<()> {
         let (mut good, mut round) = (0, 0);
+        let seed = rand::random();
         while good < rounds && round < rounds + VOID_ROUNDS_MAX {
             let mut results = Vec::new();
             let mut void = None;
-            // The first subject changes, so that no subject always follows the same one.
-            for turn in 0..subjects.len() {
-                let subject = &subjects[(turn + round) % subjects.len()];
+            for turn in turns::order(subjects.len(), round, seed) {
+                let subject = &subjects[turn];
                 match measure(&self.site, subject) {
                     Ok(values) => results.push((subject.name.clone(), values)),
                     Err(error) => {
@@ -233,13 +233,6 @@ pub struct Cost {
     pub machine_seconds: f64,
     /// How long it took, in seconds.
     pub seconds: f64,
-}
-
-impl Cost {
-    /// CPU of the whole machine beyond what it takes at rest, which is `idle` CPU seconds a second.
-    pub fn machine_above(&self, idle: f64) -> f64 {
-        (self.machine_seconds - idle * self.seconds).max(0.0)
-    }
 }
 
 /// Do something and see what it cost a subject.

@@ -10,11 +10,11 @@ use anyhow::{Context as _, Result};
 
 use self::file::Bound;
 use crate::bench::{AGAIN, C_TOR, C_TORS};
-use crate::sample::{Sample, Summary, summary};
+use crate::sample::{Sample, paired_ratio, summary};
 use crate::subject::{Kind, OTHER};
 use crate::suites::{
     builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, plane, rendezvous,
-    rough, scale, start, steady, users, wire,
+    rough, scale, start, steady, turbo, users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -37,6 +37,8 @@ pub struct Verdict {
     pub name: String,
     /// Its limit.
     pub bound: Bound,
+    /// The better figure that is the aim, where the bound only guards against regression.
+    pub goal: Option<f64>,
     /// What was measured; no number when every round was void.
     pub measured: f64,
     /// By how much that differs between the two equal peers of the run; 0 where it has no peer.
@@ -58,11 +60,9 @@ pub fn two_stacks() -> Kind {
     Kind::RustBalance { instances: 2, stacks: 2, vanguards: "lite", io: "auto" }
 }
 
-/// Ratio of the medians of RustBalance and of both C tors.
+/// Ratio of RustBalance to both C tors.
 fn to_c_tor(samples: &[Sample], suite: &str, case: &str, kind: &Kind, figure: &str) -> Option<f64> {
-    let of = |subjects: &[&str]| summary(samples, suite, case, subjects, figure);
-    let (ours, theirs): (Summary, Summary) = (of(&[&kind.name()])?, of(&C_TORS)?);
-    Some(ours.median / theirs.median)
+    paired_ratio(samples, (suite, case), (&kind.name(), &C_TORS), figure)
 }
 
 /// Ratio of the medians of our listener and of the best HAProxy.
@@ -112,10 +112,9 @@ fn rules_of_plane() -> [Rule; 5] {
 }
 
 /// The bounds beside the binary of `--other`.
-fn rules_of_other() -> [Rule; 6] {
+fn rules_of_other() -> [Rule; 7] {
     fn ratio(samples: &[Sample], suite: &str, case: &str, figure: &str) -> Option<f64> {
-        let median = |subjects| Some(summary(samples, suite, case, subjects, figure)?.median);
-        Some(median(&builds::SUBJECTS[..1])? / median(&builds::SUBJECTS[1..])?)
+        builds::ratio(samples, (suite, case), figure)
     }
     fn byte(samples: &[Sample], case: &str) -> Option<f64> {
         ratio(samples, builds::NAME, case, wire::BYTE)
@@ -128,6 +127,7 @@ fn rules_of_other() -> [Rule; 6] {
         rule("builds.down", builds::NAME, |all| byte(all, builds::DOWN)),
         rule("builds.up", builds::NAME, |all| byte(all, builds::UP)),
         rule("builds.slow", builds::NAME, |all| byte(all, builds::SLOW)),
+        rule("builds.tor1", builds::NAME, |all| byte(all, builds::TOR1[0])),
         rule("builds.client", builds::NAME, |all| {
             ratio(all, builds::NAME, builds::SATURATED, wire::CLIENT)
         }),
@@ -273,7 +273,10 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)
     let rough = rough::figures::bounded(samples).map(|(name, value)| (name, rough::NAME, value));
     let far = far::figures::bounded(samples).map(|(name, value)| (name, far::NAME, value));
     let scale = scale::figures::bounded(samples).map(|(name, value)| (name, scale::NAME, value));
-    rules.chain(beside).chain(steady).chain(rough).chain(flood).chain(far).chain(scale).collect()
+    let turbo = turbo::figures::bounded(samples).map(|(name, value)| (name, turbo::NAME, value));
+    let of_suites =
+        steady.into_iter().chain(rough).chain(flood).chain(far).chain(scale).chain(turbo);
+    rules.chain(beside).chain(of_suites).collect()
 }
 
 /// The A/A difference of each figure of [`measured`]: the figure with only the first of two equal
@@ -409,15 +412,15 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
         if !suites.contains(&suite) || (suite == steady::NAME && measured.is_none()) {
             continue;
         }
-        let bound = *bounds
+        let (bound, goal) = *bounds
             .get(name)
             .with_context(|| format!("{} has no bound `{name}`", path.display()))?;
         // What could not be measured, since every round was void, does not hold.
         let measured = measured.unwrap_or(f64::NAN);
         let needs_other =
-            name.starts_with("far.other-") || rules_of_other().iter().any(|rule| rule.name == name);
+            name.contains(".other") || rules_of_other().iter().any(|rule| rule.name == name);
         let lacks_other = needs_other && !has_other;
-        verdicts.push(Verdict { name: name.to_owned(), bound, measured, noise, lacks_other });
+        verdicts.push(Verdict { name: name.to_owned(), bound, goal, measured, noise, lacks_other });
     }
     Ok(verdicts)
 }
@@ -473,7 +476,8 @@ mod tests {
     #[test]
     fn no_number_holds_no_bound() {
         let holds = |bound, measured| {
-            Verdict { name: String::new(), bound, measured, noise: 0.0, lacks_other: false }.holds()
+            let (name, goal) = (String::new(), None);
+            Verdict { name, bound, goal, measured, noise: 0.0, lacks_other: false }.holds()
         };
         let figures = [0.99, 1.0, 1.01, f64::NAN];
         assert_eq!(

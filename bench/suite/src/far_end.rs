@@ -3,17 +3,16 @@
 //! The data cores have the first CPU or all but the last, and the far end with its backend has the
 //! last.
 
-use std::cell::RefCell;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Stdio};
+use std::sync::Mutex;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::unistd::Pid;
 use rustbalance_lab::LabOptions;
 use serde_json::{Value, json};
 
+use crate::affinity::{Pinned, allowed_cpus};
 use crate::bench::cost_of;
 use crate::cost::Tree;
 use crate::sample::Values;
@@ -57,10 +56,12 @@ pub enum Mode {
 
 /// A running far end.
 pub struct FarEnd {
+    /// Keeps it on the last CPU, once it has started.
+    pinned: Option<Pinned>,
     /// Ends with this.
     child: Child,
     /// What it prints.
-    answers: RefCell<Lines<BufReader<ChildStdout>>>,
+    answers: Mutex<Lines<BufReader<ChildStdout>>>,
     /// Its process.
     pub tree: Tree,
 }
@@ -129,19 +130,13 @@ impl FarEnd {
         command.args(setup.has_cgo.then_some("--cgo")).args([setup.relays.to_string(), parameters]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let answers = BufReader::new(child.stdout.take().context("it is piped")?).lines().into();
-        let far = FarEnd { tree: Tree { roots: vec![child.id()] }, child, answers };
+        let mut far =
+            FarEnd { pinned: None, tree: Tree { roots: vec![child.id()] }, child, answers };
         let network = far.answer()?;
 
-        let allowed = sched_getaffinity(Pid::this())?;
-        let mut cpus = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true));
-        let first = cpus.next().context("there is no CPU")?;
-        let mut last = CpuSet::new();
-        last.set(cpus.next_back().unwrap_or(first))?;
-        for task in std::fs::read_dir(format!("/proc/{}/task", far.child.id()))? {
-            sched_setaffinity(Pid::from_raw(task?.file_name().to_string_lossy().parse()?), &last)?;
-        }
-        let mut cores = vec![first];
-        cores.extend(cpus.filter(|_| !setup.shares_one_cpu));
+        let mut cores = allowed_cpus()?;
+        far.pinned = Some(Pinned::to(&far.tree, *cores.last().context("there is no CPU")?)?);
+        cores.truncate(if setup.shares_one_cpu { 1 } else { (cores.len() - 1).max(1) });
         let tables = format!(
             "[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = {WEB}\nbackends = [{}]\n\
              {}[turbo]\ninstances = {}\nstacks = {}\ncores = {cores:?}\n{}{}",
@@ -277,7 +272,8 @@ impl FarEnd {
 
     /// Its next line.
     fn answer(&self) -> Result<Value> {
-        let line = self.answers.borrow_mut().next().context("the far end has ended")??;
+        let mut answers = self.answers.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let line = answers.next().context("the far end has ended")??;
         let answer: Value = line.parse()?;
         if let Some(error) = answer["error"].as_str() {
             bail!("the far end: {error}");
@@ -288,6 +284,7 @@ impl FarEnd {
 
 impl Drop for FarEnd {
     fn drop(&mut self) {
+        self.pinned = None;
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

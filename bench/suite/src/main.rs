@@ -1,9 +1,10 @@
 //! `suite`: one run of RustBalance beside the programs that it replaces, on a private Tor network.
 //!
-//! Subjects take turns (A B C, B C A, ...). C tor is there twice, which shows the noise. CPU is
-//! that of whole process trees; every body's hash is checked; a round in which a request failed is
-//! void for all, and reported as void.
+//! Subjects run at the same time, or take turns in a random order. C tor is there twice, which
+//! shows the noise. CPU is that of whole process trees; every body's hash is checked; a round in
+//! which a request failed is void for all, and reported as void.
 
+mod affinity;
 mod bench;
 mod binaries;
 mod bounds;
@@ -19,6 +20,8 @@ mod site;
 mod subject;
 mod suites;
 mod syscalls;
+mod turns;
+mod windows;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -34,14 +37,14 @@ use self::site::Site;
 use self::subject::{Kind, OTHER, Subject};
 use self::suites::{
     self as suite, builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes,
-    rendezvous, rough, scale, start, steady, tuning, users, wire,
+    rendezvous, rough, scale, start, steady, tuning, turbo, users, wire,
 };
 
 /// Compare RustBalance with C tor, and with C tor, OnionBalance and HAProxy together.
 ///
-/// Brings a private Tor network up on this machine, lets the subjects take turns, and writes raw
+/// Brings a private Tor network up on this machine, measures the subjects, and writes raw
 /// data (JSON lines), a report and pictures to a new directory. Nothing touches the public Tor
-/// network. Without SUITE all suites run; with --quick all but the last thirteen.
+/// network. Without SUITE all suites run; with --quick all but the last fourteen.
 #[derive(Parser)]
 #[command(
     name = "bench/run",
@@ -66,7 +69,8 @@ struct Arguments {
     /// The commit of that binary, for the report; bench/run names that of a binary that it builds
     #[arg(long)]
     commit: Option<String>,
-    /// Another rustbalance binary, for `builds`, `users`, `far`, `bytes` and `rendezvous`
+    /// Another rustbalance binary, for `builds`, `users`, `far`, `scale`, `turbo`, `bytes` and
+    /// `rendezvous`
     #[arg(long, value_name = "FILE")]
     other: Option<PathBuf>,
     /// The commit of the other binary, for the report
@@ -91,6 +95,8 @@ struct Arguments {
     steady: steady::Options,
     #[command(flatten)]
     scale: scale::Options,
+    #[command(flatten)]
+    turbo: turbo::Options,
 }
 
 /// A suite.
@@ -134,6 +140,8 @@ enum Suite {
     Steady,
     /// Clients at a fixed rate while relays refuse, crawl and hang, and packets vanish; as root
     Rough,
+    /// The bandwidth of 1, 4 and 16 cores behind relays like the public network's; as root
+    Turbo,
 }
 
 impl Suite {
@@ -159,13 +167,14 @@ impl Suite {
             Suite::Users => users::NAME,
             Suite::Steady => steady::NAME,
             Suite::Rough => rough::NAME,
+            Suite::Turbo => turbo::NAME,
         }
     }
 
     /// Steps that it takes; `rounds` are those of the suites that measure running subjects.
     fn steps(self, level: Level, rounds: usize, arguments: &Arguments) -> usize {
         match self {
-            Suite::Bytes => bytes::steps(level, rounds),
+            Suite::Bytes => bytes::steps(level),
             Suite::Rendezvous => rendezvous::steps(rounds),
             Suite::Clients => clients::steps(),
             Suite::Memory => memory::steps(level),
@@ -181,7 +190,7 @@ impl Suite {
             Suite::Builds => builds::steps(level, rounds),
             Suite::Users => users::steps(level),
             Suite::Steady => steady::steps(level, &arguments.steady),
-            Suite::Far | Suite::Rough => 1,
+            Suite::Far | Suite::Rough | Suite::Turbo => 1,
         }
     }
 }
@@ -237,6 +246,7 @@ fn chosen_suites(arguments: &Arguments, level: Level) -> Vec<Suite> {
                 Suite::Users,
                 Suite::Steady,
                 Suite::Rough,
+                Suite::Turbo,
             ];
             all.iter().copied().filter(|suite| !left_out.contains(suite)).collect()
         }
@@ -268,7 +278,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let commit = arguments.other_commit.as_deref();
     let second = other.as_deref().map(|path| Binary { name: OTHER, path, commit });
     binaries::write(out, [own].into_iter().chain(second))?;
-    if let [suite @ (Suite::Far | Suite::Rough)] = suites[..] {
+    if let [suite @ (Suite::Far | Suite::Rough | Suite::Turbo)] = suites[..] {
         let binaries = (&*absolute(&arguments.rustbalance)?, other.as_deref());
         let samples = run_alone(suite, out, level, arguments, binaries)?;
         return Ok(report(out, report::Run { samples: &samples, level })? || !arguments.check);
@@ -291,18 +301,22 @@ fn run(arguments: &Arguments) -> Result<bool> {
     Ok(!failed && (holds || !arguments.check))
 }
 
-/// Run `far` or `rough`, each of which has its own network, and give each sample to `record`.
-fn run_on_rough_network(
+/// Run `far`, `rough` or `turbo`, each of which has its own network, and give each sample to
+/// `record`.
+fn run_on_own_network(
     suite: Suite,
     level: Level,
     arguments: &Arguments,
     binaries: (&Path, Option<&Path>),
     record: &mut dyn FnMut(Sample) -> Result<()>,
 ) -> Result<()> {
-    if suite == Suite::Far {
-        far::run(level, arguments.rounds, binaries, record)
-    } else {
-        rough::run(level, &arguments.steady, binaries.0, record)
+    match suite {
+        Suite::Far => far::run(level, arguments.rounds, binaries, record),
+        Suite::Turbo => {
+            let draws = (arguments.rounds, arguments.steady.seed);
+            turbo::run(level, &arguments.turbo, draws, binaries, record)
+        }
+        _ => rough::run(level, &arguments.steady, binaries.0, record),
     }
 }
 
@@ -316,7 +330,7 @@ fn run_alone(
 ) -> Result<Vec<Sample>> {
     let mut raw = std::fs::File::create_new(out.join("raw.jsonl"))?;
     let mut samples = Vec::new();
-    run_on_rough_network(suite, level, arguments, binaries, &mut |sample| {
+    run_on_own_network(suite, level, arguments, binaries, &mut |sample| {
         sample.write(&mut raw)?;
         samples.push(sample);
         Ok(())
@@ -358,7 +372,7 @@ fn run_suites(
             Suite::Start => start::run(bench)?,
             Suite::Memory => memory::run(bench)?,
             Suite::Clients => clients::run(bench)?,
-            Suite::Scale => scale::run(bench, &arguments.scale, arguments.rounds)?,
+            Suite::Scale => scale::run(bench, &arguments.scale, arguments.rounds, other_binary)?,
             Suite::Plane => suite::plane::run(bench)?,
             Suite::Dashboards => dashboards::run(bench, rounds)?,
             Suite::Nodes => nodes::run(bench, rounds)?,
@@ -369,9 +383,9 @@ fn run_suites(
             Suite::Builds => builds::run(bench, rounds, other_binary)?,
             Suite::Users => users::run(bench, other_binary)?,
             Suite::Steady => steady::run(bench, &arguments.steady, arguments.rounds)?,
-            Suite::Far | Suite::Rough => {
+            Suite::Far | Suite::Rough | Suite::Turbo => {
                 let binaries = (&*bench.site.rustbalance.clone(), other_binary);
-                run_on_rough_network(*suite, bench.level, arguments, binaries, &mut |one| {
+                run_on_own_network(*suite, bench.level, arguments, binaries, &mut |one| {
                     bench.record(one)
                 })?;
                 bench.step(suite.name());

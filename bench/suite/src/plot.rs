@@ -173,6 +173,9 @@ fn draw(
     for (series, name) in names.iter().enumerate() {
         let colour = COLOURS[series % COLOURS.len()];
         let own = bars.iter().enumerate().filter(|(_, bar)| bar.series == series);
+        if own.clone().next().is_none() {
+            continue;
+        }
         let boxes = own.clone().map(|(at, bar)| {
             let (left, right) = (at as f64 + 0.15, at as f64 + 0.85);
             Rectangle::new([(left, 0.0), (right, bar.summary.median)], colour.filled())
@@ -188,8 +191,9 @@ fn draw(
         });
         chart.draw_series(whiskers)?;
     }
+    let decimals = if top < 100.0 { 3 } else { 0 };
     let labels = bars.iter().enumerate().map(|(at, bar)| {
-        let value = format!("{} {:.3}", bar.label, bar.summary.median);
+        let value = format!("{} {:.decimals$}", bar.label, bar.summary.median);
         Text::new(value, (at as f64 + 0.1, bar.summary.most + top * 0.02), ("sans-serif", 12))
     });
     chart.draw_series(labels)?;

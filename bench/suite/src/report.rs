@@ -11,9 +11,9 @@ use crate::bench::{C_TOR, C_TORS, Level};
 use crate::binaries;
 use crate::bounds::Verdict;
 use crate::plot::{self, Bar};
-use crate::sample::{Sample, Summary, summary};
+use crate::sample::{Sample, Summary, paired_ratio, summary};
 use crate::subject::Kind;
-use crate::suites::{builds, bytes, far, memory, rendezvous, rough, scale, steady, wire};
+use crate::suites::{builds, bytes, far, memory, rendezvous, rough, scale, steady, turbo, wire};
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +55,7 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     text.push_str(&rough::figures::report(dir, samples)?);
     text.push_str(&far::figures::report(samples));
     text.push_str(&scale::figures::report(samples));
+    text.push_str(&turbo::figures::report(dir, samples)?);
     text.push_str("\n## Every figure\n\nMedian (least to most) of the rounds that count.\n");
     text.push_str(&tables(samples));
     text.push_str(&void(samples));
@@ -117,15 +118,16 @@ fn answers(run: Run<'_>, kind: &Kind) -> String {
     for (what, suite, case, figure) in rows {
         let of = |subjects: &[&str]| summary(samples, suite, case, subjects, figure);
         let (own, tor, all) = (of(&[&ours]), of(&C_TORS), of(&[&classic]));
-        let noise = ratio(of(&[C_TORS[1]]), of(&[C_TOR]));
+        let ratio = |subjects| paired_ratio(samples, (suite, case), subjects, figure);
+        let noise = ratio((C_TORS[1], &[C_TOR])).map_or("-".to_owned(), |one| format!("{one:.2}"));
         let _ = writeln!(
             text,
             "| {what} | {} | {} | {} | {} | {} | {noise} |",
             value(own),
             value(tor),
             value(all),
-            cheaper(own, tor),
-            cheaper(own, all)
+            cheaper(ratio((&ours, &C_TORS))),
+            cheaper(ratio((&ours, &[&classic])))
         );
     }
     text
@@ -147,7 +149,7 @@ fn memory_answer(run: Run<'_>) -> String {
                 "| MB for {case}, beside as many daemons | {} | {} | - | {} | - | - |",
                 value(own),
                 value(tor),
-                cheaper(own, tor)
+                cheaper(own.zip(tor).map(|(own, tor)| own.median / tor.median))
             );
         }
     }
@@ -194,7 +196,8 @@ fn better_and_worse(samples: &[Sample]) -> String {
             if !seen.insert((suite, case.clone(), figure)) {
                 continue;
             }
-            let ratio = own.median / tor.median;
+            let paired = paired_ratio(samples, (suite, case), (subject, &C_TORS), figure);
+            let ratio = paired.unwrap_or(own.median / tor.median);
             let gain = if less { 1.0 - ratio } else { ratio - 1.0 };
             let place = match gain {
                 gain if gain > SAME => &mut better,
@@ -222,28 +225,24 @@ fn value(summary: Option<Summary>) -> String {
     summary.map_or("-".to_owned(), |summary| format!("{:.2}", summary.median))
 }
 
-/// A ratio, or a dash.
-fn ratio(of: Option<Summary>, to: Option<Summary>) -> String {
-    match (of, to) {
-        (Some(of), Some(to)) => format!("{:.2}", of.median / to.median),
-        _ => "-".to_owned(),
-    }
-}
-
 /// A ratio, with a word that says what it means.
-fn cheaper(of: Option<Summary>, to: Option<Summary>) -> String {
-    let (Some(ours), Some(theirs)) = (of, to) else { return "-".to_owned() };
-    let word = if ours.median < theirs.median { "cheaper" } else { "**dearer**" };
-    format!("{} {word}", ratio(of, to))
+fn cheaper(ratio: Option<f64>) -> String {
+    let Some(ratio) = ratio else { return "-".to_owned() };
+    format!("{ratio:.2} {}", if ratio < 1.0 { "cheaper" } else { "**dearer**" })
 }
 
 /// The bounds.
 fn bounds(verdicts: &[Verdict]) -> String {
-    let mut text = "| name | measured | bound | holds | A/A |\n|---|---|---|---|---|\n".to_owned();
+    let mut text =
+        "| name | measured | bound | holds | A/A | goal |\n|---|---|---|---|---|---|\n".to_owned();
     for verdict in verdicts {
-        let Verdict { name, measured, bound, noise, lacks_other } = verdict;
+        let Verdict { name, measured, bound, goal, noise, lacks_other } = verdict;
+        let goal = goal.map_or("-".to_owned(), |goal| format!("{goal:.2}"));
         if *lacks_other {
-            let _ = writeln!(text, "| `{name}` | not measured | {bound} | needs `--other` | - |");
+            let _ = writeln!(
+                text,
+                "| `{name}` | not measured | {bound} | needs `--other` | - | {goal} |"
+            );
             continue;
         }
         let holds = match verdict.holds() {
@@ -251,7 +250,10 @@ fn bounds(verdicts: &[Verdict]) -> String {
             true => "within the noise",
             false => "**NO**",
         };
-        let _ = writeln!(text, "| `{name}` | {measured:.2} | {bound} | {holds} | {noise:.2} |");
+        let _ = writeln!(
+            text,
+            "| `{name}` | {measured:.2} | {bound} | {holds} | {noise:.2} | {goal} |"
+        );
     }
     text
 }

@@ -114,9 +114,29 @@ pub fn summary(
     Summary::of(&values)
 }
 
+/// The ratio of a subject's figure to the mean of its `peers`, round by round: the median over the
+/// rounds that count.
+pub fn paired_ratio(
+    samples: &[Sample],
+    (suite, case): (&str, &str),
+    (subject, peers): (&str, &[&str]),
+    figure: &str,
+) -> Option<f64> {
+    let counted = |one: &&Sample| one.void.is_none() && one.suite == suite && one.case == case;
+    let samples = Vec::from_iter(samples.iter().filter(counted));
+    let ratio = |own: &&Sample| {
+        let is_peer = |one: &&&Sample| one.round == own.round && peers.contains(&&*one.subject);
+        let theirs = samples.iter().filter(is_peer).filter_map(|one| one.values.get(figure));
+        let (sum, count) = theirs.fold((0.0, 0.0), |(sum, count), one| (sum + one, count + 1.0));
+        Some(own.values.get(figure)? * count / sum)
+    };
+    let ratios = samples.iter().filter(|one| one.subject == subject).filter_map(ratio);
+    Some(Summary::of(&Vec::from_iter(ratios))?.median)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Sample, Summary, Values, summary};
+    use super::{Sample, Summary, Values, paired_ratio, summary};
 
     #[test]
     fn the_middle_of_odd_and_even_numbers_of_values() {
@@ -124,6 +144,24 @@ mod tests {
         assert_eq!(of(&[3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(of(&[4.0, 1.0, 2.0, 3.0]), Some(2.5));
         assert_eq!(of(&[f64::NAN]), None);
+    }
+
+    #[test]
+    fn a_ratio_is_taken_within_each_round() {
+        let rounds = [[("a", 1.0), ("b", 2.0)], [("a", 3.0), ("b", 6.0)], [("a", 9.0), ("b", 3.0)]];
+        let samples = rounds.into_iter().enumerate().flat_map(|(round, subjects)| {
+            subjects.map(|(subject, value)| Sample {
+                suite: "bytes",
+                case: "down".to_owned(),
+                subject: subject.to_owned(),
+                round,
+                values: Values::from([("x", value)]),
+                void: None,
+            })
+        });
+        let samples = Vec::from_iter(samples);
+        let ratio = |peers| paired_ratio(&samples, ("bytes", "down"), ("a", peers), "x");
+        assert_eq!((ratio(&["b"]), ratio(&["c"])), (Some(0.5), None));
     }
 
     #[test]

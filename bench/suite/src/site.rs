@@ -46,13 +46,22 @@ impl Site {
     /// # Errors
     /// When a part does not start, or there is no binary.
     pub fn start(lab: Lab, rustbalance: &std::path::Path) -> Result<Site> {
+        Site::start_with(lab, rustbalance, "")
+    }
+
+    /// The same, with further lines in the clients' torrc.
+    ///
+    /// # Errors
+    /// As [`Site::start`].
+    pub fn start_with(lab: Lab, rustbalance: &std::path::Path, torrc: &str) -> Result<Site> {
         let rustbalance = std::fs::canonicalize(rustbalance)
             .with_context(|| format!("there is no {}", rustbalance.display()))?;
         let root = lab.dir().join("www");
         std::fs::create_dir_all(&root)?;
         let page = random_file(&root, "page", PAGE_BYTES)?;
         let nginx = lab.nginx(&root)?;
-        let client = |name| lab.client(name).map(|client| client.with_timeout(PATIENCE));
+        let client =
+            |name| lab.client_with(name, torrc).map(|client| client.with_timeout(PATIENCE));
         let clients = vec![client("one")?, client("two")?];
         Ok(Site { lab, clients, nginx, sink: start_sink()?, root, page, rustbalance })
     }

@@ -178,10 +178,30 @@ impl Subject {
     /// # Errors
     /// When it ends before it is ready; with its log.
     pub fn with_tables(name: &str, site: &Site, binary: &Path, tables: &str) -> Result<Subject> {
+        Subject::with_state(name, site, binary, tables, |_| Ok(()))
+    }
+
+    /// The same, after `prepare` has got the path of the state directory.
+    ///
+    /// # Errors
+    /// As [`Subject::with_tables`], and when `prepare` fails.
+    pub fn with_state(
+        name: &str,
+        site: &Site,
+        binary: &Path,
+        tables: &str,
+        prepare: impl FnOnce(&Path) -> Result<()>,
+    ) -> Result<Subject> {
         let dir = new_directory(site, "rustbalance")?;
+        prepare(&dir.join("state"))?;
         let config = dir.join("rustbalance.toml");
         std::fs::write(&config, format!("state_dir = {:?}\n{tables}", dir.join("state")))?;
         run_rustbalance(name.to_owned(), site, binary, &config, "auto")
+    }
+
+    /// Processes that the lab has started, and that end with the result.
+    pub fn of_processes(name: String, onion: String, roots: Vec<u32>) -> Subject {
+        Subject { name, onion, tree: Tree { roots }, ready: None, child: None, again: Again::No }
     }
 
     /// End it at once, as a crash would, and start it again.
@@ -463,8 +483,7 @@ fn start_classic(name: String, site: &Site, daemons: usize) -> Result<Subject> {
     };
     let balance = site.lab.start_onionbalance(&frontend, &tor, "warning")?;
     roots.extend([balance.pid, balance.tor.pid()]);
-    let (tree, again) = (Tree { roots }, Again::No);
-    Ok(Subject { name, onion: balance.hostname, tree, ready: None, child: None, again })
+    Ok(Subject::of_processes(name, balance.hostname, roots))
 }
 
 /// A directory for a subject's files, for us alone.
@@ -476,7 +495,7 @@ fn new_directory(site: &Site, what: &str) -> Result<PathBuf> {
 }
 
 /// The service, in the words of rustbalance's configuration.
-fn service(site: &Site) -> String {
+pub fn service(site: &Site) -> String {
     format!("[[service]]\nname = \"main\"\n{}", ports(site))
 }
 

@@ -17,5 +17,6 @@ pub mod scale;
 pub mod start;
 pub mod steady;
 pub mod tuning;
+pub mod turbo;
 pub mod users;
 pub mod wire;

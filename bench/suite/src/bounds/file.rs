@@ -1,5 +1,5 @@
-//! The file of bounds: a name and a limit on each line, `#` before a comment. Its tests hold
-//! `bench/README.md` to this file and to the reports under `perf/runs`.
+//! The file of bounds: a name, a limit and perhaps a goal on each line, `#` before a comment. Its
+//! tests hold `bench/README.md` to this file and to the reports under `perf/runs`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,8 +15,8 @@ pub enum Bound {
     AtLeast(f64),
 }
 
-/// Each bound, by its name.
-pub type Bounds = BTreeMap<String, Bound>;
+/// Each bound and its goal, by its name.
+pub type Bounds = BTreeMap<String, (Bound, Option<f64>)>;
 
 impl Bound {
     /// Returns by how much a figure misses the bound: 0 or less if the bound holds.
@@ -40,7 +40,8 @@ impl std::fmt::Display for Bound {
 /// Read the file.
 ///
 /// # Errors
-/// When it cannot be read, a line is not a name and a number from 0 up, or a name stands twice.
+/// When it cannot be read, a line is not a name and a number from 0 up, a goal is no better than
+/// its bound, or a name stands twice.
 pub fn read(path: &Path) -> Result<Bounds> {
     let text =
         std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -55,7 +56,11 @@ fn parse(text: &str) -> Result<Bounds> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let limit =
             |text: &str| text.parse().ok().filter(|limit: &f64| limit.is_finite() && *limit >= 0.0);
-        let (name, bound) = match words[..] {
+        let (words, goal) = match &words[..] {
+            [words @ .., "goal", text] if !words.is_empty() => (words, Some(limit(text))),
+            words => (words, None),
+        };
+        let (name, bound) = match *words {
             [] => continue,
             [name, text] => (name, limit(text).map(Bound::AtMost)),
             [name, "at", "least", text] => (name, limit(text).map(Bound::AtLeast)),
@@ -64,7 +69,10 @@ fn parse(text: &str) -> Result<Bounds> {
         let Some(bound) = bound else {
             bail!("line {number}: write a name and a number from 0 up, as in `bytes.shared 1.6`");
         };
-        if bounds.insert(name.to_owned(), bound).is_some() {
+        if goal.is_some_and(|goal| goal.is_none_or(|goal| bound.miss(goal) >= 0.0)) {
+            bail!("line {number}: write a goal that is better than the bound");
+        }
+        if bounds.insert(name.to_owned(), (bound, goal.flatten())).is_some() {
             bail!("line {number}: `{name}` has a bound already");
         }
     }
@@ -114,15 +122,17 @@ mod tests {
 
     #[test]
     fn a_bound_is_read_from_its_line_and_a_wrong_line_is_named() {
-        let bounds = parse("# x 1\n\nx.y  1.45 # why\nz at least 2").expect("it is right");
+        let bounds = parse("# x 1\n\nx.y  1.45 # why\nz at least 2 goal 3").expect("it is right");
         assert_eq!(
             bounds,
             Bounds::from([
-                ("x.y".to_owned(), Bound::AtMost(1.45)),
-                ("z".to_owned(), Bound::AtLeast(2.0))
+                ("x.y".to_owned(), (Bound::AtMost(1.45), None)),
+                ("z".to_owned(), (Bound::AtLeast(2.0), Some(3.0)))
             ])
         );
-        for wrong in ["x", "x 1 2", "x one", "x -1", "x inf", "x NaN", "a 2"] {
+        for wrong in
+            ["x", "x 1 2", "x one", "x -1", "x inf", "x NaN", "a 2", "x 1 goal 2", "goal 1 2"]
+        {
             let error = parse(&format!("a 1\n{wrong}\n")).expect_err(wrong);
             assert!(error.to_string().starts_with("line 2: "), "{wrong}: {error}");
         }
@@ -138,7 +148,8 @@ mod tests {
     #[test]
     fn the_page_has_the_bounds_of_the_file() {
         let page = text(PAGE);
-        let line = |row: &Vec<&str>| format!("{} {}\n", row[0].trim_matches('`'), row[2]);
+        let line =
+            |row: &Vec<&str>| format!("{} {}\n", row[0].trim_matches('`'), row[2].replace(',', ""));
         let told: String = rows(&page, "## Bounds").iter().map(line).collect();
         assert_eq!(parse(&told).expect(PAGE), parse(&text(FILE)).expect(FILE));
     }
@@ -159,14 +170,17 @@ mod tests {
                 text(link.split_once(')').expect("a link ends with a parenthesis").0)
             });
             let reports: String = reports.collect();
-            let bound = parse(&format!("x {bound}")).expect(PAGE)["x"];
-            let (figure, holds) = match figure.split_once(", ") {
-                Some((figure, "**missed**")) => (figure, "**NO**"),
-                Some(marked) => marked,
-                None => (figure, "yes"),
+            let (bound, _) = parse(&format!("x {}", bound.replace(',', ""))).expect(PAGE)["x"];
+            let (figure, mark) = figure.split_once(", ").unwrap_or((figure, ""));
+            let reported = format!("| {name} | {figure} | ");
+            let line = reports.lines().find(|line| line.starts_with(&reported));
+            let line = line.unwrap_or_else(|| panic!("no run of {suite} says {reported}"));
+            let expected = match bound.miss(figure.parse().expect(PAGE)) > 0.0 {
+                _ if line.contains(&format!("| {bound} | within the noise")) => "within the noise",
+                true => "**missed**",
+                false => "",
             };
-            let reported = format!("| {name} | {figure} | {bound} | {holds} |");
-            assert!(reports.contains(&reported), "no run of {suite} says {reported}");
+            assert_eq!(mark, expected, "{name}");
         }
     }
 

@@ -1,5 +1,5 @@
 //! `builds`: CPU for bytes and clients of the default configuration at the far end, beside another
-//! build of RustBalance, which runs twice to show the noise.
+//! build of RustBalance, which runs twice to show the noise. They run at the same time.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,10 @@ use super::users;
 use super::wire::{BYTE, CLIENT};
 use crate::bench::{Bench, Level, cost_of};
 use crate::far_end::{FarEnd, Mode, Setup};
-use crate::sample::{Sample, Values, summary};
+use crate::sample::{Sample, Values, paired_ratio, summary};
 use crate::site::Site;
 use crate::subject::{OTHER, Subject};
+use crate::windows::Windows;
 
 /// The suite's name.
 pub const NAME: &str = "builds";
@@ -31,10 +32,16 @@ pub const SATURATED: &str = "full vanguards, CGO, new clients at saturation";
 /// New clients in an open loop.
 const STEADY: &str = "full vanguards, CGO, new clients at a set rate";
 /// [`DOWN`] and [`UP`] through relays without CGO.
-const TOR1: [&str; 2] = ["full vanguards, tor1, 64 downloads", "full vanguards, tor1, 64 uploads"];
+pub const TOR1: [&str; 2] =
+    ["full vanguards, tor1, 64 downloads", "full vanguards, tor1, 64 uploads"];
 
 /// The default configuration on one core, with relays that offer CGO.
 pub const DEFAULT: Setup = Setup { has_cgo: true, ..Setup::new(Mode::Full, 100) };
+
+/// The windows that one start of the subjects is measured for, in each case.
+const WINDOWS: usize = 3;
+/// The length of such a window.
+const WINDOW_SECONDS: f64 = 3.0;
 
 /// Bytes a second of a slow circuit: 256 Mbit/s for 2,000.
 const SLOW_BYTES_PER_SECOND: usize = 16_000;
@@ -57,12 +64,19 @@ struct Group {
     fars: Vec<FarEnd>,
     /// The users that have joined each service, and stay.
     users: usize,
+    /// The number of this start of the subjects, from 0.
+    start: usize,
 }
 
 impl Group {
     /// Starts the services, and has so many users join each.
-    fn start(site: &Site, other: Option<&Path>, setup: Setup, users: usize) -> Result<Group> {
-        let mut group = Group { subjects: Vec::new(), fars: Vec::new(), users };
+    fn start(
+        site: &Site,
+        other: Option<&Path>,
+        setup: Setup,
+        (users, start): (usize, usize),
+    ) -> Result<Group> {
+        let mut group = Group { subjects: Vec::new(), fars: Vec::new(), users, start };
         for (name, binary) in binaries(site, other) {
             let (far, subject) = FarEnd::start(site, name, &binary, setup)?;
             setup.check_paths(&far.join(&subject, users, setup.relays)?)?;
@@ -72,24 +86,30 @@ impl Group {
         Ok(group)
     }
 
-    /// Measures a case in turns.
-    fn interleave(
+    /// Measures a case, with all services at the same time.
+    fn measure(
         &self,
         bench: &mut Bench,
         case: &str,
-        rounds: usize,
-        measure: impl Fn(&Site, &FarEnd, &Subject) -> Result<Values>,
+        unit: impl Fn(&Site, &FarEnd, &Subject) -> Result<Values> + Sync,
     ) -> Result<()> {
-        bench.interleave(NAME, case, rounds, &self.subjects, |site, subject| {
-            let at = self.subjects.iter().position(|member| member.name == subject.name);
-            measure(site, &self.fars[at.expect("only the group's subjects take turns")], subject)
+        let (count, seconds) =
+            bench.level.pick((1, 0.01), (WINDOWS, WINDOW_SECONDS), (3 * WINDOWS, WINDOW_SECONDS));
+        let windows = Windows { rounds: self.start * count..(self.start + 1) * count, seconds };
+        bench.measure_together((NAME, case), windows, &self.subjects, |site, at| {
+            unit(site, &self.fars[at], &self.subjects[at])
         })
     }
 }
 
 /// Steps that it takes.
-pub fn steps(level: Level, rounds: usize) -> usize {
-    3 * rounds + level.pick(2, 4, 4) * fewer(level, rounds)
+pub fn steps(level: Level, starts: usize) -> usize {
+    level.pick(5, 7, 7) * starts
+}
+
+/// Returns the ratio of RustBalance's figure to the other binary's.
+pub fn ratio(samples: &[Sample], case: (&str, &str), figure: &str) -> Option<f64> {
+    paired_ratio(samples, case, (SUBJECTS[0], &SUBJECTS[1..]), figure)
 }
 
 /// Returns the name and the program of each subject.
@@ -98,21 +118,22 @@ pub fn binaries(site: &Site, other: Option<&Path>) -> Vec<(&'static str, PathBuf
     SUBJECTS.into_iter().zip(programs.map(Path::to_owned)).collect()
 }
 
-/// Measure.
+/// Measures so many `starts` of the subjects: one start of a process can be off by 2 %.
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, rounds: usize, other: Option<&Path>) -> Result<()> {
+pub fn run(bench: &mut Bench, starts: usize, other: Option<&Path>) -> Result<()> {
     let users = bench.level.pick(4, 64, 64);
-    let group = Group::start(&bench.site, other, DEFAULT, users)?;
-    bytes(bench, &group, [DOWN, UP], rounds)?;
-    clients(bench, &group, rounds)?;
-    drop(group);
-    let rounds = fewer(bench.level, rounds);
-    slow_circuits(bench, other, rounds)?;
-    if bench.level != Level::Smoke {
-        let group = Group::start(&bench.site, other, Setup { has_cgo: false, ..DEFAULT }, users)?;
-        bytes(bench, &group, TOR1, rounds)?;
+    for start in 0..starts {
+        let group = Group::start(&bench.site, other, DEFAULT, (users, start))?;
+        bytes(bench, &group, [DOWN, UP])?;
+        clients(bench, &group)?;
+        drop(group);
+        slow_circuits(bench, other, start)?;
+        if bench.level != Level::Smoke {
+            let setup = Setup { has_cgo: false, ..DEFAULT };
+            bytes(bench, &Group::start(&bench.site, other, setup, (users, start))?, TOR1)?;
+        }
     }
     Ok(())
 }
@@ -122,7 +143,6 @@ pub fn report(samples: &[Sample]) -> String {
     let bytes = [DOWN, UP, SLOW, TOR1[0], TOR1[1]].map(|case| (NAME, case, BYTE));
     let others = [
         (NAME, SATURATED, CLIENT),
-        (NAME, SATURATED, "clients_per_second"),
         (NAME, STEADY, CLIENT),
         (NAME, STEADY, "offered_per_second"),
         (users::NAME, users::DEFAULT, users::MEMORY),
@@ -132,33 +152,28 @@ pub fn report(samples: &[Sample]) -> String {
     for (suite, case, figure) in bytes.into_iter().chain(others) {
         let median = |names, figure| Some(summary(samples, suite, case, names, figure)?.median);
         let Some(own) = median(&SUBJECTS[..1], figure) else { continue };
-        let other = median(&SUBJECTS[1..], figure);
-        let [other, ratio, cores] =
-            [other, other.map(|other| own / other), median(&SUBJECTS[..1], "cores")]
+        let noise = paired_ratio(samples, (suite, case), (SUBJECTS[2], &[OTHER]), figure);
+        let [other, ratio, noise] =
+            [median(&SUBJECTS[1..], figure), ratio(samples, (suite, case), figure), noise]
                 .map(|value| value.map_or("-".to_owned(), |value| format!("{value:.2}")));
         let figure = figure.replace('_', " ");
-        let _ = writeln!(rows, "| {case} | {figure} | {own:.2} | {other} | {ratio} | {cores} |");
+        let _ = writeln!(rows, "| {case} | {figure} | {own:.2} | {other} | {ratio} | {noise} |");
     }
     if rows.is_empty() {
         return rows;
     }
     format!(
-        "\n## At the far end\n\n| case | figure | RustBalance | {OTHER} | ratio | RustBalance's \
-         busy cores |\n|---|---|---|---|---|---|\n{rows}"
+        "\n## At the far end\n\n| case | figure | RustBalance | {OTHER} | ratio | A/A |\n\
+         |---|---|---|---|---|---|\n{rows}"
     )
 }
 
-/// Returns the rounds of the cases that take long or have no bound.
-fn fewer(level: Level, rounds: usize) -> usize {
-    if level == Level::Full { rounds } else { rounds.div_ceil(2) }
-}
-
 /// Downloads and uploads, as fast as service and far end can.
-fn bytes(bench: &mut Bench, group: &Group, cases: [&str; 2], rounds: usize) -> Result<()> {
-    let bytes = bench.level.pick(40_000, 2_000_000, 8_000_000);
+fn bytes(bench: &mut Bench, group: &Group, cases: [&str; 2]) -> Result<()> {
+    let bytes = bench.level.pick(40_000, 500_000, 500_000);
     for (case, command) in cases.into_iter().zip(["fetch", "upload"]) {
         let command = json!({ command: { "first": 0, "users": group.users, "bytes": bytes } });
-        group.interleave(bench, case, rounds, |_, far, subject| {
+        group.measure(bench, case, |_, far, subject| {
             far.cost_of_bytes(subject, &command, group.users * bytes)
         })?;
     }
@@ -166,16 +181,16 @@ fn bytes(bench: &mut Bench, group: &Group, cases: [&str; 2], rounds: usize) -> R
 }
 
 /// New clients, in a closed loop and in an open one.
-fn clients(bench: &mut Bench, group: &Group, rounds: usize) -> Result<()> {
+fn clients(bench: &mut Bench, group: &Group) -> Result<()> {
     let relays = DEFAULT.relays;
-    let users = bench.level.pick(4, 1000, 2000);
-    group.interleave(bench, SATURATED, rounds, |site, far, subject| {
+    let users = bench.level.pick(4, 500, 500);
+    group.measure(bench, SATURATED, |site, far, subject| {
         let values = cost_of_clients(far, subject, users, || far.join(subject, users, relays));
         let left = far.leave(site, subject, group.users);
         values.and_then(|values| left.map(|()| values))
     })?;
-    let (users, per_second) = bench.level.pick((4, 20), (300, 200), (1000, 200));
-    group.interleave(bench, STEADY, fewer(bench.level, rounds), |site, far, subject| {
+    let (users, per_second) = bench.level.pick((4, 20), (100, 60), (100, 60));
+    group.measure(bench, STEADY, |site, far, subject| {
         let values = cost_of_clients(far, subject, users, || {
             let answer = far.offer(subject, users, relays, per_second)?;
             ensure!(answer["users"] == group.users + users, "a client was not served: {answer}");
@@ -205,14 +220,13 @@ fn cost_of_clients(
 }
 
 /// Downloads on many slow circuits. They begin within two seconds, the time of one window.
-fn slow_circuits(bench: &mut Bench, other: Option<&Path>, rounds: usize) -> Result<()> {
+fn slow_circuits(bench: &mut Bench, other: Option<&Path>, start: usize) -> Result<()> {
     let (users, bytes) = bench.level.pick((4, 16_000), (2000, 100_000), (2000, 320_000));
     let setup = Setup { parameters: STEADY_WINDOW, ..DEFAULT };
-    let group = Group::start(&bench.site, other, setup, users)?;
+    let group = Group::start(&bench.site, other, setup, (users, start))?;
     let command = fetch_slowly(users, bytes, 1000);
-    group.interleave(bench, SLOW, rounds, |_, far, subject| {
-        far.cost_of_bytes(subject, &command, users * bytes)
-    })
+    group
+        .measure(bench, SLOW, |_, far, subject| far.cost_of_bytes(subject, &command, users * bytes))
 }
 
 /// Returns the far end's command for downloads on slow circuits, of which so many begin a second.

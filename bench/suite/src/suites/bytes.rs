@@ -1,12 +1,13 @@
 //! `bytes`: CPU for a payload byte, and system calls for a megabyte.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 
-use crate::bench::{Bench, Cost, Level, cost_of};
+use crate::bench::{Bench, Level, cost_of};
 use crate::sample::Values;
 use crate::site::{Site, all_at_once};
 use crate::subject::Subject;
 use crate::syscalls;
+use crate::windows::Windows;
 
 /// The suite's name.
 pub const NAME: &str = "bytes";
@@ -32,8 +33,13 @@ pub fn calls_case_name(streams: usize) -> String {
 }
 
 /// Steps that it takes.
-pub fn steps(level: Level, rounds: usize) -> usize {
-    cases(level).len() * rounds + 1
+pub fn steps(level: Level) -> usize {
+    cases(level).len() + 1
+}
+
+/// Returns so many windows for a load in the lab, whose units of work take some seconds.
+pub fn windows(level: Level, rounds: usize) -> Windows {
+    Windows { rounds: 0..rounds, seconds: level.pick(0.01, 6.0, 20.0) }
 }
 
 /// Measure.
@@ -41,12 +47,17 @@ pub fn steps(level: Level, rounds: usize) -> usize {
 /// # Errors
 /// When results cannot be written.
 pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()> {
-    let megabytes = bench.level.pick(1, 12, 16);
-    let idle = bench.idle;
+    let megabytes = bench.level.pick(1, 4, 16);
     for (down, streams) in cases(bench.level) {
         let bytes = megabytes * 1_000_000 / streams;
-        bench.interleave(NAME, &case_name(down, streams), rounds, subjects, |site, subject| {
-            measure(site, subject, down, streams, bytes, idle)
+        // Make the file now, so that the subjects' threads do not all make it.
+        bench.site.body(bytes)?;
+        let users = subjects.iter().map(|subject| bench.site.warm_up(&subject.onion, streams));
+        let users = Vec::from_iter(users);
+        let case = (NAME, &*case_name(down, streams));
+        bench.measure_together(case, windows(bench.level, rounds), subjects, |site, at| {
+            let users = users[at].as_ref().map_err(|error| anyhow!("{error:#}"))?;
+            transfer(site, &subjects[at], down, users, bytes)
         })?;
     }
     // Tracing slows everything, so this is a pass of its own whose times count nowhere.
@@ -64,53 +75,35 @@ pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()>
     })
 }
 
-/// The figures of one transfer of `bytes` on each stream; `idle` is [`Bench::idle`].
+/// Moves so many `bytes` over the open circuit of each of the `users` at once, and returns the
+/// figures.
 ///
 /// # Errors
 /// When a body does not arrive intact.
-pub fn measure(
+pub fn transfer(
     site: &Site,
     subject: &Subject,
     down: bool,
-    streams: usize,
+    users: &[String],
     bytes: usize,
-    idle: f64,
 ) -> Result<Values> {
-    let (cost, inside) = transfer(site, subject, down, streams, bytes)?;
-    let total = (bytes * streams) as f64;
-    let mut values = Values::from([
-        ("cpu_ns_per_byte", cost.cpu_seconds * 1e9 / total),
-        ("machine_cpu_ns_per_byte", cost.machine_above(idle) * 1e9 / total),
-        ("mbps", total * 8.0 / cost.seconds / 1e6),
-        ("cores", cost.cpu_seconds / cost.seconds),
-    ]);
-    values.extend(inside);
-    Ok(values)
-}
-
-/// Move as many bytes over each of several streams at once; what it cost, and what the subject says
-/// of its own threads.
-fn transfer(
-    site: &Site,
-    subject: &Subject,
-    down: bool,
-    streams: usize,
-    bytes: usize,
-) -> Result<(Cost, Values)> {
-    // The circuits are there before the clock starts.
-    let users = site.warm_up(&subject.onion, streams)?;
     let body = site.body(bytes)?;
     let before = subject.inside();
     let ((), cost) = cost_of(&subject.tree, || {
-        all_at_once(streams, streams, |at| match down {
+        all_at_once(users.len(), users.len(), |at| match down {
             true => site.download(at, &subject.onion, &users[at], &body),
             false => site.upload(at, &subject.onion, &users[at], bytes),
         })
     })?;
     ensure!(cost.cpu_seconds > 0.0, "the subject's CPU time cannot be read");
-    let inside = match (before, subject.inside()) {
-        (Some(before), Some(after)) => after.since(&before),
-        _ => Values::new(),
-    };
-    Ok((cost, inside))
+    let total = (bytes * users.len()) as f64;
+    let mut values = Values::from([
+        ("cpu_ns_per_byte", cost.cpu_seconds * 1e9 / total),
+        ("mbps", total * 8.0 / cost.seconds / 1e6),
+        ("cores", cost.cpu_seconds / cost.seconds),
+    ]);
+    if let Some((before, after)) = before.zip(subject.inside()) {
+        values.extend(after.since(&before));
+    }
+    Ok(values)
 }

@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 use rustbalance_lab::client::fresh_user;
 
+use super::bytes;
 use crate::bench::{Bench, cost_of};
 use crate::sample::Values;
 use crate::site::all_at_once;
@@ -21,14 +22,14 @@ pub const SATURATED: &str = "as many new clients as the machine carries";
 /// The case in which clients come at intended instants.
 pub const OPEN_LOOP: &str = "new clients at a steady rate";
 
-/// Clients that wait at the same time.
-const AT_ONCE: usize = 8;
+/// Clients that wait for one subject at the same time.
+const AT_ONCE: usize = 4;
 /// Latest lateness of a client's start that still counts as the offered load.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
 /// Steps that it takes.
 pub fn steps(rounds: usize) -> usize {
-    2 * rounds
+    1 + rounds
 }
 
 /// Measure.
@@ -36,11 +37,15 @@ pub fn steps(rounds: usize) -> usize {
 /// # Errors
 /// When results cannot be written.
 pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()> {
-    let idle = bench.idle;
-    let clients = bench.level.pick(4, 20, 60);
-    bench.interleave(NAME, SATURATED, rounds, subjects, |site, subject| {
-        // Both clients have the descriptor already: what is measured is the rendezvous.
-        site.warm_up(&subject.onion, site.clients.len())?;
+    let clients = bench.level.pick(4, 12, 24);
+    // Both clients get the descriptor first: what is measured is the rendezvous. A failure here
+    // shows again below.
+    for subject in subjects {
+        let _ = bench.site.warm_up(&subject.onion, bench.site.clients.len());
+    }
+    let windows = bytes::windows(bench.level, rounds);
+    bench.measure_together((NAME, SATURATED), windows, subjects, |site, at| {
+        let subject = &subjects[at];
         let ((), cost) = cost_of(&subject.tree, || {
             all_at_once(clients, AT_ONCE, |at| {
                 site.fetch_page(at, &subject.onion, &fresh_user()).map(|_| ())
@@ -48,7 +53,6 @@ pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()>
         })?;
         Ok(Values::from([
             ("cpu_ms_per_client", cost.cpu_seconds * 1e3 / clients as f64),
-            ("machine_cpu_ms_per_client", cost.machine_above(idle) * 1e3 / clients as f64),
             ("clients_per_second", clients as f64 / cost.seconds),
         ]))
     })?;

@@ -4,21 +4,30 @@
 //! By default this is an *emulation*: each data thread has a quota of a few percent of one CPU, so
 //! that sixteen fit on it. That shows how work is spread, and which parts are serial. It hides the
 //! traffic between real cores' caches. With `--quota 0` each data thread has a CPU of its own.
+//!
+//! The figure is the *cores in use*: the CPU time of all data threads over that of the busiest. It
+//! comes from one span of time, so a moment in which the machine is slow does not change it.
 
 mod beside_c_tor;
 pub mod figures;
 mod loads;
 
+use std::path::Path;
+
 use anyhow::Result;
 
 use self::loads::Loads;
 use super::builds;
-use crate::bench::{AGAIN, Bench, Level};
+use crate::bench::{Bench, Level};
 use crate::far_end::{FarEnd, Mode, Setup};
-use crate::quota;
+use crate::{quota, turns};
 
 /// The suite's name.
 pub const NAME: &str = "scale";
+/// The case in which `--other` takes part.
+const BESIDE_OTHER: &str = "16 instances in four stacks, downloads, beside the other binary";
+/// The CPU time of all data threads over that of the busiest.
+const CORES_IN_USE: &str = "cores_in_use";
 
 /// The options of this suite.
 #[derive(clap::Args)]
@@ -38,6 +47,8 @@ pub struct Options {
 enum Layout {
     /// One stack with full vanguards.
     Default,
+    /// Four stacks, as `bandwidth_mbit = 1000` takes.
+    FourStacks,
     /// A stack for each instance.
     Stacks,
     /// Single onion mode.
@@ -49,7 +60,7 @@ enum Layout {
 enum Load {
     /// New clients, as many as are served.
     Clients,
-    /// Downloads without a limit.
+    /// Downloads without a limit, of users who came one by one.
     Bytes,
     /// More slow circuits than the instances can fill.
     SlowBytes,
@@ -58,11 +69,13 @@ enum Load {
 }
 
 impl Layout {
-    const ALL: [Layout; 3] = [Layout::Default, Layout::Stacks, Layout::SingleOnion];
+    const ALL: [Layout; 4] =
+        [Layout::Default, Layout::FourStacks, Layout::Stacks, Layout::SingleOnion];
 
     fn name(self) -> &'static str {
         match self {
             Layout::Default => "default",
+            Layout::FourStacks => "four stacks",
             Layout::Stacks => "a stack for each",
             Layout::SingleOnion => "single onion",
         }
@@ -73,7 +86,11 @@ impl Layout {
         Setup {
             relays: 300,
             instances,
-            stacks: if self == Layout::Stacks { instances } else { 1 },
+            stacks: match self {
+                Layout::FourStacks => 4,
+                Layout::Stacks => instances,
+                Layout::Default | Layout::SingleOnion => 1,
+            },
             mode: if self == Layout::SingleOnion { Mode::SingleOnion } else { Mode::Full },
             shares_one_cpu: quota.is_some(),
             ..builds::DEFAULT
@@ -101,6 +118,15 @@ impl Load {
             Load::Refusals => "refusals_per_second",
         }
     }
+
+    /// Returns the figure that says how much CPU time one unit took.
+    fn cost(self) -> &'static str {
+        match self {
+            Load::Clients => "cpu_ms_per_client",
+            Load::Bytes | Load::SlowBytes => "cpu_ns_per_byte",
+            Load::Refusals => "cpu_us_per_refusal",
+        }
+    }
 }
 
 fn case_name(layout: Layout, load: Load) -> String {
@@ -117,20 +143,21 @@ fn parse_quota(text: &str) -> Result<f64, &'static str> {
     percent.ok_or("write 0, or a number from 0.1 to 6")
 }
 
-/// Returns each start's layout, instances and subject. One instance of the default runs twice, for
-/// the noise, and stands for one instance with a stack of its own too.
+/// Returns each start's layout, instances and subject. A layout that equals another one for so few
+/// instances is left out.
 fn starts(level: Level, options: &Options) -> Vec<(Layout, usize, String)> {
     if level == Level::Smoke {
         return vec![(Layout::Stacks, 2, subject_name(2))];
     }
     let mut starts = Vec::new();
     for &instances in &options.instances {
-        for layout in Layout::ALL {
-            starts.push(match (layout, instances) {
-                (Layout::Stacks, 1) => (Layout::Default, 1, subject_name(1) + AGAIN),
-                _ => (layout, instances, subject_name(instances)),
-            });
-        }
+        let is_distinct = |layout: &Layout| match layout {
+            Layout::FourStacks => instances > 4,
+            Layout::Stacks => instances > 1,
+            Layout::Default | Layout::SingleOnion => true,
+        };
+        let layouts = Layout::ALL.into_iter().filter(is_distinct);
+        starts.extend(layouts.map(|layout| (layout, instances, subject_name(instances))));
     }
     starts
 }
@@ -144,7 +171,12 @@ pub fn steps(level: Level, options: &Options, rounds: Option<usize>) -> usize {
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
+pub fn run(
+    bench: &mut Bench,
+    options: &Options,
+    rounds: Option<usize>,
+    other: Option<&Path>,
+) -> Result<()> {
     let level = bench.level;
     // A smoke run works without root too.
     let is_wanted = options.quota > 0.0 && (level != Level::Smoke || quota::is_available());
@@ -169,5 +201,26 @@ pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Resul
             bench.step(&format!("{NAME}, {}, {name}", layout.name()));
         }
     }
+    if let Some(other) = other.filter(|_| level != Level::Smoke) {
+        beside_other(bench, other, quota, rounds)?;
+    }
     quota.map_or(Ok(()), |percent| beside_c_tor::run(bench, percent, rounds))
+}
+
+/// Measures the downloads of sixteen instances in four stacks, in turns with the `other` binary.
+fn beside_other(bench: &mut Bench, other: &Path, quota: Option<f64>, rounds: usize) -> Result<()> {
+    let subjects = builds::binaries(&bench.site, Some(other));
+    let setup = Layout::FourStacks.setup(16, quota);
+    let seed = rand::random();
+    for round in 0..rounds.max(subjects.len()) {
+        for turn in turns::order(subjects.len(), round, seed) {
+            let (name, binary) = &subjects[turn];
+            let (far, subject) = FarEnd::start(&bench.site, name, binary, setup)?;
+            let (site, level) = (&bench.site, bench.level);
+            let loads = Loads { site, level, far: &far, subject: &subject, setup, quota };
+            let measured = loads.measure(Load::Bytes);
+            bench.record_result(NAME, BESIDE_OTHER, name, round, measured)?;
+        }
+    }
+    Ok(())
 }

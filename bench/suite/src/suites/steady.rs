@@ -40,7 +40,7 @@ pub struct Options {
     /// The events of a schedule [default: all]
     #[arg(long, value_delimiter = ',', value_name = "EVENT,...")]
     events: Vec<Event>,
-    /// Decides the order of events, their nodes, and the pauses
+    /// Decides the order of events, their nodes, and the pauses; also the draws of `turbo`
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// The length of the schedule [default: each event once; 40 for `rough`]

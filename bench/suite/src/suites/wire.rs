@@ -97,9 +97,9 @@ fn in_the_lab(bench: &mut Bench, rounds: usize) -> Result<()> {
     let mut kinds = vec![Kind::SingleOnion, Kind::SingleOnionCTor, Kind::SingleOnionCTor];
     kinds.truncate(bench.level.pick(2, 3, 3));
     let subjects = bench.start(&kinds)?;
-    let (bytes, idle) = (bench.level.pick(250_000, 3_000_000, 16_000_000), bench.idle);
+    let bytes = bench.level.pick(250_000, 3_000_000, 16_000_000);
     bench.interleave(NAME, LAB, rounds, &subjects, |site, subject| {
-        bytes::measure(site, subject, true, 4, bytes, idle)
+        bytes::transfer(site, subject, true, &site.warm_up(&subject.onion, 4)?, bytes)
     })
 }
 
@@ -160,7 +160,7 @@ fn links_and_users(bench: &mut Bench) -> Result<()> {
     let rest = Duration::from_secs(bench.level.pick(0, 12, 20));
     let links = idle_links(&bench.site, &far, &subject, relays, rest);
     bench.record_result(NAME, LINKS, &subject.name, 0, links)?;
-    let users = many_users(&far, &subject, users, relays);
+    let users = many_users(&far, &subject, users, Some(relays));
     bench.record_result(NAME, USERS, &subject.name, 0, users)?;
     bench.step(&format!("{NAME}, links and users"));
     Ok(())
@@ -190,12 +190,20 @@ fn idle_links(
     Ok(Values::from([("memory_kb_per_link", kb), ("links", links), ("memory_mb", bytes / 1e6)]))
 }
 
-/// Users join and stay, and then each fetches one more page.
+/// Users join and stay, and then each fetches one more page. They meet the subject at so many
+/// `relays` in turn, or else at relays that they choose by weight.
 ///
 /// # Errors
 /// When any user fails.
-pub fn many_users(far: &FarEnd, subject: &Subject, users: usize, relays: usize) -> Result<Values> {
-    let (_, joining) = cost_of(&subject.tree, || far.join(subject, users, relays))?;
+pub fn many_users(
+    far: &FarEnd,
+    subject: &Subject,
+    users: usize,
+    relays: Option<usize>,
+) -> Result<Values> {
+    let join =
+        serde_json::json!({ "join": { "onion": subject.onion, "users": users, "relays": relays } });
+    let (_, joining) = cost_of(&subject.tree, || far.ask(&join))?;
     let joined_bytes = subject.tree.memory_bytes();
     let (answer, pages) = cost_of(&subject.tree, || far.fetch(0, users, PAGE_BYTES))?;
     let count = |name: &'static str| (name, answer[name].as_f64().unwrap_or(f64::NAN));

@@ -15,6 +15,7 @@ use super::FIRST_PAGE;
 use super::figures::{FILE_TIME, FIRST_PAGE_P90, PAGE_TIME, SECOND_PAGE};
 use super::stage::{ENDLESS, FILE, PAGE, Service, Stage, side_by_side};
 use crate::sample::Values;
+use crate::turns;
 
 /// The time between two visits, to whichever service. At this rate the machine has CPU to spare.
 const VISIT_INTERVAL: Duration = Duration::from_millis(240);
@@ -43,13 +44,16 @@ impl Times {
 /// Visitors come to all services in turn. Each fetches a page, a second one, and 300 kB. Some come
 /// before them, from whose circuits the services learn their build times.
 pub(super) fn steady(stage: &Stage, services: &[Service]) -> Vec<Values> {
+    let seed = rand::random();
+    // Returns the visits by visitor, and those of a visitor in the order of `services`.
     let visit_all = |count: usize, interval: Duration, paths: &[&str]| {
         side_by_side(&Vec::from_iter(0..count * services.len()), |number| {
-            sleep(interval * *number as u32);
-            let service = &services[number % services.len()];
+            let (visitor, index) = (number / services.len(), number % services.len());
+            // A client's first visit gets its ready circuits, so the order has to change.
+            let place = turns::order(services.len(), visitor, seed)[index];
+            sleep(interval * (visitor * services.len() + place) as u32);
             let user = fresh_user();
-            let fetch =
-                |path: &&str| stage.fetch(service, number / services.len(), &user, path).ok();
+            let fetch = |path: &&str| stage.fetch(&services[index], visitor, &user, path).ok();
             Vec::from_iter(paths.iter().map(fetch))
         })
     };
@@ -74,10 +78,12 @@ pub(super) fn steady(stage: &Stage, services: &[Service]) -> Vec<Values> {
 pub(super) fn together(stage: &Stage, services: &[Service]) -> Vec<Values> {
     let visitors = Vec::from_iter(0..stage.level.pick(2, 24, 24));
     let mut results = vec![Vec::new(); services.len()];
-    for _ in 0..stage.level.pick(1, 2, 2) {
-        for (service, results) in services.iter().zip(&mut results) {
+    let seed = rand::random();
+    for round in 0..stage.level.pick(1, 2, 2) {
+        for index in turns::order(services.len(), round, seed) {
+            let service = &services[index];
             let fetch = |visitor: &usize| stage.fetch(service, *visitor, &fresh_user(), PAGE).ok();
-            results.extend(side_by_side(&visitors, fetch));
+            results[index].extend(side_by_side(&visitors, fetch));
         }
     }
     let figures = |results| Values::from([(FIRST_PAGE, Times::of(results).percentile(50))]);

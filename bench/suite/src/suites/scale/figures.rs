@@ -2,18 +2,29 @@
 
 use std::fmt::Write as _;
 
-use super::{Layout, Load, NAME, beside_c_tor, case_name, subject_name};
-use crate::bench::{AGAIN, C_TOR, C_TORS};
+use super::{
+    BESIDE_OTHER, CORES_IN_USE, Layout, Load, NAME, beside_c_tor, case_name, subject_name,
+};
+use crate::bench::{C_TOR, C_TORS};
 use crate::sample::{Sample, summary};
+use crate::suites::builds::SUBJECTS;
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 7] {
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 9] {
+    let in_use = |layout, load| median(samples, layout, load, 16, CORES_IN_USE);
+    let rate =
+        |subjects| Some(summary(samples, NAME, BESIDE_OTHER, subjects, Load::Bytes.rate())?.median);
     let byte = |load| median(samples, Layout::Default, load, 1, "cpu_ns_per_byte");
     [
-        ("scale.single-onion", speed_up(samples, Layout::SingleOnion, Load::Bytes, 16)),
-        ("scale.stacks", speed_up(samples, Layout::Stacks, Load::Bytes, 16)),
-        ("scale.clients", speed_up(samples, Layout::Default, Load::Clients, 16)),
-        ("scale.refusals", speed_up(samples, Layout::Default, Load::Refusals, 16)),
+        ("scale.single-onion", in_use(Layout::SingleOnion, Load::Bytes)),
+        ("scale.stacks", in_use(Layout::Stacks, Load::Bytes)),
+        ("scale.four-stacks", in_use(Layout::FourStacks, Load::Bytes)),
+        (
+            "scale.other",
+            rate(&SUBJECTS[..1]).zip(rate(&SUBJECTS[1..])).map(|(own, other)| own / other),
+        ),
+        ("scale.clients", in_use(Layout::Default, Load::Clients)),
+        ("scale.refusals", in_use(Layout::Default, Load::Refusals)),
         ("scale.c-tor-bytes", times_c_tor(samples, Load::Bytes)),
         ("scale.c-tor-clients", times_c_tor(samples, Load::Clients)),
         (
@@ -34,10 +45,12 @@ pub fn report(samples: &[Sample]) -> String {
     if counts.is_empty() {
         return String::new();
     }
-    let mut text = "\n## Instances\n\nIn parentheses: times one instance.\n\n\
+    let mut text =
+        "\n## Instances\n\nIn parentheses: the cores in use, and the CPU time of a byte in \
+        ns, of a client in ms, or of a refusal in µs.\n\n\
         | mode | instances | downloads, Mbit/s | slow circuits, Mbit/s | new clients a second | \
         refusals a second |\n|---|---|---|---|---|---|\n"
-        .to_owned();
+            .to_owned();
     let in_lab = [("C tor", &C_TORS[..]), ("default", &[&beside_c_tor::OURS.name()])];
     for (name, subjects) in in_lab {
         let [bytes, clients] = [Load::Bytes, Load::Clients].map(|load| {
@@ -50,16 +63,17 @@ pub fn report(samples: &[Sample]) -> String {
         );
     }
     for layout in Layout::ALL {
-        for &instances in counts.iter().filter(|count| **count > 1 || layout != Layout::Stacks) {
+        for &instances in &counts {
             let cell = |load: Load| {
-                let rate = median(samples, layout, load, instances, load.rate());
-                match (rate, speed_up(samples, layout, load, instances).filter(|_| instances > 1)) {
-                    (Some(rate), Some(times)) => format!("{rate:.0} ({times:.1})"),
-                    (Some(rate), None) => format!("{rate:.0}"),
-                    (None, _) => String::new(),
-                }
+                let figure = |figure| median(samples, layout, load, instances, figure);
+                let [rate, cores, cost] = [load.rate(), CORES_IN_USE, load.cost()].map(figure);
+                Some(format!("{:.0} ({:.1}; {:.1})", rate?, cores?, cost?))
             };
-            let cells = Load::ALL.map(cell).join(" | ");
+            let cells = Load::ALL.map(cell);
+            if cells.iter().all(Option::is_none) {
+                continue;
+            }
+            let cells = cells.map(Option::unwrap_or_default).join(" | ");
             let _ = writeln!(text, "| {} | {instances} | {cells} |", layout.name());
         }
     }
@@ -73,16 +87,8 @@ fn median(
     instances: usize,
     figure: &str,
 ) -> Option<f64> {
-    let layout = if (layout, instances) == (Layout::Stacks, 1) { Layout::Default } else { layout };
     let name = subject_name(instances);
-    let again = format!("{name}{AGAIN}");
-    Some(summary(samples, NAME, &case_name(layout, load), &[&name, &again], figure)?.median)
-}
-
-/// Returns what so many instances carry, as a multiple of what one does.
-fn speed_up(samples: &[Sample], layout: Layout, load: Load, instances: usize) -> Option<f64> {
-    let rate = |instances| median(samples, layout, load, instances, load.rate());
-    Some(rate(instances)? / rate(1)?)
+    Some(summary(samples, NAME, &case_name(layout, load), &[&name], figure)?.median)
 }
 
 fn lab_rate(samples: &[Sample], load: Load, subjects: &[&str]) -> Option<f64> {

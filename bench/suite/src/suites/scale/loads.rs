@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use rustbalance_lab::measure::thread_cpu_seconds;
 use serde_json::{Value, json};
 
-use super::Load;
+use super::{CORES_IN_USE, Load};
 use crate::bench::{Level, cost_of};
 use crate::far_end::{FarEnd, Setup};
 use crate::quota::Quotas;
@@ -22,6 +22,10 @@ const DOWNLOADS_MIN: usize = 256;
 /// The most new clients or slow circuits of one measurement; the far end has one thread.
 const USERS_MAX: usize = 12_000;
 
+/// A measurement is void if a thread seems to have used more of its quota than this. The kernel
+/// lets a thread overrun by a tick, and takes that back later.
+const THREAD_PERCENT_MAX: f64 = 110.0;
+
 /// A running service with its far end.
 pub(super) struct Loads<'a> {
     pub(super) site: &'a Site,
@@ -34,7 +38,7 @@ pub(super) struct Loads<'a> {
 }
 
 impl Loads<'_> {
-    /// Returns the figures of a load. [`Load::Bytes`] needs the users of [`Load::Clients`].
+    /// Returns the figures of a load.
     pub(super) fn measure(&self, load: Load) -> Result<Values> {
         match load {
             Load::Clients => self.clients(),
@@ -59,7 +63,8 @@ impl Loads<'_> {
     /// Counts the bytes of some seconds, in which no download begins or ends.
     fn bytes(&self) -> Result<Values> {
         let users = self.level.pick(2, DOWNLOADS_MIN, DOWNLOADS_MIN).min(self.users_for(8000));
-        self.far.leave(self.site, self.subject, users)?;
+        self.far.leave(self.site, self.subject, 0)?;
+        self.join(users, 1)?;
         self.far.ask(&json!({ "download": { "users": users } }))?;
         // The service reads ahead from its backend at first.
         sleep(self.span() / 4);
@@ -115,15 +120,24 @@ impl Loads<'_> {
             ("seconds", cost.seconds),
             ("far_end_percent", 100.0 * far.cpu_seconds / far.seconds),
         ]);
+        let mut percents = Vec::new();
         for (name, seconds) in threads() {
             let Some(Ok(core)) = name.strip_prefix("data-").map(str::parse::<u16>) else {
                 continue;
             };
             let used = seconds - before.get(&name).copied().unwrap_or_default();
+            let percent = 100.0 * used / allowed_seconds;
             // Names of figures live as long as the program.
-            values
-                .insert(format!("thread_{core:02}_percent").leak(), 100.0 * used / allowed_seconds);
+            values.insert(format!("thread_{core:02}_percent").leak(), percent);
+            percents.push(percent);
         }
+        let busiest = percents.iter().copied().fold(0.0, f64::max);
+        // The spans of a smoke run are only a few periods of the quota.
+        ensure!(
+            busiest <= THREAD_PERCENT_MAX || self.level == Level::Smoke,
+            "a thread has used {busiest:.0} % of its quota, which is impossible"
+        );
+        values.insert(CORES_IN_USE, percents.iter().sum::<f64>() / busiest);
         Ok((result, values, cost.cpu_seconds))
     }
 

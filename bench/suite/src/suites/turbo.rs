@@ -1,0 +1,134 @@
+//! `turbo`: the bandwidth that a service reaches behind guards and vanguards like those of the
+//! public network, on 1, 4 and 16 cores, beside as many C tor daemons behind OnionBalance and
+//! HAProxy.
+//!
+//! Everything is scaled by 1/[`SCALE`]: each relay's bandwidth, and the CPU time of each core or
+//! daemon. A round is one *draw* of the relays. The subjects share these, so they take turns.
+
+mod draw;
+pub mod figures;
+mod search;
+mod subjects;
+
+use std::path::Path;
+
+use anyhow::Result;
+use rustbalance_lab::limited::LimitedNetwork;
+
+use self::draw::{Draw, Population};
+use self::search::Search;
+use self::subjects::Contender;
+use crate::bench::Level;
+use crate::sample::{Sample, Values};
+use crate::site::Site;
+use crate::{quota, turns};
+
+/// The suite's name.
+pub const NAME: &str = "turbo";
+/// Bandwidths and CPU time are this many times smaller than in life.
+const SCALE: u32 = 50;
+
+/// The options of this suite.
+#[derive(clap::Args)]
+#[group(id = "turbo")]
+#[command(next_help_heading = "Options of turbo")]
+pub struct Options {
+    /// The rows of the table, by their numbers of cores
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,4,16")]
+    #[arg(value_parser = parse_row)]
+    cores: Vec<Row>,
+    /// The subjects of each row
+    #[arg(
+        long,
+        value_name = "SUBJECT",
+        value_delimiter = ',',
+        default_value = "ours,again,other,c-tor"
+    )]
+    subjects: Vec<Contender>,
+    /// The number of the first draw, from 0
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    first_draw: usize,
+}
+
+/// A row of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Row {
+    /// RustBalance's instances, and the daemons beside it.
+    cores: usize,
+    /// The rate that the row is meant to reach, and RustBalance's `bandwidth_mbit`.
+    mbit: u32,
+    /// The stacks that this setting takes.
+    stacks: usize,
+}
+
+const ROWS: [Row; 3] = [
+    Row { cores: 1, mbit: 60, stacks: 1 },
+    Row { cores: 4, mbit: 240, stacks: 1 },
+    Row { cores: 16, mbit: 1000, stacks: 4 },
+];
+
+impl Row {
+    fn case(self) -> String {
+        super::memory::case_name(self.cores)
+    }
+}
+
+fn parse_row(text: &str) -> Result<Row, &'static str> {
+    ROWS.into_iter().find(|row| row.cores.to_string() == text).ok_or("write 1, 4 or 16")
+}
+
+/// Measures so many `draws`, which `seed` decides, and gives each sample to `record`.
+///
+/// # Errors
+/// When the network does not start, or `record` fails. A subject that fails gives a void sample.
+pub fn run(
+    level: Level,
+    options: &Options,
+    (draws, seed): (Option<usize>, u64),
+    (binary, other): (&Path, Option<&Path>),
+    record: &mut dyn FnMut(Sample) -> Result<()>,
+) -> Result<()> {
+    let is_smoke = level == Level::Smoke;
+    let population = if is_smoke { Population::smallest() } else { Population::whole() };
+    let network = LimitedNetwork::start(&population.bandwidths_kb(), draw::MEDIAN_KB)?;
+    let site = Site::start_with(network.lab.handle()?, binary, &network.client_torrc())?;
+    let mut turns = Vec::new();
+    for row in if is_smoke { &ROWS[..1] } else { &options.cores[..] } {
+        let contenders = if is_smoke { &[Contender::Ours] } else { &options.subjects[..] };
+        let runs = contenders.iter().filter(|contender| contender.runs_in(*row, other));
+        turns.extend(runs.map(|contender| (*row, *contender)));
+    }
+    // A smoke run works without root too.
+    let has_quota = !is_smoke || quota::is_available();
+    let percent =
+        has_quota.then_some(level.pick(50.0, 100.0 / f64::from(SCALE), 100.0 / f64::from(SCALE)));
+    let draws = draws.unwrap_or(level.pick(1, 5, 5));
+    for round in options.first_draw..options.first_draw + draws {
+        let draw = Draw::new(&population, network.limited(), seed.wrapping_add(round as u64));
+        for turn in turns::order(turns.len(), round, seed) {
+            let (row, contender) = turns[turn];
+            let subject = contender.name().to_owned();
+            eprintln!("{NAME}: draw {round}, {}, {subject}", row.case());
+            let measured = contender.start(row, &draw, (&network, &site), other, percent).and_then(
+                |running| {
+                    let limits = contender.limits(row, &draw);
+                    Search {
+                        site: &site,
+                        subject: &running.subject,
+                        level,
+                        cores: row.cores,
+                        limits,
+                    }
+                    .run()
+                },
+            );
+            let (values, void) = match measured {
+                Ok(values) => (values, None),
+                Err(error) => (Values::new(), Some(format!("{subject}: {error:#}"))),
+            };
+            void.iter().for_each(|why| eprintln!("{NAME}: void: {why}"));
+            record(Sample { suite: NAME, case: row.case(), subject, round, values, void })?;
+        }
+    }
+    Ok(())
+}

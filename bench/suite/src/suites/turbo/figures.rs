@@ -1,0 +1,91 @@
+//! The bounded figure of `turbo`, its table and its picture.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::subjects::Contender;
+use super::{NAME, ROWS, Row};
+use crate::plot::{self, Bar};
+use crate::sample::{Sample, Summary, summary};
+
+/// The highest rate that has passed, in Mbit/s in life.
+pub(super) const RATE: &str = "mbit";
+/// The rate at which the model's first relay is full, in the same unit.
+pub(super) const MODEL: &str = "model_mbit";
+/// 1 if the machine had no CPU time left for the next rate, and else 0.
+pub(super) const IS_MACHINE_FULL: &str = "machine_was_full";
+
+/// The bound on RustBalance's rate with four instances, as a multiple of the other binary's.
+pub const BESIDE_OTHER: &str = "turbo.other";
+
+/// Returns the bound's name and value.
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 1] {
+    let ratios = [Contender::Ours, Contender::Again]
+        .map(|ours| paired_ratios(samples, ROWS[1], ours, Contender::Other));
+    [(BESIDE_OTHER, Summary::of(&ratios.concat()).map(|ratios| ratios.median))]
+}
+
+/// Returns the table for the report's first page, and draws it into `dir`; empty without a run.
+///
+/// # Errors
+/// When the picture cannot be written.
+pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
+    let contenders = [Contender::Ours, Contender::Again, Contender::Other, Contender::CTor];
+    let mut rows = String::new();
+    let mut bars = Vec::new();
+    for row in ROWS {
+        for (series, contender) in contenders.into_iter().enumerate() {
+            let of = |figure| summary(samples, NAME, &row.case(), &[contender.name()], figure);
+            let Some((measured, model)) = of(RATE).zip(of(MODEL)) else { continue };
+            let is_modelled = of(IS_MACHINE_FULL).is_some_and(|is_full| is_full.median > 0.0);
+            let Summary { median, least, most, count } = measured;
+            let rate = if is_modelled {
+                format!("{:.0}, modelled: the machine was full at {median:.0}", model.median)
+            } else {
+                format!("{median:.0} ({least:.0} to {most:.0})")
+            };
+            let ratio = Summary::of(&paired_ratios(samples, row, Contender::Ours, contender));
+            let ratio = ratio.filter(|_| contender != Contender::Ours);
+            let _ = writeln!(
+                rows,
+                "| {} | {} | {} | {} | {rate} | {:.0} | {} | {count} |",
+                row.cores,
+                row.mbit,
+                contender.name(),
+                2 * contender.usage(row).clients,
+                model.median,
+                ratio.map_or("-".to_owned(), |ratio| format!("{:.2}", ratio.median)),
+            );
+            let label = format!("{}{}:", row.cores, if is_modelled { ", modelled" } else { "" });
+            bars.push(Bar { label, series, summary: if is_modelled { model } else { measured } });
+        }
+    }
+    if bars.is_empty() {
+        return Ok(String::new());
+    }
+    let names = contenders.map(|contender| contender.name().to_owned());
+    plot::bars(&dir.join("turbo.svg"), "The rate on 1, 4 and 16 cores", "Mbit/s", &names, &bars)?;
+    Ok(format!(
+        "\n## Turbo\n\nMbit/s, scaled back to the public network: the median of the draws, with \
+         the least and the most. The ratio is RustBalance's rate to the subject's, as the median \
+         of the draws in which the machine was full for neither.\n\n\
+         | cores | aim | subject | guards | rate | model | ratio | draws |\n\
+         |---|---|---|---|---|---|---|---|\n{rows}\n![The rates as bars](turbo.svg)\n"
+    ))
+}
+
+/// Returns the ratio of two subjects' rates in each draw that has both.
+fn paired_ratios(samples: &[Sample], row: Row, of: Contender, to: Contender) -> Vec<f64> {
+    let rates = |contender: Contender| {
+        let case = row.case();
+        let own = samples.iter().filter(move |one| {
+            (one.suite, &one.case, &*one.subject) == (NAME, &case, contender.name())
+                && one.values.get(IS_MACHINE_FULL) == Some(&0.0)
+        });
+        own.filter_map(|one| Some((one.round, *one.values.get(RATE)?)))
+    };
+    let ratio = |(round, rate)| Some(rate / rates(to).find(|(other, _)| *other == round)?.1);
+    rates(of).filter_map(ratio).collect()
+}

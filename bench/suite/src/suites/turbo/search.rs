@@ -1,0 +1,202 @@
+//! Finds the highest fixed rate of new visitors at which nine in ten have their file in time.
+//!
+//! The rates are steps of a fixed ladder. The search begins at the model's rate, and goes up while
+//! a rate passes or down while it fails. Each visitor has a circuit of its own, and leaves when its
+//! time is over.
+
+use std::io::{Read as _, Write as _};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use rustbalance_lab::client::{fresh_user, sha256};
+
+use super::SCALE;
+use super::draw::RelayLimits;
+use super::figures::{IS_MACHINE_FULL, MODEL, RATE};
+use crate::bench::{Level, cost_of};
+use crate::sample::Values;
+use crate::site::{Site, WEB};
+use crate::subject::Subject;
+
+/// What each visitor fetches.
+const FILE_BYTES: usize = 300_000;
+/// The time for that. A shorter one would fail the smallest relays even at rest.
+const PATIENCE: Duration = Duration::from_secs(15);
+/// The visitors a second on the lowest step of the ladder, which is 30 Mbit/s in life.
+const LOWEST_RATE: f64 = 0.25;
+/// Each step of the ladder is this many times the one below.
+const STEP: f64 = 1.25;
+/// The search begins at no more than so many visitors a second for each core.
+const FIRST_RATE_PER_CORE: f64 = 1.5;
+/// From this part of all CPUs on, the machine may be the limit in place of the subject.
+const MACHINE_FULL_PERCENT: f64 = 85.0;
+
+/// The search for one subject that serves.
+pub(super) struct Search<'a> {
+    pub(super) site: &'a Site,
+    pub(super) subject: &'a Subject,
+    pub(super) level: Level,
+    pub(super) cores: usize,
+    pub(super) limits: RelayLimits,
+}
+
+/// The outcome of one rate.
+#[derive(Clone, Copy)]
+struct RateOutcome {
+    has_passed: bool,
+    /// The busy part of all the machine's CPUs meanwhile.
+    machine_percent: f64,
+    /// The subject's CPU time, as a percentage of one CPU.
+    subject_percent: f64,
+}
+
+impl Search<'_> {
+    /// Returns the figures. The rate is 0 if the lowest step fails.
+    pub(super) fn run(&self) -> Result<Values> {
+        let visitors = |kb: f64| kb * 1e3 / FILE_BYTES as f64;
+        let step_below = |rate: f64| (rate / LOWEST_RATE).log(STEP).floor().max(0.0) as i32;
+        let rate = |step: i32| LOWEST_RATE * STEP.powi(step);
+        // A rate above that of the guards could pass only because a step is short.
+        let top = step_below(visitors(self.limits.guards_kb));
+        let expected = visitors(self.limits.model_kb).min(FIRST_RATE_PER_CORE * self.cores as f64);
+        let first = step_below(expected * STEP).min(top);
+        let steps = if self.level == Level::Smoke { first..=first } else { 0..=top };
+        let mut outcomes = Vec::new();
+        let highest = highest_passing(first, steps, |step| {
+            let outcome = self.offer(rate(step))?;
+            outcomes.push((step, outcome));
+            Ok(outcome.has_passed)
+        })?;
+        ensure!(self.level != Level::Smoke || highest.is_some(), "the visitors were not served");
+        let above = highest.map_or(0, |step| step + 1);
+        let last = outcomes.iter().filter(|(step, _)| *step <= above).max_by_key(|(step, _)| *step);
+        let (_, last) = last.expect("the search has tried the highest step, or the one above");
+        let mbit = |rate: f64| rate * FILE_BYTES as f64 * 8e-6 * f64::from(SCALE);
+        let is_machine_full = !last.has_passed && last.machine_percent >= MACHINE_FULL_PERCENT;
+        Ok(Values::from([
+            (RATE, highest.map_or(0.0, |step| mbit(rate(step)))),
+            (MODEL, mbit(visitors(self.limits.model_kb))),
+            ("guards_mbit", mbit(visitors(self.limits.guards_kb))),
+            ("machine_percent", last.machine_percent),
+            ("subject_percent_of_a_cpu", last.subject_percent),
+            (IS_MACHINE_FULL, f64::from(u8::from(is_machine_full))),
+        ]))
+    }
+
+    /// Offers so many visitors a second. Those of the first quarter of the time fill the queues,
+    /// and are not counted. Further ones keep coming until the counted ones have decided the
+    /// outcome.
+    fn offer(&self, rate: f64) -> Result<RateOutcome> {
+        let seconds = self.level.pick(2.0, 40.0, 120.0);
+        let first = (rate * seconds / 4.0) as usize;
+        let counted =
+            first..first + ((rate * seconds * 0.75) as usize).max(self.level.pick(1, 10, 30));
+        let late_max = counted.len() / 10;
+        let body = self.site.body(FILE_BYTES)?;
+        let [served, late] = [0, 0].map(AtomicUsize::new);
+        let [is_over, is_damaged] = [false, false].map(AtomicBool::new);
+        let is_decided =
+            || late.load(Relaxed) > late_max || served.load(Relaxed) >= counted.len() - late_max;
+        let visit = |number: usize, due: Instant| {
+            let file = self.fetch(number, &body.0, due + PATIENCE, &is_over);
+            is_damaged.fetch_or(file.as_ref().is_some_and(|file| sha256(file) != body.1), Relaxed);
+            if counted.contains(&number) && !is_over.load(Relaxed) {
+                (if file.is_some() { &served } else { &late }).fetch_add(1, Relaxed);
+            }
+        };
+        let cost = std::thread::scope(|scope| {
+            let measured = cost_of(&self.subject.tree, || {
+                let started = Instant::now();
+                for number in (0..).take_while(|_| !is_decided()) {
+                    let due = started + Duration::from_secs_f64(number as f64 / rate);
+                    std::thread::sleep(due.saturating_duration_since(Instant::now()));
+                    scope.spawn(move || visit(number, due));
+                }
+                Ok(())
+            });
+            is_over.store(true, Relaxed);
+            measured.map(|((), cost)| cost)
+        })?;
+        ensure!(!is_damaged.into_inner(), "a file arrived damaged");
+        let cpus = std::thread::available_parallelism()?.get() as f64;
+        let outcome = RateOutcome {
+            has_passed: late.load(Relaxed) <= late_max,
+            machine_percent: 100.0 * cost.machine_seconds / cost.seconds / cpus,
+            subject_percent: 100.0 * cost.cpu_seconds / cost.seconds,
+        };
+        eprintln!(
+            "  {rate:.2} visitors a second: {served:?} served and {late:?} late of {}; machine \
+             {:.0} %, subject {:.1} % of a CPU",
+            counted.len(),
+            outcome.machine_percent,
+            outcome.subject_percent
+        );
+        if !outcome.has_passed {
+            // The relays still send the cells that they have queued for visitors who have left.
+            std::thread::sleep(PATIENCE / 3);
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the file at `path`, if it arrives whole before the `deadline` and the step's end.
+    fn fetch(
+        &self,
+        number: usize,
+        path: &str,
+        deadline: Instant,
+        is_over: &AtomicBool,
+    ) -> Option<Vec<u8>> {
+        let left =
+            || deadline.checked_duration_since(Instant::now()).filter(|_| !is_over.load(Relaxed));
+        let client = self.site.client(number).clone().with_timeout(left()?);
+        let mut stream = client.stream(&self.subject.onion, WEB, &fresh_user()).ok()?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
+        let mut answer = Vec::new();
+        let mut piece = vec![0; 64 * 1024];
+        loop {
+            stream.set_timeout(left()?).ok()?;
+            let count = stream.read(&mut piece).ok().filter(|count| *count > 0)?;
+            answer.extend_from_slice(&piece[..count]);
+            let head = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+            if let Some(head) = head.filter(|head| answer.len() >= head + 4 + FILE_BYTES) {
+                return Some(answer.split_off(head + 4));
+            }
+        }
+    }
+}
+
+/// Returns the highest of `steps` that `passes`, by walking up or down from the `first`.
+fn highest_passing(
+    first: i32,
+    steps: std::ops::RangeInclusive<i32>,
+    mut passes: impl FnMut(i32) -> Result<bool>,
+) -> Result<Option<i32>> {
+    if passes(first)? {
+        let mut highest = first;
+        while highest < *steps.end() && passes(highest + 1)? {
+            highest += 1;
+        }
+        return Ok(Some(highest));
+    }
+    for step in (*steps.start()..first).rev() {
+        if passes(step)? {
+            return Ok(Some(step));
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::highest_passing;
+
+    #[test]
+    fn the_search_finds_the_same_step_from_above_and_from_below() {
+        for first in 0..=9 {
+            let found = |limit| highest_passing(first, 0..=9, |step| Ok(step <= limit)).ok();
+            assert_eq!([-1, 0, 4, 20].map(found), [None, Some(0), Some(4), Some(9)].map(Some));
+        }
+    }
+}
