@@ -118,49 +118,24 @@ fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
     assert!(verified() > before, "{:#}", ours.service_status());
 }
 
-/// Prints the CPU of each process for an unpaid introduction; the times decide nothing.
 #[test]
-fn an_unpaid_flood_is_refused_and_the_cost_is_printed_beside_c_tor() {
-    const INTRODUCTIONS: usize = 400;
+fn an_unpaid_flood_is_refused() {
+    const INTRODUCTIONS: usize = 1200;
     let site = Site::new();
-    // One rendezvous a second: nearly all of the cost is that of receiving and refusing.
-    let extra = "HiddenServicePoWDefensesEnabled 1\nHiddenServicePoWQueueRate 1\n\
-                 HiddenServicePoWQueueBurst 1";
-    let peer =
-        OnionServiceSpec { ports: vec![(80, echo())], vanguards_lite: true, extra: extra.into() };
-    let peers = [(); 2].map(|()| site.lab.onion_service(&peer).expect("C tor starts"));
     let service_lines = "[service.pow]\nenabled = true\nqueue_rate = 1\nqueue_burst = 1\n".into();
     let ours =
         Service::start(&site.lab, &Spec { service_lines, vanguards: Some("lite"), ..spec("") });
     let flood = site.flood(&ours.onion);
     wait_for_renewal(&ours, 1);
     drop(flood);
-    for peer in &peers {
-        wait_until("it is published", 200, || reaches(&site.client, &peer.hostname).then_some(()))
-            .expect("it serves");
-    }
-    let cost = |onion: &str, pid: u32| {
-        let flood = Introducer::start(&site.lab, &site.client, onion, site.nowhere(), PACE / 10);
-        let at_least = |count| {
-            let sent = wait_until("introductions", 120, || {
-                Some(flood.sent()).filter(|&sent| sent >= count)
-            });
-            let sent = sent.unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
-            (sent, support::cpu_time(pid))
-        };
-        let (first, before) = at_least(50);
-        let (last, after) = at_least(first + INTRODUCTIONS);
-        (after - before).as_micros() / (last - first) as u128
-    };
-    for round in 1..=3 {
-        let our_cost = cost(&ours.onion, ours.pid());
-        let [first, second] = peers.each_ref().map(|peer| cost(&peer.hostname, peer.pid));
-        println!("RustBalance {our_cost} us, C tor {first} us, a second C tor {second} us");
-        wait_for(&ours, "nine in ten are refused", |status| {
-            let count = |name: &str| status["pow"][name].as_u64().expect("a count") as usize;
-            count("expired_total") + count("trimmed_total") >= round * INTRODUCTIONS * 9 / 10
-        });
-    }
+    let flood = Introducer::start(&site.lab, &site.client, &ours.onion, site.nowhere(), PACE / 10);
+    wait_until("introductions", 360, || (flood.sent() >= INTRODUCTIONS).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
+    drop(flood);
+    wait_for(&ours, "nine in ten are refused", |status| {
+        let count = |name: &str| status["pow"][name].as_u64().expect("a count") as usize;
+        count("expired_total") + count("trimmed_total") >= INTRODUCTIONS * 9 / 10
+    });
 }
 
 /// Prints when the client is served; the times decide nothing.

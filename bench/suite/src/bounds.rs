@@ -269,7 +269,8 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)
     let beside = rules_beside().into_iter();
     let beside = beside.map(|rule| (rule.name, rule.of.0, rule.measure(samples)));
     let steady = steady::figures::bounded(samples).map(|(name, value)| (name, steady::NAME, value));
-    let flood = flood::far::bounded(samples).map(|(name, value)| (name, flood::NAME, value));
+    let flood = flood::far::bounded(samples).into_iter().chain([flood::small::bounded(samples)]);
+    let flood = flood.map(|(name, value)| (name, flood::NAME, value));
     let rough = rough::figures::bounded(samples).map(|(name, value)| (name, rough::NAME, value));
     let far = far::figures::bounded(samples).map(|(name, value)| (name, far::NAME, value));
     let scale = scale::figures::bounded(samples).map(|(name, value)| (name, scale::NAME, value));
@@ -408,8 +409,13 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
     let mut verdicts = Vec::new();
     let all = measured(samples).into_iter().zip(noise(samples));
     for ((name, suite, measured), noise) in all {
-        // A run of `steady` may have only some of its cases.
-        if !suites.contains(&suite) || (suite == steady::NAME && measured.is_none()) {
+        // A run of these two suites may have only some of their cases.
+        let is_left_out = match suite {
+            steady::NAME => measured.is_none(),
+            scale::NAME => scale::figures::is_left_out(samples, name),
+            _ => false,
+        };
+        if !suites.contains(&suite) || is_left_out {
             continue;
         }
         let (bound, goal) = *bounds
@@ -429,7 +435,7 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
 mod tests {
     use std::path::Path;
 
-    use super::{Bound, C_TORS, FILE, Kind, Sample, Verdict, builds, check, far, wire};
+    use super::{Bound, C_TORS, FILE, Kind, Sample, Verdict, builds, check, far, scale, wire};
 
     #[test]
     fn a_bound_is_missed_only_by_more_than_the_difference_of_equal_peers() {
@@ -471,6 +477,22 @@ mod tests {
         let [down, up, ..] = &verdicts(&[2.0, 2.0, 8.0])[..] else { panic!("too few bounds") };
         assert_eq!((down.measured, down.noise, down.lacks_other), (0.4, 0.75, false));
         assert!(!up.lacks_other && !up.holds());
+    }
+
+    #[test]
+    fn a_void_case_of_scale_fails_its_bound_and_a_case_that_did_not_run_has_none() {
+        let void = Sample {
+            suite: scale::NAME,
+            case: "default, slow circuits".to_owned(),
+            subject: "1 instance".to_owned(),
+            round: 0,
+            values: [].into(),
+            void: Some("a download failed".to_owned()),
+        };
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
+        let verdicts = check(&[void], &[scale::NAME], &file).expect("the file is right");
+        let holds = |name| verdicts.iter().find(|verdict| verdict.name == name).map(Verdict::holds);
+        assert_eq!(["scale.slow", "scale.stacks"].map(holds), [Some(false), None]);
     }
 
     #[test]

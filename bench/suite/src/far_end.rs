@@ -4,7 +4,7 @@
 //! last.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdout, Stdio};
 use std::sync::Mutex;
 
@@ -66,17 +66,6 @@ pub struct FarEnd {
     pub tree: Tree,
 }
 
-/// The program: beside the rustbalance binary, or where `bench/run` builds it.
-///
-/// # Errors
-/// When it is in neither place.
-pub fn program(site: &Site) -> Result<PathBuf> {
-    let places = [site.rustbalance.with_file_name("far-end"), "target/release/far-end".into()];
-    places.into_iter().find(|place| place.exists()).context(
-        "there is no far-end: cargo build --release -p rustbalance -p rustbalance-far-end --bins",
-    )
-}
-
 impl Setup {
     /// One instance, and so many relays without CGO.
     pub const fn new(mode: Mode, relays: usize) -> Setup {
@@ -126,7 +115,8 @@ impl FarEnd {
         let extra = setup.parameters.iter().map(|&(name, value)| (name.to_owned(), value));
         let options = LabOptions { extra_params: extra.collect(), ..LabOptions::default() };
         let parameters = rustbalance_lab::consensus_params(&options, PERIOD_MINUTES);
-        let mut command = site.lab.command(program(site)?.to_str().context("it is not UTF-8")?);
+        let program = site.program("far-end")?;
+        let mut command = site.lab.command(program.to_str().context("it is not UTF-8")?);
         command.args(setup.has_cgo.then_some("--cgo")).args([setup.relays.to_string(), parameters]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let answers = BufReader::new(child.stdout.take().context("it is piped")?).lines().into();

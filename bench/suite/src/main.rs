@@ -30,7 +30,7 @@ use anyhow::{Context as _, Result};
 use clap::{Parser, ValueEnum};
 use rustbalance_lab::{Lab, Size};
 
-use self::bench::{Bench, C_TORS, Level};
+use self::bench::{Bench, Level};
 use self::binaries::Binary;
 use self::sample::Sample;
 use self::site::Site;
@@ -69,8 +69,8 @@ struct Arguments {
     /// The commit of that binary, for the report; bench/run names that of a binary that it builds
     #[arg(long)]
     commit: Option<String>,
-    /// Another rustbalance binary, for `builds`, `users`, `far`, `scale`, `turbo`, `bytes` and
-    /// `rendezvous`
+    /// Another rustbalance binary, for `builds`, `users`, `far`, `scale`, `turbo`, `flood`, `bytes`
+    /// and `rendezvous`
     #[arg(long, value_name = "FILE")]
     other: Option<PathBuf>,
     /// The commit of the other binary, for the report
@@ -178,7 +178,7 @@ impl Suite {
             Suite::Rendezvous => rendezvous::steps(rounds),
             Suite::Clients => clients::steps(),
             Suite::Memory => memory::steps(level),
-            Suite::Flood => flood::steps(level) + flood::far::steps(rounds),
+            Suite::Flood => flood::far::steps(rounds) + 1,
             Suite::Start => start::steps(level),
             Suite::Scale => scale::steps(level, &arguments.scale, arguments.rounds),
             Suite::Plane => suite::plane::steps(level),
@@ -390,28 +390,24 @@ fn run_suites(
                 })?;
                 bench.step(suite.name());
             }
-            Suite::Flood => flood::far::run(bench, rounds)?,
+            Suite::Flood => {
+                flood::far::run(bench, rounds)?;
+                flood::small::run(bench, rounds, other_binary)?;
+            }
             Suite::Bytes | Suite::Rendezvous => {}
         }
     }
-    let shared = [Suite::Bytes, Suite::Rendezvous, Suite::Flood];
+    let shared = [Suite::Bytes, Suite::Rendezvous];
     if !suites.iter().any(|suite| shared.contains(suite)) {
         return Ok(());
     }
     let kinds: Vec<Kind> = kinds(bench.level, arguments.epoll).into_iter().chain(other).collect();
-    let mut subjects: Vec<Subject> = bench.start(&kinds)?;
+    let subjects: Vec<Subject> = bench.start(&kinds)?;
     bench.measure_idle()?;
     for suite in shared.into_iter().filter(|suite| suites.contains(suite)) {
-        if suite == Suite::Flood {
-            // One of a kind: what a flood does depends little on stacks.
-            let (ours, all) = (Kind::rustbalance(2).name(), Kind::Classic { daemons: 2 }.name());
-            let few = [&Kind::DEFAULT.name(), C_TORS[0], C_TORS[1], &ours, &all];
-            subjects.retain(|one| bench.level == Level::Smoke || few.contains(&&*one.name));
-        }
         match suite {
             Suite::Bytes => bytes::run(bench, &subjects, rounds)?,
             Suite::Rendezvous => rendezvous::run(bench, &subjects, rounds)?,
-            Suite::Flood => flood::run(bench, &subjects)?,
             _ => unreachable!("{suite:?} shares no subjects"),
         }
     }

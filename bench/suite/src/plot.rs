@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Result, anyhow};
 use plotters::prelude::{
     ChartBuilder, Color as _, IntoDrawingArea as _, IntoFont as _, PathElement, RGBColor,
-    Rectangle, SVGBackend, Text, WHITE,
+    Rectangle, SVGBackend, SeriesLabelPosition, Text, WHITE,
 };
 
 use crate::sample::Summary;
@@ -161,6 +161,8 @@ fn draw(
     bars: &[Bar],
 ) -> Result<(), Box<dyn std::error::Error>> {
     let top = bars.iter().map(|bar| bar.summary.most).fold(0.0, f64::max).max(f64::MIN_POSITIVE);
+    // The legend stands above the bars.
+    let headroom = 1.2 + 0.1 * names.len() as f64;
     let area = SVGBackend::new(path, SIZE).into_drawing_area();
     area.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&area)
@@ -168,7 +170,7 @@ fn draw(
         .margin(12)
         .x_label_area_size(36)
         .y_label_area_size(64)
-        .build_cartesian_2d(0.0..bars.len() as f64, 0.0..top * 1.35)?;
+        .build_cartesian_2d(0.0..bars.len() as f64, 0.0..top * headroom)?;
     chart.configure_mesh().disable_x_mesh().disable_x_axis().y_desc(unit).draw()?;
     for (series, name) in names.iter().enumerate() {
         let colour = COLOURS[series % COLOURS.len()];
@@ -197,7 +199,8 @@ fn draw(
         Text::new(value, (at as f64 + 0.1, bar.summary.most + top * 0.02), ("sans-serif", 12))
     });
     chart.draw_series(labels)?;
-    chart.configure_series_labels().border_style(RGBColor(160, 160, 160)).draw()?;
+    let mut legend = chart.configure_series_labels();
+    legend.position(SeriesLabelPosition::UpperLeft).border_style(RGBColor(160, 160, 160)).draw()?;
     area.present()?;
     Ok(())
 }

@@ -13,7 +13,9 @@ use crate::bounds::Verdict;
 use crate::plot::{self, Bar};
 use crate::sample::{Sample, Summary, paired_ratio, summary};
 use crate::subject::Kind;
-use crate::suites::{builds, bytes, far, memory, rendezvous, rough, scale, steady, turbo, wire};
+use crate::suites::{
+    builds, bytes, far, flood, memory, rendezvous, rough, scale, steady, turbo, wire,
+};
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
@@ -36,14 +38,7 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     if run.level == Level::Smoke {
         text.push_str("\n**A smoke run: it shows that the suites work and measures nothing.**\n");
     }
-    text.push_str("\n## In one page\n\n");
-    text.push_str(&answers(run, &Kind::DEFAULT));
-    text.push_str(
-        "\nFull vanguards are RustBalance's default, and vanguards lite are C tor's. A subject has \
-         lite unless its name or its case says otherwise.\n\n",
-    );
-    text.push_str(&answers(run, &Kind::rustbalance(2)));
-    text.push_str(&memory_answer(run));
+    text.push_str(&first_page(run));
     text.push_str(&better_and_worse(samples));
     if !verdicts.is_empty() {
         text.push_str("\n## Bounds\n\n");
@@ -92,6 +87,21 @@ fn machine() -> String {
         first_line("haproxy", &["-v"]),
         first_line("nginx", &["-v"]),
         first_line("onionbalance", &["--version"]),
+    )
+}
+
+/// The main figures beside C tor's; empty if the run has none of their suites.
+fn first_page(run: Run<'_>) -> String {
+    let suites = [bytes::NAME, rendezvous::NAME, memory::NAME];
+    if !run.samples.iter().any(|sample| suites.contains(&sample.suite)) {
+        return String::new();
+    }
+    format!(
+        "\n## In one page\n\n{}\nFull vanguards are RustBalance's default, and vanguards lite are \
+         C tor's. A subject has lite unless its name or its case says otherwise.\n\n{}{}",
+        answers(run, &Kind::DEFAULT),
+        answers(run, &Kind::rustbalance(2)),
+        memory_answer(run)
     )
 }
 
@@ -157,7 +167,7 @@ fn memory_answer(run: Run<'_>) -> String {
 }
 
 /// Figures that are compared, whether less of them is better, and what they are called.
-const COMPARED: [(&str, bool, &str); 15] = [
+const COMPARED: [(&str, bool, &str); 14] = [
     ("cpu_ns_per_byte", true, "CPU for a byte"),
     ("mbps", false, "throughput while the machine is shared"),
     ("syscalls_per_megabyte", true, "system calls for a megabyte"),
@@ -171,8 +181,7 @@ const COMPARED: [(&str, bool, &str); 15] = [
     ("memory_mb_after_work", true, "memory after work"),
     ("seconds_to_served", true, "start to first served request"),
     ("seconds_without_service", true, "longest time without service"),
-    ("cpu_ms_per_rendezvous", true, "CPU for an introduction with its rendezvous"),
-    ("honest_served_percent", false, "honest clients served under a flood"),
+    (flood::small::COST, true, "CPU for an unpaid introduction"),
 ];
 /// A difference up to this counts as none.
 const SAME: f64 = 0.05;

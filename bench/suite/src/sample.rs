@@ -118,10 +118,20 @@ pub fn summary(
 /// rounds that count.
 pub fn paired_ratio(
     samples: &[Sample],
+    case: (&str, &str),
+    subjects: (&str, &[&str]),
+    figure: &str,
+) -> Option<f64> {
+    Some(Summary::of(&paired_ratios(samples, case, subjects, figure))?.median)
+}
+
+/// The ratios of which [`paired_ratio`] is the median. A round without a peer gives no number.
+pub fn paired_ratios(
+    samples: &[Sample],
     (suite, case): (&str, &str),
     (subject, peers): (&str, &[&str]),
     figure: &str,
-) -> Option<f64> {
+) -> Vec<f64> {
     let counted = |one: &&Sample| one.void.is_none() && one.suite == suite && one.case == case;
     let samples = Vec::from_iter(samples.iter().filter(counted));
     let ratio = |own: &&Sample| {
@@ -130,8 +140,7 @@ pub fn paired_ratio(
         let (sum, count) = theirs.fold((0.0, 0.0), |(sum, count), one| (sum + one, count + 1.0));
         Some(own.values.get(figure)? * count / sum)
     };
-    let ratios = samples.iter().filter(|one| one.subject == subject).filter_map(ratio);
-    Some(Summary::of(&Vec::from_iter(ratios))?.median)
+    samples.iter().filter(|sample| sample.subject == subject).filter_map(ratio).collect()
 }
 
 #[cfg(test)]

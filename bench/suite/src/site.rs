@@ -66,6 +66,21 @@ impl Site {
         Ok(Site { lab, clients, nginx, sink: start_sink()?, root, page, rustbalance })
     }
 
+    /// Finds a program of the benchmarks: beside the rustbalance binary, or where `bench/run`
+    /// builds it.
+    ///
+    /// # Errors
+    /// When it is in neither place.
+    pub fn program(&self, name: &str) -> Result<PathBuf> {
+        let built = PathBuf::from("target/release").join(name);
+        let mut places = [self.rustbalance.with_file_name(name), built].into_iter();
+        places.find(|place| place.exists()).with_context(|| {
+            format!(
+                "there is no {name}: cargo build --release -p rustbalance -p rustbalance-{name}"
+            )
+        })
+    }
+
     /// Where a subject leads its ports.
     pub fn targets(&self) -> [(u16, String); 2] {
         [(WEB, self.nginx.address.to_string()), (SINK, self.sink.to_string())]

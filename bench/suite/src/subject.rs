@@ -487,7 +487,10 @@ fn start_classic(name: String, site: &Site, daemons: usize) -> Result<Subject> {
 }
 
 /// A directory for a subject's files, for us alone.
-fn new_directory(site: &Site, what: &str) -> Result<PathBuf> {
+///
+/// # Errors
+/// When it cannot be made.
+pub fn new_directory(site: &Site, what: &str) -> Result<PathBuf> {
     let dir = site.lab.dir().join(format!("{what}-{}", free_port()?));
     std::fs::create_dir_all(&dir)?;
     std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700))?;

@@ -164,7 +164,7 @@ fn starts(level: Level, options: &Options) -> Vec<(Layout, usize, String)> {
 
 /// Steps that it takes.
 pub fn steps(level: Level, options: &Options, rounds: Option<usize>) -> usize {
-    (starts(level, options).len() + 2) * rounds.unwrap_or(level.pick(1, 1, 3))
+    starts(level, options).len() * rounds.unwrap_or(level.pick(1, 1, 3)) + 2
 }
 
 /// Measure.
@@ -204,7 +204,7 @@ pub fn run(
     if let Some(other) = other.filter(|_| level != Level::Smoke) {
         beside_other(bench, other, quota, rounds)?;
     }
-    quota.map_or(Ok(()), |percent| beside_c_tor::run(bench, percent, rounds))
+    quota.map_or(Ok(()), |percent| beside_c_tor::run(bench, percent))
 }
 
 /// Measures the downloads of sixteen instances in four stacks, in turns with the `other` binary.

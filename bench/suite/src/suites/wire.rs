@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::bytes;
 use crate::bench::{Bench, Level, cost_of};
-use crate::far_end::{self, FarEnd, Mode, Setup};
+use crate::far_end::{FarEnd, Mode, Setup};
 use crate::sample::{Sample, Values, summary};
 use crate::site::{PAGE_BYTES, Site};
 use crate::subject::{Kind, Subject};
@@ -57,7 +57,7 @@ pub fn steps(rounds: usize) -> usize {
 /// # Errors
 /// When a subject does not start, or results cannot be written.
 pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
-    far_end::program(&bench.site)?;
+    bench.site.program("far-end")?;
     in_the_lab(bench, rounds)?;
     rate(bench, rounds)?;
     links_and_users(bench)?;

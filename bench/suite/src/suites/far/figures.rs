@@ -27,12 +27,11 @@ const ROWS: [(&str, &str, &str); 6] = [
 ];
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 12] {
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 9] {
     let [first, p90, second, file, together, full_link] = ROWS.map(|row| seconds(samples, row));
     let ratio = |ours: Option<f64>, theirs: Option<f64>| Some(ours? / theirs?);
     let lite = |[_, lite, c_tor, _]: [Option<f64>; 4]| ratio(lite, c_tor);
     let default = |[default, _, c_tor, _]: [Option<f64>; 4]| ratio(default, c_tor);
-    let other = |[default, .., other]: [Option<f64>; 4]| ratio(default, other);
     [
         ("far.lite-first", lite(first)),
         ("far.lite-second", lite(second)),
@@ -43,9 +42,6 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 12] {
         ("far.first-p90", default(p90)),
         ("far.together", default(together)),
         ("far.full-link", default(full_link)),
-        ("far.other-first", other(first)),
-        ("far.other-together", other(together)),
-        ("far.other-download", other(file)),
     ]
 }
 

@@ -1,5 +1,5 @@
-//! The first row of `scale`: one instance and C tor in the lab, each whole process under the same
-//! quota. C tor does not accept the far end's certificates.
+//! The first row of `scale`: one instance and C tor in the lab, at the same time, each whole
+//! process under the same quota. C tor does not accept the far end's certificates.
 
 use anyhow::Result;
 use rustbalance_lab::client::fresh_user;
@@ -8,8 +8,9 @@ use super::{Load, NAME};
 use crate::bench::{Bench, Level, cost_of};
 use crate::quota::Quotas;
 use crate::sample::Values;
-use crate::site::all_at_once;
+use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};
+use crate::suites::bytes;
 
 /// RustBalance's default on one core.
 pub(super) const OURS: Kind =
@@ -20,7 +21,7 @@ pub(super) fn case_name(load: Load) -> String {
 }
 
 /// Measures at half of `percent`, because the lab's relays would be the limit otherwise.
-pub(super) fn run(bench: &mut Bench, percent: f64, rounds: usize) -> Result<()> {
+pub(super) fn run(bench: &mut Bench, percent: f64) -> Result<()> {
     let level = bench.level;
     // The small lab of a smoke run has too few relays for full vanguards.
     let is_smoke = level == Level::Smoke;
@@ -37,23 +38,27 @@ pub(super) fn run(bench: &mut Bench, percent: f64, rounds: usize) -> Result<()> 
     };
     let (streams, bytes) = level.pick((2, 100_000), (16, 600_000), (16, 2_000_000));
     let body = bench.site.body(bytes)?;
-    bench.interleave(NAME, &case_name(Load::Bytes), rounds, &subjects, |site, subject| {
-        let users = site.warm_up(&subject.onion, streams)?;
-        let _quota = Quotas::for_process(subject.tree.roots[0], percent)?;
+    let users = subjects.iter().map(|subject| bench.site.warm_up(&subject.onion, streams));
+    let users = users.collect::<Result<Vec<_>>>()?;
+    let quotas = subjects.iter().map(|subject| Quotas::for_process(subject.tree.roots[0], percent));
+    let _quotas = quotas.collect::<Result<Vec<_>>>()?;
+    let windows = bytes::windows(level, level.pick(1, 5, 5));
+    let case = (NAME, &*case_name(Load::Bytes));
+    bench.measure_together(case, windows.clone(), &subjects, |site, at| {
+        let (subject, users) = (&subjects[at], &users[at]);
         measure(subject, Load::Bytes, (streams * bytes) as f64 * 8e-6, &|| {
             all_at_once(streams, streams, |at| site.download(at, &subject.onion, &users[at], &body))
         })
     })?;
-    let clients = level.pick(2, 144, 288);
-    bench.interleave(NAME, &case_name(Load::Clients), rounds, &subjects, |site, subject| {
-        let _quota = Quotas::for_process(subject.tree.roots[0], percent)?;
-        let serve = |count| {
-            all_at_once(count, 24, |at| {
-                site.fetch_page(at, &subject.onion, &fresh_user()).map(drop)
-            })
-        };
-        // These take the circuits that were built before the quota, and are not counted.
-        serve(clients / 3)?;
-        measure(subject, Load::Clients, clients as f64, &|| serve(clients))
+    let clients = level.pick(2, 96, 288);
+    let serve = |site: &Site, subject: &Subject, count| {
+        all_at_once(count, 24, |at| site.fetch_page(at, &subject.onion, &fresh_user()).map(drop))
+    };
+    // These take the circuits that were built before the quota. A failure here shows again below.
+    let count = subjects.len();
+    let _ = all_at_once(count, count, |at| serve(&bench.site, &subjects[at], clients / 2));
+    bench.measure_together((NAME, &case_name(Load::Clients)), windows, &subjects, |site, at| {
+        let subject = &subjects[at];
+        measure(subject, Load::Clients, clients as f64, &|| serve(site, subject, clients))
     })
 }

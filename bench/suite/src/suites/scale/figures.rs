@@ -6,7 +6,7 @@ use super::{
     BESIDE_OTHER, CORES_IN_USE, Layout, Load, NAME, beside_c_tor, case_name, subject_name,
 };
 use crate::bench::{C_TOR, C_TORS};
-use crate::sample::{Sample, summary};
+use crate::sample::{Sample, paired_ratio, summary};
 use crate::suites::builds::SUBJECTS;
 
 /// Returns each bound's name and value.
@@ -32,6 +32,16 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 9] {
             byte(Load::SlowBytes).zip(byte(Load::Bytes)).map(|(slow, fast)| slow / fast),
         ),
     ]
+}
+
+/// Whether `--instances` has left out the number of instances that the bound `name` is about.
+pub fn is_left_out(samples: &[Sample], name: &str) -> bool {
+    let subject = match name {
+        "scale.other" | "scale.c-tor-bytes" | "scale.c-tor-clients" => return false,
+        "scale.slow" => subject_name(1),
+        _ => subject_name(16),
+    };
+    !samples.iter().any(|sample| sample.suite == NAME && sample.subject == subject)
 }
 
 /// Returns the table for the report's first page; empty without a run.
@@ -96,7 +106,6 @@ fn lab_rate(samples: &[Sample], load: Load, subjects: &[&str]) -> Option<f64> {
 }
 
 fn times_c_tor(samples: &[Sample], load: Load) -> Option<f64> {
-    Some(
-        lab_rate(samples, load, &[&beside_c_tor::OURS.name()])? / lab_rate(samples, load, &C_TORS)?,
-    )
+    let subjects = (&*beside_c_tor::OURS.name(), &C_TORS[..]);
+    paired_ratio(samples, (NAME, &beside_c_tor::case_name(load)), subjects, load.rate())
 }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::subjects::Contender;
 use super::{NAME, ROWS, Row};
 use crate::plot::{self, Bar};
-use crate::sample::{Sample, Summary, summary};
+use crate::sample::{Sample, Summary, paired_ratios, summary};
 
 /// The highest rate that has passed, in Mbit/s in life.
 pub(super) const RATE: &str = "mbit";
@@ -23,7 +23,7 @@ pub const BESIDE_OTHER: &str = "turbo.other";
 /// Returns the bound's name and value.
 pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 1] {
     let ratios = [Contender::Ours, Contender::Again]
-        .map(|ours| paired_ratios(samples, ROWS[1], ours, Contender::Other));
+        .map(|ours| rate_ratios(samples, ROWS[1], ours, Contender::Other));
     [(BESIDE_OTHER, Summary::of(&ratios.concat()).map(|ratios| ratios.median))]
 }
 
@@ -46,7 +46,7 @@ pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
             } else {
                 format!("{median:.0} ({least:.0} to {most:.0})")
             };
-            let ratio = Summary::of(&paired_ratios(samples, row, Contender::Ours, contender));
+            let ratio = Summary::of(&rate_ratios(samples, row, Contender::Ours, contender));
             let ratio = ratio.filter(|_| contender != Contender::Ours);
             let _ = writeln!(
                 rows,
@@ -76,16 +76,9 @@ pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
     ))
 }
 
-/// Returns the ratio of two subjects' rates in each draw that has both.
-fn paired_ratios(samples: &[Sample], row: Row, of: Contender, to: Contender) -> Vec<f64> {
-    let rates = |contender: Contender| {
-        let case = row.case();
-        let own = samples.iter().filter(move |one| {
-            (one.suite, &one.case, &*one.subject) == (NAME, &case, contender.name())
-                && one.values.get(IS_MACHINE_FULL) == Some(&0.0)
-        });
-        own.filter_map(|one| Some((one.round, *one.values.get(RATE)?)))
-    };
-    let ratio = |(round, rate)| Some(rate / rates(to).find(|(other, _)| *other == round)?.1);
-    rates(of).filter_map(ratio).collect()
+/// Returns the ratio of two subjects' rates in each draw in which the machine was full for neither.
+fn rate_ratios(samples: &[Sample], row: Row, of: Contender, to: Contender) -> Vec<f64> {
+    let had_room = |sample: &&Sample| sample.values.get(IS_MACHINE_FULL) == Some(&0.0);
+    let samples = Vec::from_iter(samples.iter().filter(had_room).cloned());
+    paired_ratios(&samples, (NAME, &row.case()), (of.name(), &[to.name()]), RATE)
 }
