@@ -186,7 +186,9 @@ async fn run(plan: IntroductionPlan, (over, sent, failed): Shared) {
         solve(Instance::new(blinded, params.seed().clone().dangerously_assume_timely()))
     });
     let tools = Tools { pool, points, subcredential, meeting, replayed, repeated: OnceLock::new() };
-    let worker = || async {
+    let worker = async |number: usize| {
+        // Introductions that arrive together would share a wake-up of the service.
+        runtime::sleep(pace.mul_f64(number as f64 / AT_ONCE as f64)).await;
         let mut kept = Vec::new();
         while !over.load(Ordering::Relaxed) {
             let turn = runtime::sleep(pace);
@@ -209,8 +211,7 @@ async fn run(plan: IntroductionPlan, (over, sent, failed): Shared) {
             follow(&tools, Arc::clone(fetch), onion).await;
         }
     };
-    futures::future::join(futures::future::join_all((0..AT_ONCE).map(|_| worker())), following)
-        .await;
+    futures::future::join(futures::future::join_all((0..AT_ONCE).map(worker)), following).await;
 }
 
 /// Take the points of the descriptor that `fetch` returns now, if it gets one.

@@ -55,8 +55,7 @@ pub fn run(bench: &mut Bench, rounds: usize, other: Option<&Path>) -> Result<()>
         let settled = floods.iter().zip(&subjects).filter(|pair| is_settled(*pair));
         (settled.count() == floods.len()).then_some(())
     })?;
-    let counts = |site: &Site| anyhow::Ok((floods[0].sent()?, queued(site, &subjects[0])?));
-    let before = counts(site)?;
+    let before = counts(site, &floods, &subjects)?;
     let windows = bytes::windows(level, rounds);
     bench.measure_together((NAME, CASE), windows, &subjects, |_, at| {
         let first = floods[at].sent()?;
@@ -70,14 +69,26 @@ pub fn run(bench: &mut Bench, rounds: usize, other: Option<&Path>) -> Result<()>
             ("offered_per_second", sent / cost.seconds),
         ]))
     })?;
-    // A relay also answers an introduction for a point that has closed.
-    let after = counts(&bench.site)?;
-    let (sent, arrived) = (after.0 - before.0, after.1.saturating_sub(before.1));
-    ensure!(
-        level == Level::Smoke || 10 * arrived >= 9 * sent,
-        "RustBalance has refused or queued only {arrived} of {sent} introductions"
-    );
+    // A relay also answers an introduction for a point that has closed. And a service that accepts
+    // no client would look cheaper.
+    for (before, after) in before.into_iter().zip(counts(&bench.site, &floods, &subjects)?) {
+        let [sent, queued] = [0, 1].map(|at| after[at].saturating_sub(before[at]));
+        ensure!(
+            level == Level::Smoke || (94 * sent..=99 * sent).contains(&(100 * queued)),
+            "RustBalance has refused or queued {queued} of {sent} introductions, and not 29 in 30"
+        );
+    }
     Ok(())
+}
+
+/// Returns for each RustBalance process how many introductions were sent, and how many [`queued`].
+fn counts(
+    site: &Site,
+    floods: &[IntroducerProcess],
+    subjects: &[Subject],
+) -> Result<Vec<[u64; 2]>> {
+    let ours = floods.iter().zip(subjects).filter(|(_, subject)| subject.config(0).is_some());
+    ours.map(|(flood, subject)| Ok([flood.sent()?, queued(site, subject)?])).collect()
 }
 
 /// Starts RustBalance, the other binary and two C tor daemons, all with vanguards lite.
