@@ -156,7 +156,7 @@ pub async fn watch(
         service.service.set_local_percent(if has_others { percent } else { 100 });
         sync_instances(&mut watched, &service.service.local_instances(), WatchedInstance::new);
         check_instances(&mut watched, service, stacks, now);
-        runtime::sleep(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
+        runtime::sleep_aligned(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
     }
 }
 

@@ -132,7 +132,7 @@ impl Hydra {
                 HydraState::Swapping => limits::HYDRA_SWAP_POLL_MS,
                 _ => limits::HYDRA_POLL_MS,
             };
-            runtime::sleep(Duration::from_millis(wait)).await;
+            runtime::sleep_aligned(Duration::from_millis(wait)).await;
         }
     }
 

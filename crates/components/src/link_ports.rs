@@ -55,7 +55,7 @@ pub async fn keep(state_dir: &Path, owns_state_dir: watch::Receiver<bool>) {
     let mut stored = Vec::new();
     let mut stored_at = clock::now();
     loop {
-        runtime::sleep(POLL_INTERVAL).await;
+        runtime::sleep_aligned(POLL_INTERVAL).await;
         let links = registry::guard_link_ends(UnansweredLinks::AndOthers);
         if *owns_state_dir.borrow()
             && (links != stored || clock::since(stored_at) >= REFRESH_INTERVAL)

@@ -22,7 +22,7 @@ use rustbalance_admin::status::MemoryStatus;
 use rustbalance_onion::Service;
 use rustbalance_onion::service::eviction;
 use rustbalance_proxy::buffers;
-use rustbalance_runtime::memory;
+use rustbalance_runtime::{memory, sleep, sleep_aligned};
 use rustbalance_tor::QueueQuota;
 use rustbalance_types::clock;
 use rustbalance_types::overload::{self, Overload, Shortage};
@@ -191,10 +191,7 @@ impl Memory {
         queues: &QueueQuota,
     ) {
         let mut state = self.budget.max.map(BudgetState::new);
-        let mut ticks = tokio::time::interval(Duration::from_millis(limits::MEMORY_POLL_MS));
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
             let services: Vec<_> =
                 registry.all().iter().map(|shared| Arc::clone(&shared.service)).collect();
             eviction::share_memory(&services, self.budget.max.unwrap_or(u64::MAX));
@@ -215,6 +212,9 @@ impl Memory {
                     || services.iter().any(|service| service.open_circuits() > 0);
                 self.enforce_budget(held, state, &services, has_clients, cores);
             }
+            // A trim gets a whole pause to take effect before circuits with streams are closed.
+            let pause = if overload::is_scarce() { sleep } else { sleep_aligned };
+            pause(Duration::from_millis(limits::MEMORY_POLL_MS)).await;
         }
     }
 

@@ -24,7 +24,7 @@ pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
     let mut recovery = Recovery::default();
     let mut path_bias_reported = 0;
     loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        rustbalance_runtime::sleep_aligned(Duration::from_secs(1)).await;
         let served = registry.served();
         // The thresholds are taken from one service. Prefer a service from the configuration, since
         // a reload does not update the settings of a service that was added at run time.

@@ -141,10 +141,10 @@ impl ControlCore {
             () = run_cluster => Ok(()),
             () = follow_daemon_count => Ok(()),
             () = cores.group.watch_lag() => Ok(()),
-            error = &mut admin => Err(error),
+            error = runtime::when_woken(&mut admin) => Err(error),
             () = self.admin_handler.serve_onionbalance() => Ok(()),
             () = self.admin_handler.serve_dashboard() => Ok(()),
-            () = self.process.drain() => Ok(()),
+            () = runtime::when_woken(self.process.drain()) => Ok(()),
             () = daemons.as_mut() => Ok(()),
         };
         end_daemons.send_replace(true);
@@ -200,7 +200,7 @@ impl ControlCore {
             loop {
                 clients::disconnect_due(&registry, clock::now());
                 vault.unlocker().expire_handed_over(clock::now());
-                tokio::time::sleep(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;
+                runtime::sleep_aligned(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;
             }
         });
     }

@@ -212,7 +212,7 @@ impl DataCore {
                     return ended;
                 }
             }
-            () = self.listeners.run(usize::from(self.number)) => {}
+            () = runtime::when_woken(self.listeners.run(usize::from(self.number))) => {}
             () = inject_into_data_core(self.number) => {}
             _ = command.wait_for(|command| *command == RunCommand::Stop) => {}
         }

@@ -95,6 +95,8 @@ impl ThreadPool {
         }
         if state.threads > 0 {
             state.jobs.push_back(job);
+            // The woken thread needs the lock at once.
+            drop(state);
             self.has_job.notify_one();
         }
         receiver

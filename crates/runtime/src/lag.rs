@@ -71,7 +71,7 @@ impl CoreSet {
     /// Measure the lag of every core, for as long as the future is polled.
     pub async fn watch_lag(&self) {
         loop {
-            crate::sleep(Duration::from_millis(limits::LAG_POLL_MS)).await;
+            crate::sleep_aligned(Duration::from_millis(limits::LAG_POLL_MS)).await;
             self.cores().iter().for_each(CoreHandle::probe);
         }
     }

@@ -20,6 +20,7 @@
 //! relays are in `rustbalance_link`.
 
 pub mod blocking;
+mod branch;
 mod busy;
 pub mod cgroup;
 pub mod core;
@@ -44,10 +45,11 @@ pub mod time;
 mod timers;
 pub mod unsent;
 
+pub use self::branch::when_woken;
 pub use self::core::{CoreHandle, CoreId, CoreSet, current_core};
 pub use self::driver::{Driver, IoChoice};
 pub use self::executor::spawn;
 pub use self::look_up::LookUpCounts;
 pub use self::mailbox::{Full, Mailbox};
 pub use self::ring::io_kind::Io;
-pub use self::time::{Sleep, sleep, sleep_until, timeout};
+pub use self::time::{Sleep, sleep, sleep_aligned, sleep_until, timeout};

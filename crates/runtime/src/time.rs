@@ -96,6 +96,20 @@ pub fn sleep(duration: Duration) -> Sleep {
     sleep_until(clock::now() + duration.min(DURATION_MAX))
 }
 
+/// The pause of a polling loop. It ends on a grid that all such loops have in common, so that they
+/// share one wake-up. The first pause, and one after a late poll, lasts between a half and one and
+/// a half intervals.
+pub fn sleep_aligned(interval: Duration) -> Sleep {
+    // Callers compare the time since an earlier poll with a multiple of the interval. On an exact
+    // grid, jitter would decide such a comparison.
+    sleep(aligned_pause(clock::boot_time(), interval + interval / 100))
+}
+
+fn aligned_pause(now: Duration, interval: Duration) -> Duration {
+    let excess = (now + interval / 2).as_nanos() % interval.as_nanos().max(1);
+    interval + interval / 2 - Duration::from_nanos(excess as u64)
+}
+
 /// Returns a sleep that is ready at its first poll. `sleep(Duration::ZERO)`, in contrast, waits for
 /// the next millisecond tick of the timers.
 pub fn no_sleep() -> Sleep {
@@ -171,9 +185,17 @@ mod tests {
 
     use rustbalance_types::clock;
 
-    use super::{cached_now, sleep, sleep_until};
+    use super::{aligned_pause, cached_now, sleep, sleep_until};
     use crate::testing::{on_ring, spin_until};
     use crate::{Driver, Io};
+
+    #[test]
+    fn an_aligned_pause_ends_at_the_multiple_that_is_nearest_to_a_whole_interval() {
+        let pause_ms =
+            |now_ms| aligned_pause(Duration::from_millis(now_ms), Duration::from_secs(1));
+        let expected = [1000, 998, 501, 1500, 1001].map(Duration::from_millis);
+        assert_eq!([7000, 7002, 7499, 7500, 7999].map(pause_ms), expected);
+    }
 
     /// A task that waits for [`cached_now`] in a loop around a sleep would wait for ever: the batch
     /// goes on only when the loop has ended.

@@ -7,7 +7,7 @@
 //!
 //! Setting or cancelling a timer takes a fixed number of steps, however many timers there are. Most
 //! timers are cancelled before they are due. The kernel gets no timer of its own: the core's wait
-//! for I/O has a timeout, which ends at the next slot that holds a timer.
+//! for I/O has a timeout, which ends when the first timer is due.
 //!
 //! A [`Timer`] may be polled on another core than the one that set it, for example when arti's
 //! reactor of a link moves. The timer is then set on the new core, and the old core is told to
@@ -53,6 +53,8 @@ struct WheelLevel {
     occupied: u64,
     /// For each slot, the index of the first entry of its list.
     first: [usize; 64],
+    /// For each occupied slot, the earliest time of a timer that was put there since it was empty.
+    earliest: [u64; 64],
 }
 
 /// The timers that are set, in a linked list for each slot.
@@ -71,7 +73,11 @@ struct Wheel {
 
 impl Wheel {
     fn new(epoch: Instant) -> Wheel {
-        let levels = std::array::from_fn(|_| WheelLevel { occupied: 0, first: [NONE; 64] });
+        let levels = std::array::from_fn(|_| WheelLevel {
+            occupied: 0,
+            first: [NONE; 64],
+            earliest: [0; 64],
+        });
         Wheel { epoch, now: 0, levels, entries: Slab::new(), serial: 0 }
     }
 
@@ -108,6 +114,8 @@ impl Wheel {
         let slot = (due >> (6 * level) & 63) as usize;
         let next = std::mem::replace(&mut self.levels[level].first[slot], index);
         self.levels[level].occupied |= 1 << slot;
+        let earliest = &mut self.levels[level].earliest[slot];
+        *earliest = if next == NONE { due } else { due.min(*earliest) };
         if let Some(next) = self.entries.get_mut(next) {
             next.previous = index;
         }
@@ -184,9 +192,12 @@ impl Wheel {
         self.now = self.now.max(until);
     }
 
-    /// Returns the time from `at` until the next slot that holds a timer.
-    fn time_to_next_slot(&self, at: Instant) -> Option<Duration> {
-        let (due, ..) = self.next_slot()?;
+    /// Returns the time from `at` until the first timer is due, or less after a cancellation. The
+    /// core need not wake up to move timers to a finer level: [`Self::advance`] catches up.
+    fn time_to_next_timer(&self, at: Instant) -> Option<Duration> {
+        let (start, level, slot) = self.next_slot()?;
+        // The timers of a slot on the coarsest level may be rotations away.
+        let due = if level == LEVELS - 1 { start } else { self.levels[level].earliest[slot] };
         Some((self.epoch + Duration::from_millis(due)).saturating_duration_since(at))
     }
 }
@@ -239,7 +250,7 @@ pub(crate) fn advance(now: Instant, wakers: &mut Vec<Waker>) -> Option<Duration>
             cancelled_wakers.extend(wheel.cancel(key));
         }
         wheel.advance(now, wakers);
-        wheel.time_to_next_slot(now)
+        wheel.time_to_next_timer(now)
     });
     // Drop the wakers after the borrow of `LOCAL`: a waker can hold the last reference to a task,
     // and dropping a task cancels its timers.

@@ -319,7 +319,7 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
             Some((_, events)) => tokio::select! {
                 event = events.next() => event,
                 _ = managers.changed() => None,
-                () = runtime::sleep(POLL_INTERVAL) => None,
+                () = runtime::sleep_aligned(POLL_INTERVAL) => None,
             },
             None => None,
         };

@@ -102,7 +102,7 @@ pub(super) async fn send_events(components: Components, log_book: Option<Arc<dyn
     let mut network = network_state(&components);
     let mut last_entry = 0;
     loop {
-        tokio::time::sleep(Duration::from_millis(limits::CONTROL_POLL_MS)).await;
+        runtime::sleep_aligned(Duration::from_millis(limits::CONTROL_POLL_MS)).await;
         let before = std::mem::replace(&mut network, network_state(&components));
         let entries = log_book.as_ref().map(|log| log.entries(last_entry)).unwrap_or_default();
         last_entry = entries.last().map_or(last_entry, |entry| entry.number);

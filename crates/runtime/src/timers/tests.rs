@@ -54,9 +54,9 @@ fn timers_are_woken_once_in_their_millisecond_and_never_when_cancelled() {
                 }
                 _ => {
                     let next = known.iter().map(|one| one.due).min();
-                    let wait = wheel.time_to_next_slot(epoch + Duration::from_millis(now));
+                    let wait = wheel.time_to_next_timer(epoch + Duration::from_millis(now));
                     assert_eq!(wait.is_some(), next.is_some(), "seed {seed}");
-                    // A coarse slot may come up before its timers, but never after.
+                    // The wait may end at a cancelled timer, but never after one that is set.
                     if let (Some(wait), Some(next)) = (wait, next) {
                         assert!(wait.as_millis() as u64 <= next - now, "seed {seed}");
                     }
@@ -75,6 +75,23 @@ fn timers_are_woken_once_in_their_millisecond_and_never_when_cancelled() {
         assert_eq!(wheel.entries.len(), known.len(), "seed {seed}: nothing is left behind");
         assert!(cancelled.iter().all(|one| one.0.load(Ordering::Relaxed) == 0), "seed {seed}");
     }
+}
+
+#[test]
+fn a_core_wakes_once_for_a_distant_timer() {
+    let epoch = clock::now();
+    let mut wheel = Wheel::new(epoch);
+    let times = [1_000, 16_001, 16_002, 300_007].map(|ms| epoch + Duration::from_millis(ms));
+    for at in times.into_iter().rev() {
+        wheel.set(at, Waker::noop().clone());
+    }
+    let mut now = epoch;
+    let wake_ups = std::iter::from_fn(|| {
+        now += wheel.time_to_next_timer(now)?;
+        wheel.advance(now, &mut Vec::new());
+        Some(now)
+    });
+    assert_eq!(Vec::from_iter(wake_ups), times);
 }
 
 #[test]
