@@ -68,7 +68,7 @@ impl Instance {
             build_times: Default::default(),
         });
         tokio::join!(
-            self.keep_points_while_wanted(&introductions, leaving),
+            runtime::when_woken(self.keep_points_while_wanted(&introductions, leaving)),
             accept::run(
                 self.service.acceptor(),
                 &self.service.backlogs,

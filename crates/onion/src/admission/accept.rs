@@ -75,7 +75,8 @@ pub(crate) async fn run(
     // How many more clients could soon get a circuit under the guards' rate limit.
     let circuits_allowed =
         || if acceptor.dispatcher.is_single_onion { usize::MAX } else { pool.client_turns_free() };
-    tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &point_check, circuits_allowed));
+    let serving = pow.serve(acceptor.dispatcher, &point_check, circuits_allowed);
+    tokio::join!(decrypting, rustbalance_runtime::when_woken(serving));
 }
 
 /// Verifies a batch of INTRODUCE2 that arrived through points of `instance`, and hands each request

@@ -173,8 +173,16 @@ impl PowDefence {
     pub(crate) fn enqueue(&self, client: DecryptedClient, place: QueuePlace) {
         let QueuePlace { priority, unverified } = place;
         let arrived = client.request.received;
-        self.queue.with(|queue| queue.push(QueuedClient { client, unverified }, priority, arrived));
-        self.client_queued.notify_one();
+        let next_turn = self.queue.with(|queue| {
+            let next_turn = queue.next_turn(arrived);
+            queue.push(QueuedClient { client, unverified }, priority, arrived);
+            next_turn
+        });
+        // If clients wait for the rate, an instance has a timer for their turn. Only a paid client
+        // can bring that turn forward.
+        if priority.is_paid() || next_turn.is_none_or(|turn| turn <= arrived) {
+            self.client_queued.notify_one();
+        }
     }
 
     /// Hands queued clients to the cores, for as long as the future is polled. Every instance runs

@@ -315,3 +315,20 @@ fn the_next_process_begins_with_the_effort_unless_that_is_old() {
     std::fs::write(state.path().join("pow-main/effort.json"), "{\"effort\":").expect("it is ours");
     assert_eq!(next(START), 0);
 }
+
+#[test]
+fn a_client_that_cannot_bring_the_next_turn_forward_wakes_no_core() {
+    use futures::FutureExt as _;
+    let (period, state) = (keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    let puzzle = process.poll(START);
+    let wakes = |cookie, proof: Option<&ProofOfWorkV1>| {
+        assert!(process.accept(cookie, proof).is_ok());
+        process.pow().client_queued.notified().now_or_never().is_some()
+    };
+    assert!((0..10).all(|cookie| wakes(cookie, None)), "the burst has a turn for each");
+    assert_eq!(process.served().len(), 10);
+    assert!(wakes(10, None), "no core has a timer while the queue is empty");
+    assert!(!wakes(11, None));
+    assert!(wakes(12, Some(&process.solve(&puzzle, 8))));
+}

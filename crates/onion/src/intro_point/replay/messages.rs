@@ -16,7 +16,7 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
@@ -81,6 +81,8 @@ struct SeenTags {
     /// The tags that wait for the disk, the oldest first. Only a thread that has locked the log
     /// removes an entry.
     unwritten: Vec<UnwrittenTag>,
+    /// Alive while a job for the thread `disk` has not begun. That job writes all unwritten tags.
+    queued_job: Weak<()>,
 }
 
 struct UnwrittenTag {
@@ -124,9 +126,16 @@ impl SeenMessages {
         seen.unwritten.push(UnwrittenTag { tag, queued_at: now, may_serve });
         let deadline =
             seen.unwritten[0].queued_at + Duration::from_millis(limits::TAG_WRITE_MS_MAX);
-        drop(seen);
-        let cache = Arc::clone(&self.cache);
-        drop(blocking::on_disk(move || cache.write_unwritten(&mut cache.log.lock())));
+        if seen.queued_job.strong_count() == 0 {
+            let cache = Arc::clone(&self.cache);
+            let queued = Arc::new(());
+            seen.queued_job = Arc::downgrade(&queued);
+            drop(seen);
+            drop(blocking::on_disk(move || {
+                drop(queued);
+                cache.write_unwritten(&mut cache.log.lock());
+            }));
+        }
         Ok(TagWrite((now < deadline).then(|| Box::new((receiver, deadline)))))
     }
 
