@@ -71,6 +71,12 @@ pub(crate) const STEMS_MAX: usize = 128;
 /// wake-ups.
 pub(crate) const STEM_REFILL_THRESHOLD_MAX: usize = 16;
 
+/// A core that builds stems builds at least as many as its clients take in this time.
+pub(crate) const STEM_GROUP_SECONDS: f64 = 4.0;
+
+/// The limit of that number: the key agreements that the vector code computes at once.
+pub(crate) const STEM_GROUP_MAX: usize = 8;
+
 /// The most stems that a core builds at a time. At the limit, a rendezvous that finds no stem
 /// fails.
 pub(crate) const STEMS_BUILDING_MAX: usize = 2048;

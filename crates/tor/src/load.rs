@@ -121,8 +121,12 @@ impl Load {
     /// Locks the turns, and updates their rate limit from the guards' health. If the limit has
     /// changed, that grants the turns that are now due.
     fn turns(&self) -> MutexGuard<'_, Turns> {
+        let has_pace = self.health.pace().is_some();
         let mut turns = self.turns.lock();
-        turns.set_guard_pace(self.health.pace(), clock::now());
+        if has_pace || turns.is_rate_limited() {
+            // Read again under the lock, so that no core applies an older limit after a newer one.
+            turns.set_guard_pace(self.health.pace(), clock::now());
+        }
         turns
     }
 

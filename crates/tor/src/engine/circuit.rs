@@ -37,6 +37,8 @@ pub(super) struct CircuitInbox {
     events: Mutex<CircuitEvents>,
     /// Notified after the driver has written.
     changed: Notify,
+    /// Notified once the circuit has closed, for the tasks that wait for nothing else.
+    closed: Notify,
 }
 
 #[derive(Default)]
@@ -93,9 +95,21 @@ impl CircuitInbox {
     }
 
     /// Wait until `check` returns `Some`, and return that value. `check` runs after each change.
-    async fn wait_for<T>(&self, check: impl Fn(&mut CircuitEvents) -> Option<T>) -> T {
+    fn wait_for<T>(
+        &self,
+        check: impl Fn(&mut CircuitEvents) -> Option<T>,
+    ) -> impl Future<Output = T> {
+        self.wait_on(&self.changed, check)
+    }
+
+    /// The same, but `check` runs only after `changes` is notified.
+    async fn wait_on<T>(
+        &self,
+        changes: &Notify,
+        check: impl Fn(&mut CircuitEvents) -> Option<T>,
+    ) -> T {
         loop {
-            let changed = self.changed.notified();
+            let changed = changes.notified();
             if let Some(value) = check(&mut self.events.lock()) {
                 return value;
             }
@@ -107,6 +121,9 @@ impl CircuitInbox {
 impl Wake for CircuitInbox {
     fn wake(self: Arc<Self>) {
         self.changed.notify_waiters();
+        if self.events.lock().closed.is_some() {
+            self.closed.notify_waiters();
+        }
     }
 }
 
@@ -217,7 +234,7 @@ impl NativeCircuit {
     /// Wait until the circuit has closed. The future does not keep it open.
     pub fn closed(&self) -> impl Future<Output = CloseCause> + Send + use<> {
         let inbox = Arc::clone(&self.inbox);
-        async move { inbox.wait_for(|events| events.closed).await }
+        async move { inbox.wait_on(&inbox.closed, |events| events.closed).await }
     }
 
     /// Close the circuit, with its streams.

@@ -7,6 +7,9 @@
 //! becomes ready. If that stem comes from another build, the stem of the client's own build later
 //! goes to another client.
 //!
+//! Stems are replaced in groups, which share wake-ups, writes and the vector code for their key
+//! agreements. So the pool can exceed its target by the stems of a few seconds.
+//!
 //! Nothing is built in advance while circuits are rate-limited ([`crate::turns`]). Single onion
 //! mode builds nothing in advance either, because there only the second attempt at a rendezvous
 //! uses a stem.
@@ -104,6 +107,8 @@ struct StemDemand {
     recent_clients: f64,
     /// The decaying maximum of `recent_clients`, as of `last_client_at`.
     peak_clients: f64,
+    /// As `recent_clients`, but it covers [`limits::STEM_GROUP_SECONDS`].
+    group_clients: f64,
     last_client_at: Instant,
     /// The moving average of a stem's build time.
     build_seconds: f64,
@@ -147,6 +152,11 @@ impl StemBuilds {
         };
         missing.min(builds_max).min(self.free_capacity())
     }
+
+    /// Returns how many builds to start if `missing` are due and a `group` would soon be used.
+    fn fill_group(&self, missing: usize, group: usize) -> usize {
+        if self.is_stalled { missing } else { missing.max(group).min(self.free_capacity()) }
+    }
 }
 
 impl StemDemand {
@@ -154,6 +164,7 @@ impl StemDemand {
         StemDemand {
             recent_clients: 0.0,
             peak_clients: 0.0,
+            group_clients: 0.0,
             last_client_at: now,
             build_seconds: 1.0,
         }
@@ -171,6 +182,8 @@ impl StemDemand {
         self.peak_clients = self
             .decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now)
             .max(self.recent_clients);
+        self.group_clients =
+            self.decayed(self.group_clients, limits::STEM_GROUP_SECONDS, now) + 1.0;
         self.last_client_at = now;
     }
 
@@ -181,6 +194,12 @@ impl StemDemand {
 
     fn note_built(&mut self, time: Duration) {
         self.build_seconds += (time.as_secs_f64() - self.build_seconds) / 8.0;
+    }
+
+    /// Returns how many stems to build together, even if fewer are missing.
+    fn group_size(&self, now: Instant) -> usize {
+        let clients = self.decayed(self.group_clients, limits::STEM_GROUP_SECONDS, now) as usize;
+        clients.min(limits::STEM_GROUP_MAX)
     }
 
     /// Returns the pool's target size: how many stems should be ready or being built.
@@ -342,7 +361,9 @@ impl StemPool {
         let missing = state.builds.builds_to_start(target, state.ready.len(), state.waiting.len());
         let paths = &self.builder.planner.paths;
         if missing > 0 && paths.direct.is_none() && !paths.load.is_rate_limited() {
-            (0..missing).for_each(|_| self.spawn_build(&mut state, None));
+            let count =
+                state.builds.fill_group(missing, state.demand.group_size(time::cached_now()));
+            (0..count).for_each(|_| self.spawn_build(&mut state, None));
         }
     }
 
@@ -510,6 +531,22 @@ mod tests {
         let to_start = |(target, ready)| StemBuilds::default().builds_to_start(target, ready, 0);
         let pools = [(2, 1), (20, 16), (20, 15), (128, 113), (128, 112)];
         assert_eq!(pools.map(to_start), [1, 0, 5, 0, 16]);
+    }
+
+    #[test]
+    fn a_group_has_the_clients_of_the_next_seconds_unless_builds_stall() {
+        let group = |gap_ms: u64| {
+            let start = clock::now();
+            let at = |client| start + Duration::from_millis(gap_ms * client);
+            let mut demand = StemDemand::new(start);
+            (0..=100).for_each(|client| demand.note_client(at(client)));
+            demand.group_size(at(100))
+        };
+        assert_eq!([10_000, 1000, 100].map(group), [1, 4, 8]);
+        let mut builds = StemBuilds::default();
+        assert_eq!([1, 12].map(|missing| builds.fill_group(missing, 8)), [8, 12]);
+        builds.is_stalled = true;
+        assert_eq!(builds.fill_group(1, 8), 1);
     }
 
     #[test]

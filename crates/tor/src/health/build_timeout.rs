@@ -80,6 +80,19 @@ mod tests {
         assert!(rejected.iter().filter(|ms| **ms >= 1400).count() > 900);
     }
 
+    /// The verdict `Slow` of `hops` is needed for this case.
+    #[test]
+    fn the_timeout_alone_leaves_a_slow_second_hop_on_more_than_one_circuit_in_twenty() {
+        let mut rng = StdRng::seed_from_u64(1);
+        let build_ms = |_| rng.random_range(500..1500) + 3000 * u64::from(rng.random_ratio(1, 4));
+        let mut timeout = BuildTimeout::default();
+        let kept =
+            (0..10_000).map(build_ms).filter(|ms| !timeout.rejects(Duration::from_millis(*ms)));
+        let (slow, others): (Vec<u64>, Vec<u64>) = kept.partition(|ms| *ms > 3000);
+        println!("{} of {} circuits are slow", slow.len(), slow.len() + others.len());
+        assert!(19 * slow.len() > others.len());
+    }
+
     #[test]
     fn builds_that_grow_ever_slower_lose_no_more_than_a_fifth() {
         assert_eq!(rejected(100..5100).len(), 1000);
