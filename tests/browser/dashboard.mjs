@@ -27,8 +27,8 @@ const { RUSTBALANCE_CONTROL: control, RUSTBALANCE_SCREENSHOTS: pictures } = proc
 /** Until the descriptor has another number of instances. */
 const TURBO_MS_MAX = 90_000;
 
-/** Until anything else that the page shall show. */
-const PAGE_MS_MAX = 15_000;
+/** Until anything else that the page shall show. This ends a hang, and measures no speed. */
+const PAGE_MS_MAX = 60_000;
 
 function needed(name) {
   const value = process.env[name];
@@ -107,9 +107,11 @@ async function aggregating(number, isLive) {
   }, TURBO_MS_MAX);
 }
 
-/** Press a button that sends a form, and wait for the page that comes. */
+/** Press a button that sends a form, and wait for the page that comes. The keyboard presses it,
+    because a live update can move the button between the two halves of a click. */
 async function send(button) {
-  await Promise.all([page.waitForEvent("load"), button.click()]);
+  await button.click({ trial: true });
+  await Promise.all([page.waitForEvent("load"), button.press("Enter")]);
 }
 
 const ONE = "Turbo is on, with one instance.";
@@ -202,6 +204,8 @@ async function withScript(browser) {
   await step("live updates leave fields, focus and open details alone", async () => {
     await page.click(".numbers > summary");
     await page.fill("#turbo-instances", "3");
+    // As a warning above the form that the next update no longer has.
+    await page.evaluate(() => document.getElementById("turbo").before(document.createElement("ul")));
     await updates(3);
     check(await page.inputValue("#turbo-instances") === "3", "the half-filled number is gone");
     const focused = await page.evaluate(() => document.activeElement.id);

@@ -74,7 +74,8 @@ fn a_browser_steers_the_service_and_clients_notice_nothing() {
     node.env("RUSTBALANCE_TOKEN", token.expect("it was made at the start").trim());
     loses_no_request(&service, || {
         let output = node.output().expect("node runs");
-        let steps = [output.stdout, output.stderr].concat();
+        // The failure comes first, since a summary shows only the first lines.
+        let steps = [output.stderr, output.stdout].concat();
         let steps = String::from_utf8_lossy(&steps);
         assert!(output.status.success(), "{steps}\n{}", service.log());
         eprintln!("{steps}");

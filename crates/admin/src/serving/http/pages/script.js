@@ -50,22 +50,32 @@ function isReaders(element, name) {
     name === "data-changed" || (name === "value" && element.name === "csrf");
 }
 
+/** Identifies an element among its siblings, so that it stays when another one comes or goes. */
+function keyOf(node) {
+  return node.dataset?.key ?? (node.id || undefined);
+}
+
 /** Whether two nodes stand for the same thing. */
 function isSame(old, fresh) {
-  return old.nodeName === fresh.nodeName && old.id === fresh.id &&
-    old.dataset?.key === fresh.dataset?.key;
+  return old.nodeName === fresh.nodeName && keyOf(old) === keyOf(fresh);
 }
 
 function patchChildren(parent, fresh) {
-  const keys = new Set(Array.from(fresh.children, (child) => child.dataset.key));
+  const keys = new Set(Array.from(fresh.children, keyOf));
   const known = new Map();
   for (const child of [...parent.children]) {
-    if (!keys.has(child.dataset.key)) child.remove();
-    else if (child.dataset.key !== undefined) known.set(child.dataset.key, child);
+    if (!keys.has(keyOf(child))) child.remove();
+    else if (keyOf(child) !== undefined) known.set(keyOf(child), child);
   }
   let at = parent.firstChild;
   for (const next of [...fresh.childNodes]) {
-    const moved = known.get(next.dataset?.key);
+    const moved = known.get(keyOf(next));
+    // Moving an element takes its focus away, so remove the nodes before it if they have no key.
+    while (moved && at && keyOf(at) === undefined) {
+      const after = at.nextSibling;
+      at.remove();
+      at = after;
+    }
     if (moved && moved !== at) {
       parent.insertBefore(moved, at);
       at = moved;
@@ -185,6 +195,8 @@ async function copy(event) {
 
 if (live) {
   live.addEventListener("click", copy);
+  // Opened details can show a region that scrolls. The event does not bubble.
+  live.addEventListener("toggle", complete, true);
   live.addEventListener("input", changeTurbo);
   // The number follows the slider here, and can lie beyond the slider's end.
   live.addEventListener("formdata", (event) => event.formData.delete("slider"));
