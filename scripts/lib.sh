@@ -10,7 +10,7 @@ readonly REPO
 readonly PACKAGES_TO_BUILD=(build-essential pkg-config)
 readonly PACKAGES_TO_RUN=(tor nginx-light curl iproute2 systemd)
 readonly PACKAGES_OF_PEERS=(haproxy onionbalance age gdb libnginx-mod-stream faketime strace librsvg2-bin
-    openssl python3-prometheus-client python3-stem python3-txtorcon)
+    openssl python3-prometheus-client python3-stem python3-txtorcon apache2-bin gunicorn)
 # They look at scripts, and at examples for containers by schemas from PyPI.
 readonly PACKAGES_OF_CHECKS=(shellcheck python3-venv)
 readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)

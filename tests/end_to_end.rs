@@ -12,6 +12,8 @@ mod arti;
 mod backends;
 #[path = "end_to_end/bandwidth.rs"]
 mod bandwidth;
+#[path = "end_to_end/busy_site.rs"]
+mod busy_site;
 #[path = "end_to_end/classic.rs"]
 mod classic;
 #[path = "end_to_end/clients.rs"]

@@ -223,6 +223,31 @@ tests:
               summary: The clock of a is 6m 40s off
               runbook: docs/monitoring.md#rustbalanceclockskew
 
+  - name: a consensus that expires, a queue that stays full, and one that was full for a minute
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_consensus_age_seconds{instance="a"}', values: '10500+60x30'}
+      - {series: 'rustbalance_port_waiting_streams{service="main",port="80"}', values: '900x30'}
+      - {series: 'rustbalance_port_waiting_streams{service="main",port="81"}', values: '0 900 0x28'}
+      - {series: 'rustbalance_port_refused_streams_total{service="main",port="81"}', values: '0 50x29'}
+    alert_rule_test:
+      - {alertname: RustBalanceConsensusExpired, eval_time: 19m}
+      - alertname: RustBalanceConsensusExpired
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: The consensus of a has expired
+              runbook: docs/monitoring.md#rustbalanceconsensusexpired
+      - {alertname: RustBalanceBackendsFull, eval_time: 4m}
+      - alertname: RustBalanceBackendsFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, service: main, port: "80"}
+            exp_annotations:
+              summary: The backends of main:80 stay full
+              runbook: docs/monitoring.md#rustbalancebackendsfull
+
   - name: one of two backends down, and the only one of another port in maintenance
     interval: 1m
     input_series:

@@ -157,6 +157,24 @@ groups:
           summary: "The clock of {{ $labels.instance }} is {{ humanizeDuration $value }} off"
           runbook: docs/monitoring.md#rustbalanceclockskew
 
+      - alert: RustBalanceConsensusExpired
+        expr: rustbalance_consensus_age_seconds > 3 * 3600
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The consensus of {{ $labels.instance }} has expired"
+          runbook: docs/monitoring.md#rustbalanceconsensusexpired
+
+      - alert: RustBalanceBackendsFull
+        expr: >-
+          rustbalance_port_waiting_streams > 0
+          or increase(rustbalance_port_refused_streams_total[3m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backends of {{ $labels.service }}:{{ $labels.port }} stay full"
+          runbook: docs/monitoring.md#rustbalancebackendsfull
+
       - alert: RustBalanceBackendDown
         expr: rustbalance_backend_state{state="down"} == 1
         for: 1m

@@ -12,22 +12,23 @@ pub mod args {
     pub use rustbalance_cli::args::TopArgs;
     pub use rustbalance_cli::args::{
         AdminArgs, AdminSubcommand as AdminCommand, BackendArgs,
-        BackendCommandArgs as BackendOrderArgs, BackendSubcommand as BackendCommand, CircuitArgs,
-        CircuitSubcommand as CircuitCommand, ClusterGrant, CompletionsArgs, CtorArgs,
-        CtorSubcommand as CtorCommand, DescriptorArgs, DescriptorSubcommand as DescriptorCommand,
-        EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, EventsArgs, GenerateArgs, HydraArgs,
-        HydraSubcommand as HydraCommand, LogArgs, ManArgs, OpeningArgs, PublishedBy,
-        RouletteSubcommand as RouletteCommand, RunArgs, StatusArgs, SwapArgs, Target, TokenArgs,
-        TuneArgs, TuneSubcommand as TuneCommand, TurboArgs, TurboChange,
-        TurboSubcommand as TurboCommand, VerdictArgs, VerifyArgs,
+        BackendCommandArgs as BackendOrderArgs, BackendSubcommand as BackendCommand, ClusterGrant,
+        CompletionsArgs, CtorArgs, CtorSubcommand as CtorCommand, DescriptorArgs,
+        DescriptorSubcommand as DescriptorCommand, EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE,
+        EventsArgs, GenerateArgs, HydraArgs, HydraSubcommand as HydraCommand, LogArgs, ManArgs,
+        OpeningArgs, PublishedBy, RouletteSubcommand as RouletteCommand, RunArgs, StatusArgs,
+        SwapArgs, Target, TokenArgs, TuneArgs, TuneSubcommand as TuneCommand, TurboArgs,
+        TurboChange, TurboSubcommand as TurboCommand, VerdictArgs, VerifyArgs,
     };
     pub use rustbalance_cli::compat::{
-        ReleasedCheckArgs as CheckArgs, ReleasedCli as Cli, ReleasedCliCommand as CliCommand,
-        ReleasedCliCommand as Command, ReleasedClusterArgs as ClusterArgs,
-        ReleasedClusterCommand as ClusterCommand, ReleasedDoctorArgs as DoctorArgs,
-        ReleasedImportArgs as ImportArgs, ReleasedImportCommand as ImportCommand,
-        ReleasedKeyArgs as KeyArgs, ReleasedKeyCommand as KeyCommand,
-        ReleasedVaultArgs as VaultArgs, ReleasedVaultCommand as VaultCommand, configuration, parse,
+        ReleasedCheckArgs as CheckArgs, ReleasedCircuitArgs as CircuitArgs,
+        ReleasedCircuitCommand as CircuitCommand, ReleasedCli as Cli,
+        ReleasedCliCommand as CliCommand, ReleasedCliCommand as Command,
+        ReleasedClusterArgs as ClusterArgs, ReleasedClusterCommand as ClusterCommand,
+        ReleasedDoctorArgs as DoctorArgs, ReleasedImportArgs as ImportArgs,
+        ReleasedImportCommand as ImportCommand, ReleasedKeyArgs as KeyArgs,
+        ReleasedKeyCommand as KeyCommand, ReleasedVaultArgs as VaultArgs,
+        ReleasedVaultCommand as VaultCommand, configuration, parse,
     };
 }
 
@@ -40,7 +41,7 @@ pub mod check {
 }
 
 pub mod circuit {
-    pub use rustbalance_cli::circuit::run;
+    pub use rustbalance_cli::compat::run_circuit as run;
 }
 
 pub mod completions {

@@ -13,7 +13,8 @@
 //   CHROMIUM                 optional: the browser's path; by default `chromium` in PATH
 //
 // The process has to run arti instances (their number is changed between 1 and 2) and one backend
-// or more: the last one is drained and put back. Exit code 0: every step has passed.
+// or more: the last one is drained and put back. The circuit with the most streams is banned.
+// Exit code 0: every step has passed.
 
 import { appendFileSync, existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -213,6 +214,17 @@ async function withScript(browser) {
     check(await page.locator(".numbers[open]").count() === 1, "the open details have closed");
     await page.reload();
     await live();
+  });
+  await step("a listed circuit is banned, after a question", async () => {
+    await send(page.locator("a[href='/circuits']"));
+    await accessible("the list of circuits");
+    await picture("circuits");
+    const row = page.locator("tbody tr").first();
+    const id = await row.locator("th").innerText();
+    await send(row.locator("button[value=ban]"));
+    await send(page.locator("#confirm button"));
+    const notice = await page.locator("#notice").innerText();
+    check(notice === `Circuit ${id} is banned for an hour.`, `the notice is "${notice}"`);
   });
   await step("Turbo goes off", async () => {
     await page.uncheck("#turbo-enabled");

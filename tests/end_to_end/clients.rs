@@ -164,15 +164,18 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     assert_eq!(status()["clients"]["count"], 0);
 }
 
-/// Wait until a client of `front.sock` gets a circuit number that no first process reaches.
-fn wait_for_numbers_of_a_new_process(service: &Service) {
+/// Wait until a client of `front.sock` gets a circuit number that is 2^28 beyond `old`, the
+/// address of one of the old process's first circuits.
+fn wait_for_numbers_of_a_new_process(service: &Service, old: &str) {
+    let number = |address: &str| Some(address.parse::<rustbalance::CircuitId>().ok()?.serial);
     let is_apart = || {
         let stream = UnixStream::connect(state_dir(service).with_file_name("front.sock")).ok()?;
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line).ok()?;
-        line.starts_with("PROXY TCP6 fc00:dead:beef:4dad::1000:").then_some(())
+        let ahead = number(line.split(' ').nth(2)?)?.wrapping_sub(number(old)?) % (1 << 31);
+        (ahead >> 16 == 0x1000).then_some(())
     };
-    wait_until("circuit numbers begin anew, above 2^28", 60, is_apart)
+    wait_until("circuit numbers begin anew, 2^28 further", 60, is_apart)
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
 }
 
@@ -210,7 +213,7 @@ fn a_ban_and_a_removal_reach_the_old_process_of_an_upgrade() {
         wait_until("a new process serves", 90, || serving(&service).filter(|pid| *pid != old))
             .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     lab.keep(u32::try_from(new).expect("pids are small")).expect("the lab is writable");
-    wait_for_numbers_of_a_new_process(&service);
+    wait_for_numbers_of_a_new_process(&service, &circuit);
     let lock = || String::from_utf8(try_run(&service, &["vault", "lock"]).stderr).expect("text");
     assert!(lock().contains("an upgrade is under way"), "{}", lock());
     run(&service, &["circuit", "ban", &circuit]);

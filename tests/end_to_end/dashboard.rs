@@ -7,7 +7,7 @@ use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Client, free_port, wait_until};
 
 use crate::losses::loses_no_request;
-use crate::service::{Service, Spec, state_dir};
+use crate::service::{Service, Spec, echo, state_dir};
 
 /// What `rustbalance admin token --onion` prints: the address and the token.
 fn place(service: &Service) -> (String, String) {
@@ -57,13 +57,14 @@ fn tor_browser_reaches_the_dashboard_at_an_address_of_its_own() {
 #[test]
 fn a_browser_steers_the_service_and_clients_notice_nothing() {
     let Some(mut node) = support::browser::dashboard_steps() else { return };
-    let (lab, _) = crate::lab();
+    let (lab, client) = crate::lab();
     let root = tempfile::tempdir().expect("a temporary directory can be made");
     std::fs::write(root.path().join("index.html"), "Hello").expect("it is ours");
     let nginx = lab.nginx(root.path()).expect("nginx starts");
     let port = free_port().expect("loopback has room");
     let spec = Spec {
         instances: 1,
+        service_lines: format!("[[service.port]]\nvirtual = 81\nbackends = [{:?}]\n", echo()),
         backends: vec![nginx.address.to_string(), format!("unix:{}", nginx.socket.display())],
         turbo_lines: format!("[admin]\nlisten = \"127.0.0.1:{port}\""),
         ..Spec::default()
@@ -72,6 +73,10 @@ fn a_browser_steers_the_service_and_clients_notice_nothing() {
     let token = std::fs::read_to_string(state_dir(&service).join("admin.token"));
     node.env("RUSTBALANCE_URL", format!("http://127.0.0.1:{port}"));
     node.env("RUSTBALANCE_TOKEN", token.expect("it was made at the start").trim());
+    // The browser bans this circuit. nginx would close silent streams.
+    let greedy = fresh_user();
+    let open = || client.stream(&service.onion, 81, &greedy);
+    let _streams = [(); 3].map(|()| open().expect("the service serves"));
     loses_no_request(&service, || {
         let output = node.output().expect("node runs");
         // The failure comes first, since a summary shows only the first lines.

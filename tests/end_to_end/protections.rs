@@ -90,7 +90,7 @@ fn descriptors_have_the_protections_of_any_node_and_only_points_that_enforce_the
     let lacking = ["b", "c"].map(|node| format!("node-{node} lacks [service.pow] while node-"));
     all_name(&nodes, &[&lacking[0], &lacking[1]]);
     aggregated(&nodes, 1);
-    let said = nodes[0].order(&["status"]);
+    let said = support::unfolded(&nodes[0].order(&["status"]));
     assert!(said.contains("node-c: for service \"main\" it lacks [service.pow]"), "{said}");
     let client = lab.client("protections").expect("a client starts");
     agreed(&nodes, "a node without proof of work publishes the puzzle, and not its points", || {

@@ -145,6 +145,11 @@ fn a_node_with_one_dead_port_loses_no_new_client_and_one_request_of_a_returning_
     client.stream(onion, 80, &visitor).map(drop).expect_err("its circuit leads to the first node");
     let circuits = || sum_of_instances(&nodes[0].service.service_status(), "rendezvous_open");
     agreed(&nodes, "the circuit is closed", || (circuits() == 0).then_some(()));
+    agreed(&nodes, "the DESTROY has reached the client", || {
+        let circuits = client.control().ok()?.command("GETINFO circuit-status").ok()?.concat();
+        let is_visitors = |line: &str| line.contains("HSCR_JOINED") && line.contains(&visitor);
+        (!circuits.lines().any(is_visitors)).then_some(())
+    });
     client.stream(onion, 80, &visitor).map(drop).expect("the next request finds the other node");
     let has_three_points = |descriptor: &Value| descriptor["intro_points"] == 3;
     agreed(&nodes, "only the other node is published", || {

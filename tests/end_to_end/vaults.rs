@@ -262,7 +262,9 @@ fn a_rolling_restart_leaves_the_cluster_open_also_without_the_master_key() {
     agreed(&nodes, "all ask for an unlock", || nodes.iter().all(needs_unlock).then_some(()));
     for node in &nodes {
         let until = keys(node)["until"].as_str().expect("credentials end").to_owned();
-        let says = |text: &String| text.contains(&until) && text.contains("vault unlock");
+        let says = |text: &String| {
+            text.contains(&until) && support::unfolded(text).contains("vault unlock")
+        };
         agreed(&nodes, "the status has the end", || Some(run(node, &["status"]).1).filter(says));
         assert_eq!(files_with(node, b"rustbalance credentials\n"), 0);
     }
@@ -426,6 +428,6 @@ fn a_node_says_which_address_is_taken_and_which_port_has_no_backend() {
     assert!(nodes[0].service.log().contains(&address));
     drop(other);
     agreed(&nodes, "it listens", || (run(&nodes[0], &["cluster", "init"]).0 == 0).then_some(()));
-    let says = || run(&nodes[0], &["status"]).1.contains("degraded (no backend is up for port 80)");
-    agreed(&nodes, "it is degraded", || says().then_some(()));
+    let says = || run(&nodes[0], &["status"]).1.contains("down (no backend is up for port 80)");
+    agreed(&nodes, "it is down", || says().then_some(()));
 }

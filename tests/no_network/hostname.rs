@@ -41,7 +41,7 @@ fn the_address_is_written_at_the_start_and_at_a_reload_but_never_over_a_key() {
     let error = |_: &Process<'_>| service_status(&place)["hostname_file_error"].take();
     let text = process.wait_for("the error", |process| error(process).as_str().map(str::to_owned));
     assert!(text.contains("main.key: the file holds something else"), "{text}");
-    assert!(output(&place, &["status"]).contains(&text));
+    assert!(support::unfolded(&output(&place, &["status"])).contains(&text));
     assert_eq!(read("state/main.key"), Some(key));
 
     std::fs::write(place.path("other"), "earlier.onion\n").expect("the place is writable");

@@ -99,6 +99,30 @@ fn each_thing_that_an_operator_has_to_mend_has_its_kind() {
 }
 
 #[test]
+fn a_program_tightens_the_admission_within_bounds_and_resets_it() {
+    let place = Place::new();
+    configure(&place, "hello = true", "[service.pow]\nenabled = true");
+    let running = spawn(&place).expect("no network is needed");
+    let tighten = |service, rate, effort, seconds| {
+        running.tighten_admission(service, rate, effort, std::time::Duration::from_secs(seconds))
+    };
+    let rate = || running.full_status().extension.services[0].pow_queue_rate;
+    for refused in [
+        tighten("other", 5, 50, 60),
+        tighten("main", 0, 50, 60),
+        tighten("main", 5, 10_001, 60),
+        tighten("main", 5, 50, 3601),
+    ] {
+        assert_eq!(refused.map_err(|error| error.kind()), Err(ErrorKind::Config));
+    }
+    assert_eq!(rate(), Some(250));
+    tighten("main", 5, 10_000, 3600).expect("the values are in bounds");
+    assert_eq!(rate(), Some(5));
+    running.reset_admission("main").expect("the service has proof of work");
+    assert_eq!(rate(), Some(250));
+}
+
+#[test]
 fn a_notice_prints_as_a_sentence_for_the_operator() {
     let place = Place::new();
     configure(&place, "hello = true", "");

@@ -23,6 +23,7 @@ const KEYS: &[(&str, &str)] = &[
     ("net/ipv4/ip_local_port_range", "32768 60999"),
     ("net/ipv4/ip_local_reserved_ports", "9000-9002"),
     ("net/ipv4/tcp_migrate_req", "0"),
+    ("net/ipv4/tcp_tw_reuse", "2"),
 ];
 
 /// Directories that namespaces share with the host.

@@ -60,3 +60,8 @@ fn profile_dir() -> PathBuf {
     let program = std::env::current_exe().expect("a test program is a file");
     program.parent().and_then(Path::parent).expect("it stands in deps/").to_owned()
 }
+
+/// Returns the output of `rustbalance status` with each folded sentence on one line.
+pub fn unfolded(status: &str) -> String {
+    status.replace("\n  ", " ")
+}

@@ -34,6 +34,7 @@ pub mod limits;
 #[cfg(feature = "admin")]
 mod serving;
 pub mod status;
+pub mod traffic;
 
 #[cfg(feature = "admin")]
 pub use self::clients::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};

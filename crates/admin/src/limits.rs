@@ -159,3 +159,20 @@ const _: () = assert!(HTTP_HEAD_BYTES_MAX >= 8192);
 const _: () = assert!(HTTP_GUESS_WAIT_MS_MAX < HTTP_REQUEST_SECONDS_MAX * 1_000);
 const _: () = assert!(HTTP_LOGIN_IDLE_SECONDS < HTTP_LOGIN_SECONDS_MAX);
 const _: () = assert!(HTTP_EVENT_INTERVAL_MS < HTTP_HISTORY_INTERVAL_SECONDS * 1_000);
+
+// Circuits and admission.
+
+/// The circuits that a list has by default.
+pub const LISTED_CIRCUITS_DEFAULT: u16 = 20;
+
+/// The most circuits in a list.
+pub const LISTED_CIRCUITS_MAX: u16 = 1000;
+
+/// The highest rate of a tightening, as for `queue_rate`.
+pub const TIGHTENING_RATE_MAX: u32 = 1_000_000;
+
+/// The highest effort of a tightening. C tor's client solves no higher one (`hs_client.c`).
+pub const TIGHTENING_EFFORT_MAX: u32 = 10_000;
+
+/// The longest tightening, so that a forgotten one ends by itself.
+pub const TIGHTENING_SECONDS_MAX: u64 = 3600;

@@ -37,6 +37,7 @@ use rustbalance_types::secret::SecretBytes;
 pub use self::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
 pub use self::server::{AdminError, PathState, check, serve};
 use crate::status::{self, PublishedDescriptor, PublishedStatus, VerifiedStatus};
+use crate::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission, TrafficRefused};
 use crate::{
     CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer, ClusterCommand,
     ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand, LevelRefused, SwapAnswer, SwapRefused,
@@ -173,6 +174,27 @@ pub trait StatusSource: Send + Sync + 'static {
     /// Close a client's circuit by its id; returns whether it was open, by default `false`.
     fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
         ready(false).boxed()
+    }
+
+    /// Returns at most `count` circuits: those with the most streams and the most bytes.
+    #[doc(hidden)]
+    fn busiest_circuits(&self, count: usize) -> Vec<BusyCircuit> {
+        Vec::new()
+    }
+
+    /// Tightens or resets the admission of new clients. By default the request is refused.
+    #[doc(hidden)]
+    fn command_admission(
+        &self,
+        request: &AdmissionRequest,
+    ) -> Result<Vec<ServiceAdmission>, TrafficRefused> {
+        Err(TrafficRefused::NoPow)
+    }
+
+    /// Whether this process has released the state directory to the new process of an upgrade.
+    #[doc(hidden)]
+    fn has_released_state(&self) -> bool {
+        false
     }
 
     /// Returns the published descriptors of each service. By default they are taken from the

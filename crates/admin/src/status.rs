@@ -17,6 +17,7 @@ mod hydra;
 mod merged;
 pub mod questions;
 pub mod recent;
+pub mod view;
 
 use std::collections::BTreeMap;
 
@@ -36,8 +37,8 @@ use serde::{Deserialize, Serialize};
 pub use self::capacity::{CapacityLimit, CapacityStatus};
 pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
 pub use self::full::{
-    DiskStatus, FullStatus, LinkStatusExtension, RecentStatus, ServiceStatusExtension,
-    StatusExtension,
+    ConsensusStatus, DiskStatus, FullStatus, LinkStatusExtension, RecentStatus,
+    ServiceStatusExtension, StatusExtension,
 };
 pub use self::hydra::{
     HydraMode, HydraState, HydraStatus, InstanceRole, NodesHydraStatus, RouletteLevel,

@@ -8,6 +8,7 @@
 //! into [`crate::compat`].
 
 mod admin;
+mod admission;
 mod backend;
 mod check;
 mod circuit;
@@ -41,6 +42,7 @@ use std::ffi::OsString;
 use clap::{Parser, Subcommand};
 
 pub use self::admin::{AdminArgs, AdminSubcommand, TokenArgs};
+pub(crate) use self::admission::{AdmissionArgs, AdmissionSubcommand};
 pub use self::backend::{BackendArgs, BackendCommandArgs, BackendSubcommand};
 pub(crate) use self::check::CheckArgs;
 pub use self::circuit::{CircuitArgs, CircuitSubcommand, VerdictArgs};
@@ -130,8 +132,10 @@ pub(crate) enum CliCommand {
     Descriptor(DescriptorArgs),
     /// List, drain, disable or enable backends
     Backend(BackendArgs),
-    /// Ban a client's circuit, prefer it, close it
+    /// List the busiest circuits of clients; ban, prefer or close one
     Circuit(CircuitArgs),
+    /// Admit fewer new clients for some time, when the application is under attack
+    Admission(AdmissionArgs),
     /// Turn Turbo on or off, or set the number of instances
     Turbo(TurboArgs),
     /// Replace a flooded instance with a standby

@@ -1,19 +1,26 @@
-//! `rustbalance circuit`: tells the running process to close a client's circuit, or to give it a
+//! `rustbalance circuit`: lists the busiest circuits of clients, closes one, or gives it a
 //! *verdict*: banned, preferred or normal. The verdict selects the backends for the circuit's
 //! streams.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rustbalance_admin::status::view::format_seconds;
+use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_admin::{Verdict, VerdictRequest, client};
 use rustbalance_types::stream::CircuitId;
 
 use crate::args::{CircuitArgs, CircuitSubcommand, Target, VerdictArgs};
-use crate::output::show;
+use crate::output::{TextTable, bytes, json, or_dash, show, variant_name};
 
 /// Runs `rustbalance circuit`.
 pub fn run(args: &CircuitArgs) -> ExitCode {
     match &args.command {
+        CircuitSubcommand::List { count, json: as_json, target } => show(
+            target,
+            |socket| client::busiest_circuits(socket, *count),
+            |circuits| if *as_json { json(circuits) } else { circuit_table(circuits) },
+        ),
         CircuitSubcommand::Ban(VerdictArgs { circuit, seconds, target }) => {
             send_verdict(*circuit, Verdict::Banned, *seconds, target)
         }
@@ -29,6 +36,17 @@ pub fn run(args: &CircuitArgs) -> ExitCode {
             |()| format!("{circuit} is closed\n"),
         ),
     }
+}
+
+fn circuit_table(circuits: &[BusyCircuit]) -> String {
+    TextTable::new(circuits)
+        .column("circuit", |listed| &listed.circuit)
+        .column("service", |listed| &listed.service)
+        .column("streams", |listed| listed.streams)
+        .column("bytes", |listed| bytes(listed.bytes))
+        .column("age", |listed| or_dash(listed.age_s.map(format_seconds)))
+        .column("verdict", |listed| variant_name(listed.verdict))
+        .render()
 }
 
 /// Sets the circuit's verdict for `seconds`, and prints a confirmation.

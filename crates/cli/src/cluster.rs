@@ -11,6 +11,7 @@ use std::os::fd::RawFd;
 use std::path::Path;
 use std::process::ExitCode;
 
+use rustbalance_admin::status::view::{node_flood_label, node_label};
 use rustbalance_admin::status::{
     ClusterStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
     RouletteState, RouletteStatus,
@@ -232,7 +233,7 @@ fn node_table(status: &ClusterStatus) -> String {
         .column("STATE", |node| {
             let standby = if node.named { "" } else { ", stands by" };
             let flooded = if node.flooded { ", flooded" } else { "" };
-            format!("{}{standby}{flooded}", node.word())
+            format!("{}{standby}{flooded}", node_label(status, node).word)
         })
         .column("POINTS", |node| node.points)
         .column("HEARD", |node| match node.heard_ms {
@@ -248,15 +249,10 @@ fn node_table(status: &ClusterStatus) -> String {
 /// Formats the state of flood detection and the number of swaps. Returns an empty string if no node
 /// is flooded and none was ever swapped.
 fn format_hydra(hydra: &NodesHydraStatus) -> String {
-    let state = match hydra.state {
-        HydraState::Calm if hydra.swaps_total == 0 => return String::new(),
-        HydraState::Calm => "no published node is flooded",
-        HydraState::Attack => "a node is flooded: `rustbalance cluster swap` replaces it",
-        HydraState::Swapping => "a node is being replaced",
-        HydraState::NoStandby => "a node is flooded, and no standby is healthy",
-        HydraState::All => "all published nodes are flooded",
-        HydraState::Exhausted => "a node is flooded, and there were too many swaps already",
-    };
+    if hydra.state == HydraState::Calm && hydra.swaps_total == 0 {
+        return String::new();
+    }
+    let state = node_flood_label(hydra).word;
     format!("\n{state}; {}\n", format_swaps(hydra.swaps_total, hydra.last_swap_at.as_deref()))
 }
 

@@ -9,6 +9,7 @@
 
 #![expect(missing_docs, reason = "fields and variants are documented at their counterparts")]
 
+mod circuit;
 mod commands;
 mod conversion;
 mod root;
@@ -20,6 +21,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use rustbalance_config::{Config, ConfigError};
 
+pub use self::circuit::{ReleasedCircuitArgs, ReleasedCircuitCommand};
 pub use self::commands::{
     ReleasedCheckArgs, ReleasedClusterArgs, ReleasedClusterCommand, ReleasedDoctorArgs,
     ReleasedImportArgs, ReleasedImportCommand, ReleasedKeyArgs, ReleasedKeyCommand,
@@ -48,6 +50,11 @@ where
 /// Runs `rustbalance check`.
 pub fn run_check(args: &ReleasedCheckArgs) -> ExitCode {
     check::run(&args.clone().into_current())
+}
+
+/// Runs `rustbalance circuit`.
+pub fn run_circuit(args: &ReleasedCircuitArgs) -> ExitCode {
+    crate::circuit::run(&args.clone().into_current())
 }
 
 /// Runs `rustbalance doctor`.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use rustbalance_admin::SwapRequest;
 use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::view::{flood_label, instance_label};
 use rustbalance_admin::status::{
     HydraMode, HydraState, HydraStatus, InstanceRole, InstanceStatus, ProcessStatus, ServiceStatus,
 };
@@ -19,7 +20,7 @@ use rustbalance_types::clock;
 
 use crate::args::{EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target};
 use crate::limits;
-use crate::output::{TextTable, fail, json, or_dash, show, variant_name, with_socket};
+use crate::output::{TextTable, fail, json, or_dash, show, with_socket};
 
 /// Runs `rustbalance hydra`.
 pub(crate) fn run(args: &HydraArgs) -> ExitCode {
@@ -49,21 +50,14 @@ fn hydra_by_service(status: &ProcessStatus) -> BTreeMap<&str, &HydraStatus> {
 /// Formats a service's Hydra state, and a table of the instances that run in this process.
 fn format_service(service: &ServiceStatus) -> String {
     let hydra = &service.hydra;
-    let state = match hydra.state {
-        _ if hydra.mode == HydraMode::Off => "flood detection is off",
-        HydraState::Calm => "calm",
-        HydraState::Attack => "an instance is flooded: `rustbalance hydra swap` replaces it",
-        HydraState::Swapping => "an instance is being replaced",
-        HydraState::NoStandby => "an instance is flooded, and no standby is ready",
-        HydraState::All => "all instances are flooded",
-        HydraState::Exhausted => "an instance is flooded, and there were too many swaps already",
-    };
+    let is_off = hydra.mode == HydraMode::Off;
+    let state = if is_off { "flood detection is off" } else { flood_label(hydra).word };
     let swaps = format_swaps(hydra.swaps_total, hydra.last_swap_at.as_deref());
     // Only an instance of this process has a role.
     let local = service.instances.iter().filter(|instance| instance.role.is_some());
     let table = TextTable::new(local)
         .column("instance", |instance| instance.id)
-        .column("role", |instance| or_dash(instance.role.map(variant_name)))
+        .column("state", |instance| instance_label(instance.state, instance.role).word)
         .column("points", |instance| instance.intro_points)
         .column("introductions", |instance| instance.introductions_total.unwrap_or(0))
         .column("baseline/s", |instance| {

@@ -17,6 +17,7 @@
 //! configuration). The last two come from `sysexits.h`.
 
 pub mod admin;
+mod admission;
 mod allocator;
 pub mod args;
 pub mod backend;
@@ -97,6 +98,7 @@ pub fn main() -> ExitCode {
         CliCommand::Status(args) => status::run(&args),
         CliCommand::Descriptor(args) => descriptor::run(&args),
         CliCommand::Backend(args) => backend::run(&args),
+        CliCommand::Admission(args) => admission::run(args),
         CliCommand::Circuit(args) => circuit::run(&args),
         CliCommand::Turbo(args) => turbo::run(&args),
         CliCommand::Hydra(args) => hydra::run(&args),

@@ -76,3 +76,9 @@ pub(crate) const LOCAL_BACKEND_CONNECT_MS_MAX: u64 = 1_000;
 // `30 / 4` is how many seconds a check for systemd's watchdog waits, with `WatchdogSec=30`.
 const _: () = assert!(CORE_HUNG_POLLS > 1 && CORE_HUNG_SECONDS_MAX > 2 * 30 / 4);
 const _: () = assert!(LOG_DIRECTIVES_BYTES_MAX < HTTP_BODY_BYTES_MAX);
+
+/// The width of the output of `rustbalance status`.
+pub(crate) const STATUS_COLUMNS_MAX: usize = 100;
+
+/// The widest address in that output's table of backends.
+pub(crate) const STATUS_ADDRESS_CHARS_MAX: usize = 36;

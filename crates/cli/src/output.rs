@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::AskError;
-pub(crate) use rustbalance_admin::status::questions::variant_name;
+use rustbalance_admin::status::view::format_bytes;
+pub(crate) use rustbalance_admin::status::view::variant_name;
 
 use crate::args::{EXIT_FAILED, Target};
 use crate::target::socket;
@@ -110,18 +111,7 @@ pub(crate) fn text_or_dash(text: Option<&str>) -> String {
 
 /// Formats a byte count with a decimal unit, or `-` if it is unknown.
 pub(crate) fn bytes(value: Option<u64>) -> String {
-    let Some(value) = value else { return "-".to_owned() };
-    let units = ["B", "kB", "MB", "GB", "TB", "PB"];
-    let mut amount = value as f64;
-    let mut unit = 0;
-    while amount >= 1000.0 && unit + 1 < units.len() {
-        amount /= 1000.0;
-        unit += 1;
-    }
-    match unit {
-        0 => format!("{value} B"),
-        _ => format!("{amount:.1} {}", units[unit]),
-    }
+    or_dash(value.map(format_bytes))
 }
 
 /// Formats rows as a table, each column as wide as its widest cell.

@@ -1,11 +1,15 @@
-//! `rustbalance status`: prints the status of the running service. `backend list` prints the same
+//! `rustbalance status`: prints the status of the running service. `backend list` prints a wider
 //! table of backends.
 
 use std::process::ExitCode;
 use std::time::SystemTime;
 
 use rustbalance_admin::client;
-use rustbalance_admin::status::questions::{self, ShownBackendState, backends_of, engine_word};
+use rustbalance_admin::status::questions;
+use rustbalance_admin::status::view::{
+    FullBackend, ShownBackendState, addresses_text, age, backends_of, engine_word, format_seconds,
+    instance_label, is_down, service_label,
+};
 use rustbalance_admin::status::{
     BackendStatusExtension, ClusterStatus, FullStatus, ProcessStatus, ServiceStatus,
     ServiceStatusExtension,
@@ -14,9 +18,7 @@ use rustbalance_types::clock;
 
 use crate::args::StatusArgs;
 use crate::limits;
-use crate::output::{
-    TextTable, bytes, json, or_dash, show, show_and_judge, text_or_dash, variant_name,
-};
+use crate::output::{TextTable, bytes, json, or_dash, show, show_and_judge, text_or_dash};
 
 /// Runs `rustbalance status`.
 pub fn run(args: &StatusArgs) -> ExitCode {
@@ -80,7 +82,7 @@ fn format_status(status: &FullStatus) -> String {
     for (service, extension) in status.services.iter().zip(&status.extension.services) {
         text.push_str(&service.summary);
         text.push('\n');
-        let state = variant_name(service.state);
+        let state = service_label(service.state, is_down(extension.serving.as_ref())).word;
         match &service.reason {
             Some(reason) => text.push_str(&format!("{}: {state} ({reason})\n\n", service.name)),
             None => text.push_str(&format!("{}: {state}\n\n", service.name)),
@@ -101,7 +103,7 @@ fn format_status(status: &FullStatus) -> String {
             None => descriptor_table(service),
         });
         text.push('\n');
-        text.push_str(&backend_table(service, extension));
+        text.push_str(&backend_summary(service, extension));
         text.push('\n');
     }
     text.push_str(&link_table(status));
@@ -120,8 +122,30 @@ fn format_status(status: &FullStatus) -> String {
         bytes(memory.max_bytes),
         if memory.refusing { ", new clients are refused" } else { "" }
     ));
+    if let Some(consensus) = &status.extension.consensus {
+        text.push_str(&format!("consensus {} old\n", format_seconds(consensus.age_s)));
+    }
     text.push_str(&format!("version {}, io {}, clock skew {skew}\n", status.version, status.io));
-    text
+    // Scripts read the summary line, which is a little wider with its onion address.
+    let is_summary = |line: &str| status.services.iter().any(|service| service.summary == line);
+    text.lines()
+        .map(|line| if is_summary(line) { format!("{line}\n") } else { fold(line, 2) })
+        .collect()
+}
+
+/// Breaks a line that is too wide, after a semicolon or else at a space if it can. Indents the
+/// further lines by `indent` columns.
+fn fold(mut line: &str, indent: usize) -> String {
+    let mut text = String::new();
+    let mut columns = limits::STATUS_COLUMNS_MAX;
+    while let Some((end, _)) = line.char_indices().nth(columns) {
+        let after_clause = line[..end].rfind("; ").map(|at| at + 1).filter(|at| *at > end / 2);
+        let at = after_clause.or_else(|| line[..end].rfind(' ')).unwrap_or(end);
+        text.push_str(&format!("{}\n{:indent$}", line[..at].trim_end(), ""));
+        line = line[at..].trim_start();
+        columns = limits::STATUS_COLUMNS_MAX - indent;
+    }
+    text + line + "\n"
 }
 
 /// Formats the replies to three questions: is the service reachable, how fast is it, and what
@@ -137,7 +161,8 @@ fn format_replies(status: &FullStatus) -> String {
         None if status.services.len() > 1 => "Figures of all services:\n".to_owned(),
         None => String::new(),
     };
-    let lines = replies.iter().map(|reply| format!("{:<15}  {}\n", reply.question, reply.line()));
+    let lines =
+        replies.iter().map(|reply| fold(&format!("{:<17}{}", reply.question, reply.line()), 17));
     format!("{heading}{}\n", lines.collect::<String>())
 }
 
@@ -156,15 +181,13 @@ fn instance_table(status: &ProcessStatus, service: &ServiceStatus) -> String {
         .column("instance", |instance| instance.id)
         .column("engine", |instance| engine_word(status, instance.engine))
         .column("core", |instance| or_dash(instance.core))
-        .column("state", |instance| variant_name(instance.state))
+        .column("state", |instance| instance_label(instance.state, instance.role).word)
         .column("points", |instance| instance.intro_points)
         .column("introductions", |instance| or_dash(instance.introductions_total))
-        .column("rendezvous", |instance| or_dash(instance.rendezvous_total))
-        .column("open", |instance| or_dash(instance.rendezvous_open))
-        .column("total streams", |instance| or_dash(instance.streams_total))
+        .column("circuits", |instance| or_dash(instance.rendezvous_open))
+        .column("streams", |instance| or_dash(instance.streams_open))
         .column("in", |instance| bytes(instance.bytes_in_total))
         .column("out", |instance| bytes(instance.bytes_out_total))
-        .column("handed off", |instance| or_dash(instance.handed_off_total))
         .render()
 }
 
@@ -191,15 +214,48 @@ fn remote_descriptor_table(status: &ProcessStatus, service: &ServiceStatus, node
         .render()
 }
 
-/// Formats a table of the backends of `service`.
-pub(crate) fn backend_table(service: &ServiceStatus, extension: &ServiceStatusExtension) -> String {
+/// Formats a narrow table of the backends of `service`, with their troubles below it.
+fn backend_summary(service: &ServiceStatus, extension: &ServiceStatusExtension) -> String {
     let now = clock::wall();
+    let mut text = backend_columns(service, extension, shorten_address)
+        .column("for", |backend| or_dash(ShownBackendState::of(backend).age(backend.1, now)))
+        .column("first byte", |(_, figures)| or_dash(figures.recent_first_byte))
+        .render();
+    for (backend, figures) in backends_of(service, extension) {
+        let error = figures.last_error.as_ref().map(|_| last_error(figures, now));
+        for note in addresses_text(figures).into_iter().chain(error) {
+            text.push_str(&format!("{}: {note}\n", backend.address));
+        }
+    }
+    text
+}
+
+/// Drops the start of an address that would make its table too wide.
+fn shorten_address(address: &str) -> String {
+    match address.char_indices().nth_back(limits::STATUS_ADDRESS_CHARS_MAX) {
+        Some((start, _)) => format!("...{}", String::from_iter(address[start..].chars().skip(4))),
+        None => address.to_owned(),
+    }
+}
+
+/// Returns the first columns of both tables of backends.
+fn backend_columns<'a>(
+    service: &'a ServiceStatus,
+    extension: &'a ServiceStatusExtension,
+    address_text: fn(&str) -> String,
+) -> TextTable<FullBackend<'a>> {
     TextTable::new(backends_of(service, extension))
         .column("port", |(backend, _)| backend.virtual_port)
-        .column("backend", |(backend, _)| &backend.address)
-        .column("state", |backend| variant_name(ShownBackendState::of(backend)))
+        .column("backend", |(backend, _)| address_text(&backend.address))
+        .column("state", |backend| ShownBackendState::of(backend).label().word)
         .column("open", |(backend, _)| backend.open)
         .column("failed", |(backend, _)| backend.failed_total)
+}
+
+/// Formats a table with all figures of the backends of `service`.
+pub(crate) fn backend_table(service: &ServiceStatus, extension: &ServiceStatusExtension) -> String {
+    let now = clock::wall();
+    backend_columns(service, extension, str::to_owned)
         .column("check", |(backend, _)| text_or_dash(backend.check.as_deref()))
         .column("for", |(backend, figures)| {
             or_dash(ShownBackendState::of((backend, figures)).age(figures, now))
@@ -215,7 +271,7 @@ pub(crate) fn backend_table(service: &ServiceStatus, extension: &ServiceStatusEx
 /// Formats a backend's last error with its age, or `-` if it has had none.
 pub(crate) fn last_error(backend: &BackendStatusExtension, now: SystemTime) -> String {
     let error = text_or_dash(backend.last_error.as_deref());
-    match backend.last_error_at.as_deref().and_then(|at| questions::age(at, now)) {
+    match backend.last_error_at.as_deref().and_then(|at| age(at, now)) {
         Some(age) => format!("{error}, {age} ago"),
         None => error,
     }
@@ -290,7 +346,7 @@ mod tests {
         assert!(remote[5..].iter().all(|cell| *cell == "-"), "{remote:?}");
         let backend = cells("80    127.0.0.1:8080");
         assert_eq!(backend[..6], ["80", "127.0.0.1:8080", "up", "3", "0", "-"]);
-        assert_eq!(backend[6..], ["-"; 6]);
+        assert_eq!(backend[6..], ["-"]);
         assert!(text.ends_with("clock skew not known\n"), "{text}");
     }
 
@@ -319,8 +375,9 @@ mod tests {
         let status: FullStatus = serde_json::from_value(status).expect("the contract");
         let text = format_status(&status);
         let reachable = "Reachable?       no; failing step: backend (none?is up); \
-                         last served: not yet; failed in 5 min: 15 of 15 (100%)";
+                         last served: not yet;";
         assert_eq!(text.lines().nth(3), Some(reachable), "{text}");
+        assert_eq!(text.lines().nth(4).map(str::trim), Some("failed in 5 min: 15 of 15 (100%)"));
         for part in ["\nHow fast? ", "guard links: 0", " native ", " directory ", "Permission"] {
             assert!(text.contains(part), "{part:?} is not in\n{text}");
         }
@@ -336,5 +393,42 @@ mod tests {
             "not known",
         ];
         assert_eq!(texts, expected);
+    }
+
+    /// Returns the text of the document after `change`.
+    fn text_with(change: impl FnOnce(&mut serde_json::Value)) -> String {
+        let mut status = serde_json::from_str(DOCUMENT).expect("JSON");
+        change(&mut status);
+        format_status(&serde_json::from_value(status).expect("the contract"))
+    }
+
+    #[test]
+    fn an_outage_is_down_a_standby_is_no_server_and_no_line_is_wider_than_100_columns() {
+        let text = text_with(|status| {
+            status["recent"] = json!({ "seconds": 300 });
+            let service = &mut status["services"][0];
+            service["serving"] = json!({ "level": "down" });
+            service["reason"] = json!("no backend is up for port 80; ".repeat(9));
+            service["instances"][0]["role"] = json!("standby");
+            service["backends"][0]["untried"] = json!(true);
+            service["backends"][0]["last_error"] = json!("é".repeat(300));
+        });
+        for part in ["\nmain: down (", " standby ", "backends: 1 untried"] {
+            assert!(text.contains(part), "{part:?} is not in\n{text}");
+        }
+        assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
+        assert_eq!(text.matches('é').count(), 300);
+    }
+
+    #[test]
+    fn a_refused_flood_is_no_failure_of_clients_unless_none_is_served() {
+        for (served, headline) in [(75, " yes; "), (0, " defences refuse clients; ")] {
+            let text = text_with(|status| {
+                status["serving"] = json!({ "level": "up" });
+                status["recent"] = json!({ "served": served, "failed": 112, "refused": 112,
+                    "last_served_at": "2026-01-01T00:00:00Z" });
+            });
+            assert!(text.contains(headline) && text.contains("by defences: 112"), "{text}");
+        }
     }
 }

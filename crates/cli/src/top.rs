@@ -5,6 +5,7 @@
 //! admin socket, so it adds no load to the threads that serve clients.
 
 mod cells;
+mod command;
 mod draw;
 mod palette;
 mod poller;
@@ -26,10 +27,10 @@ use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_crossterm::crossterm::event::{self, KeyEventKind};
 use ratatui_crossterm::crossterm::terminal;
-use rustbalance_admin::BackendRequest;
 use rustbalance_admin::client::AskError;
 use rustbalance_types::clock;
 
+use self::command::TopCommand;
 use self::palette::Palette;
 use self::poller::StatusPoller;
 use self::screen::Screen;
@@ -125,7 +126,7 @@ fn event_loop(
     screen: &mut Screen,
     palette: Palette,
     events: &Receiver<TopEvent>,
-    commands: &SyncSender<BackendRequest>,
+    commands: &SyncSender<TopCommand>,
 ) -> io::Result<()> {
     let mut view = View::default();
     let mut last_drawn: Option<Instant> = None;

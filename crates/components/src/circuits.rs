@@ -1,4 +1,4 @@
-//! The commands on one client's circuit: close it, or set its verdict (normal, preferred or
+//! Lists the busiest circuits of clients, closes one, or sets its verdict (normal, preferred or
 //! banned). The circuit may belong to an instance in this process, or to a listener: a socket on
 //! which another program, such as a C tor daemon, brings clients.
 //!
@@ -7,9 +7,12 @@
 //!
 //! The generations of one onion address share a proxy, which stores the verdicts.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_admin::traffic::BusyCircuit;
+use rustbalance_onion::CircuitUsage;
 use rustbalance_proxy::config::Verdict;
 use rustbalance_proxy::listener::ClientListener;
 use rustbalance_types::circuit_number;
@@ -18,6 +21,51 @@ use rustbalance_types::stream::CircuitId;
 use crate::limits;
 use crate::listeners::Listeners;
 use crate::registry::{ServiceRegistry, ServiceShared};
+
+/// Returns at most `count` circuits, as `keep_busiest` chooses them. A listener's circuit is
+/// known only if a limit makes the proxy count its streams.
+pub fn busiest(registry: &ServiceRegistry, count: usize) -> Vec<BusyCircuit> {
+    let generations = registry.all();
+    let with_proxies = registry.one_per_proxy(|_| true);
+    let mut circuits = Vec::new();
+    for shared in &generations {
+        circuits.extend(shared.service.circuit_usage().into_iter().map(|usage| (usage, shared)));
+    }
+    for shared in &with_proxies {
+        for (id, streams) in shared.proxy.counted_streams() {
+            if id.instance >= limits::LISTEN_INSTANCE_FIRST {
+                let usage = CircuitUsage { id, streams: streams.into(), bytes: None, age_s: None };
+                circuits.push((usage, shared));
+            }
+        }
+    }
+    keep_busiest(&mut circuits, count);
+    let listed = circuits.into_iter().map(|(usage, shared)| BusyCircuit {
+        circuit: usage.id.to_string(),
+        service: shared.name().to_owned(),
+        streams: usage.streams,
+        bytes: usage.bytes,
+        age_s: usage.age_s,
+        verdict: shared.proxy.verdict(usage.id),
+    });
+    listed.collect()
+}
+
+/// Keeps `count` circuits: half for their streams, and half for their bytes, so that browsers do
+/// not hide one large download. Sorts them by streams, and then by bytes.
+fn keep_busiest<T>(circuits: &mut Vec<(CircuitUsage, T)>, count: usize) {
+    let by_streams =
+        |(usage, _): &(CircuitUsage, T)| Reverse((usage.streams, usage.bytes, usage.id));
+    if circuits.len() > count {
+        let half = count.div_ceil(2);
+        circuits.select_nth_unstable_by_key(half, by_streams);
+        circuits[half..].select_nth_unstable_by_key(count - half, |(usage, _)| {
+            Reverse((usage.bytes, usage.streams))
+        });
+        circuits.truncate(count);
+    }
+    circuits.sort_unstable_by_key(by_streams);
+}
 
 /// Close a client's circuit; returns whether it was open. For a C tor daemon's circuit, waits for
 /// the daemon's answer.
@@ -102,4 +150,23 @@ fn resolve_id(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
     let in_process =
         registry.all().iter().find_map(|generation| generation.service.circuit_numbered(number));
     in_process.or_else(|| circuit_number::listener_circuit(number)).unwrap_or(circuit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CircuitUsage, circuit_number, keep_busiest};
+
+    #[test]
+    fn neither_browsers_nor_downloads_hide_the_other_kind() {
+        let circuit = |number, streams, bytes| {
+            let id = circuit_number::id(number);
+            (CircuitUsage { id, streams, bytes: Some(bytes), age_s: None }, number)
+        };
+        let mut circuits = Vec::from_iter((10..500).map(|number| circuit(number, 6, 1000)));
+        circuits.extend([circuit(1, 1, 1 << 30), circuit(2, 1000, 0)]);
+        for (count, expected) in [(2, &[2, 1][..]), (5, &[2, 1]), (1, &[2])] {
+            keep_busiest(&mut circuits, count);
+            assert_eq!(Vec::from_iter(circuits.iter().map(|(_, number)| *number)), expected);
+        }
+    }
 }

@@ -172,8 +172,9 @@ fn log_change(
         || service.command() != RunCommand::Serve
         || service.service.publish_right.is_withheld(Reason::HandedOver)
         || status.step == Some(ServingStep::Process);
-    let has_started =
-        logged.is_some() || status.step.is_none_or(|step| step >= ServingStep::Backend);
+    let has_started = logged.is_some()
+        || status.serves()
+        || status.step.is_none_or(|step| step >= ServingStep::Backend);
     if is_ending || !has_started {
         return;
     }

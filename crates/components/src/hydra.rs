@@ -343,7 +343,7 @@ impl ServiceWatch {
                 failed,
                 dropped: counters.queue_full_total(),
                 waiting: counters.introductions_waiting() + local.rendezvous_waiting() as u64,
-                pow_effort: service.service.pow.as_ref().map_or(0, |pow| pow.own_effort()),
+                pow_effort: service.service.pow.as_ref().map_or(0, |pow| pow.effort_of_harm()),
                 busy: handle.and_then(|handle| handle.cpu_time()).unwrap_or_default(),
             };
             let before = detector.is_flooded();

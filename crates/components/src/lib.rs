@@ -19,6 +19,7 @@
 //! *data core* is a thread that carries clients. The crate `node` creates the components, and runs
 //! their loops on the *control core*, the thread that manages keys and descriptors.
 
+pub mod admission;
 pub mod bootstrap;
 pub mod change_lock;
 pub mod circuits;

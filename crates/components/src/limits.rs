@@ -151,3 +151,6 @@ pub const CLUSTER_SWAP_SECONDS_MAX: u64 = 50;
 // A swap may first wait for a standby node's fresh introduction points, and then for the uploads.
 const _: () =
     assert!(HYDRA_FRESH_POINTS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX <= CLUSTER_SWAP_SECONDS_MAX);
+
+/// An expired consensus counts as a fault after this time, in which a download may still end.
+pub(crate) const CONSENSUS_GRACE_SECONDS: u64 = 60;

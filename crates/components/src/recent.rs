@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_admin::status::questions::{backends_of, guard_links, services_of};
-use rustbalance_admin::status::recent::{instance_failures, service_failures};
+use rustbalance_admin::status::recent::{instance_failures, service_failures, service_refusals};
+use rustbalance_admin::status::view::{backends_of, guard_links, services_of};
 use rustbalance_admin::status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
 use rustbalance_types::clock;
@@ -27,6 +27,8 @@ enum SampledCounter {
     InstanceFailures(String, u16),
     /// One of the counts of [`service_failures`], by its index.
     ServiceFailures(String, usize),
+    /// One of the counts of [`service_refusals`], by its index.
+    ServiceRefusals(String, usize),
     RefusedForMemory,
     CreatesRefused,
     /// The times to a rendezvous of an instance, by its number.
@@ -178,6 +180,9 @@ fn sample(status: &FullStatus) -> CounterSample {
         for (index, count) in failures.into_iter().enumerate() {
             sample.insert(SampledCounter::ServiceFailures(name(), index), vec![count]);
         }
+        for (index, count) in service_refusals(service).into_iter().enumerate() {
+            sample.insert(SampledCounter::ServiceRefusals(name(), index), vec![count]);
+        }
         for instance in &service.instances {
             let failures = vec![instance_failures(instance)];
             sample.insert(SampledCounter::InstanceFailures(name(), instance.id), failures);
@@ -215,6 +220,7 @@ fn summary(increase: &CounterSample) -> RecentStatus {
             SampledCounter::InstanceFailures(..)
             | SampledCounter::ServiceFailures(..)
             | SampledCounter::RefusedForMemory => recent.failed += total,
+            SampledCounter::ServiceRefusals(..) => recent.refused += total,
             SampledCounter::CreatesRefused => recent.creates_refused += total,
             SampledCounter::Rendezvous(..) => {
                 rendezvous.resize(rendezvous.len().max(counts.len()), 0);

@@ -167,6 +167,11 @@ impl ServiceShared {
             common.instances.create_service(settings, externals, overload, intro_instances);
         if let Some(pow) = &service.pow {
             pow.set_rate_auto(resolved.is_queue_rate_auto);
+            let now = rustbalance_types::clock::now();
+            let older = replaces.last().and_then(|older| older.service.pow.as_ref());
+            if let Some(tightening) = older.and_then(|older| older.tightening(now)) {
+                pow.tighten(tightening, now);
+            }
         }
         Ok(Arc::new(ServiceShared {
             service,

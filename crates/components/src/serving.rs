@@ -6,27 +6,30 @@
 //! |---|---|
 //! | process | the process is stopping |
 //! | key | nothing is published because the keys cannot sign |
-//! | directory | there is no timely Tor directory |
+//! | directory | there is no timely Tor directory, or the consensus has expired |
 //! | guards | no guard of any of the service's Tor stacks builds circuits |
 //! | points | no instance on this machine, and no remote one, has an introduction point |
 //! | descriptor | the HSDirs list none of the current points |
-//! | backend | every backend of a port refuses, fails its checks, or is drained |
+//! | backend | every backend of a port refuses, fails its checks, is slow, or is drained |
 //! | memory | new clients are refused |
 //!
 //! Another node of a cluster does not count: the question is whether *this* process serves.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
 
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::{Engine, PublisherStatus, ServiceState};
 use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
 use rustbalance_proxy::BackendAvailability;
+use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
 use rustbalance_types::serving::ServingStep;
 
 use crate::command::RunCommand;
+use crate::limits::CONSENSUS_GRACE_SECONDS;
 use crate::registry::ServiceShared;
 use crate::stacks::Stacks;
 
@@ -45,6 +48,7 @@ pub fn check(
     }
     faults.extend(guard_fault(service, stacks));
     faults.extend(publishing_fault(service));
+    faults.extend(stacks.consensus_times().and_then(|times| consensus_fault(times, clock::wall())));
     faults.extend(ports.iter().filter_map(|(port, state)| port_fault(service, *port, *state)));
     if overload.is_short() {
         let cause = "memory is short, so new clients are refused: raise memory_max";
@@ -64,6 +68,23 @@ pub(crate) fn lacks_directory(service: &ServiceShared, publisher: &PublisherStat
 
 fn fault(step: ServingStep, scope: FaultScope, cause: impl Into<String>) -> ServingFault {
     ServingFault { step, scope, cause: cause.into() }
+}
+
+/// Returns the fault of an expired consensus. It only changes the report: publishing goes on, since
+/// clients may have no newer consensus either.
+fn consensus_fault(times: ConsensusTimes, now: SystemTime) -> Option<ServingFault> {
+    if now < times.valid_until + Duration::from_secs(CONSENSUS_GRACE_SECONDS) {
+        return None;
+    }
+    let (scope, effect) = if now < times.periods_end {
+        (FaultScope::Partial, "no newer one has arrived")
+    } else {
+        (FaultScope::All, "clients look for the descriptor of a later time period")
+    };
+    let expiry = clock::rfc3339(times.valid_until);
+    let advice = "check the clock, and that RustBalance is up to date";
+    let cause = format!("the consensus expired at {expiry}, and {effect}: {advice}");
+    Some(fault(ServingStep::Directory, scope, cause))
 }
 
 /// Whether an instance of one of these `engines` has an introduction point.
@@ -137,6 +158,8 @@ fn port_fault(
     let (scope, cause) = match state {
         BackendAvailability::Open => return None,
         BackendAvailability::Unanswered => (FaultScope::Partial, "no backend answers in time"),
+        // Other nodes take the clients if they can. Otherwise this one serves them.
+        BackendAvailability::Slow => (FaultScope::Local, "only a slow backend is left"),
         // A remote instance has its own backends.
         BackendAvailability::Closed if has_points_of(service, &[Engine::Remote]) => {
             (FaultScope::Local, "no backend is up")
@@ -144,4 +167,20 @@ fn port_fault(
         BackendAvailability::Closed => (FaultScope::Port(port), "no backend is up"),
     };
     Some(fault(ServingStep::Backend, scope, format!("{cause} for port {port}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ConsensusTimes, Duration, FaultScope, SystemTime, consensus_fault};
+
+    #[test]
+    fn an_expired_consensus_degrades_until_the_period_turns_and_then_stops_all() {
+        let hour = |hours: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(3600 * hours);
+        let times =
+            ConsensusTimes { valid_after: hour(20), valid_until: hour(23), periods_end: hour(36) };
+        let scopes =
+            [22, 24, 35, 36].map(|now| consensus_fault(times, hour(now)).map(|fault| fault.scope));
+        let partial = Some(FaultScope::Partial);
+        assert_eq!(scopes, [None, partial, partial, Some(FaultScope::All)]);
+    }
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use rustbalance_config::CircuitEngine;
 use rustbalance_runtime::CoreId;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_tor::{ArtiSettings, GuardPlan, GuardShare, TorStack};
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
@@ -66,6 +67,11 @@ impl Stacks {
     /// Returns stack `number`, if it is up.
     pub fn get(&self, number: u16) -> Option<Arc<TorStack>> {
         self.slots.get(usize::from(number))?.borrow().clone()
+    }
+
+    /// Returns the times of the consensus, which all stacks share; `None` without one.
+    pub fn consensus_times(&self) -> Option<ConsensusTimes> {
+        self.get(0)?.consensus_times()
     }
 
     /// Returns the stacks that are up.

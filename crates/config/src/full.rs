@@ -102,6 +102,8 @@ pub struct CheckExtension {
     pub tls: bool,
     /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
     pub status: Option<u16>,
+    /// Whether a backend that is down gets no stream, even as the last resort.
+    pub strict: bool,
 }
 
 /// The keys of `[control]`.

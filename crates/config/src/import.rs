@@ -14,6 +14,7 @@
 pub mod escape;
 pub mod first_rustbalance;
 pub mod onionbalance;
+mod service_name;
 pub mod torrc;
 mod yaml;
 

@@ -243,6 +243,10 @@ const _: () = assert!(CTOR_DAEMONS_PROPOSED_MAX <= CTOR_DAEMONS_MAX);
 /// The maximum nesting of lists and maps in a YAML file. OnionBalance's file has four levels.
 pub const YAML_DEPTH_MAX: usize = 16;
 
+/// The most memory that the copies for a YAML file's anchors and aliases may take together.
+#[cfg(feature = "import")]
+pub(crate) const YAML_COPIED_BYTES_MAX: usize = 16 << 20;
+
 /// The maximum size of a torrc together with all included files.
 #[cfg(feature = "import")]
 pub(crate) const TORRC_BYTES_MAX: usize = 1 << 20;
@@ -256,7 +260,7 @@ pub(crate) const TORRC_DEPTH_MAX: usize = 31;
 pub(crate) const TORRC_FILES_MAX: usize = 1024;
 
 /// The maximum number of options in a torrc and its included files. It leaves room for a
-/// `HiddenServicePort` line for every port that a configuration can have.
+/// `HiddenServicePort` line for every port that a node of a cluster can have.
 pub(crate) const TORRC_OPTIONS_MAX: usize = 20_000;
 
 /// The maximum number of directory entries that all `%include` lines together examine.

@@ -59,7 +59,13 @@ impl ServiceExtension {
     pub(crate) fn resolve_port(&self, config: PortConfig) -> ResolvedPort {
         let check = self.checks.get(&config.virtual_first).copied().unwrap_or_default();
         let has_tor_line = self.tor_line_ports.contains(&config.virtual_first);
-        ResolvedPort { config, has_tor_line, check_tls: check.tls, check_status: check.status }
+        ResolvedPort {
+            config,
+            has_tor_line,
+            check_tls: check.tls,
+            check_status: check.status,
+            is_check_strict: check.strict,
+        }
     }
 }
 

@@ -26,6 +26,7 @@ use rustbalance_admin::status::{
     Engine, EventStatus, FullStatus, ProcessStatus, PublishedDescriptor, PublishedStatus,
     TurboStatus, VerifiedStatus,
 };
+use rustbalance_admin::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission, TrafficRefused};
 use rustbalance_admin::upgrade::Succession;
 use rustbalance_admin::{
     BackendRequest, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer,
@@ -36,7 +37,7 @@ use rustbalance_admin::{
 use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_components::{circuits, clients};
+use rustbalance_components::{admission, circuits, clients};
 use rustbalance_onion::probe::ProbeReport;
 use rustbalance_onion::service::clients::ExportedClients;
 use rustbalance_onion::status::DescriptorStatus as Published;
@@ -275,6 +276,22 @@ impl StatusSource for AdminHandler {
     fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
         let Components { registry, listeners, .. } = &self.process.components;
         circuits::close(registry, listeners, circuit).boxed()
+    }
+
+    fn busiest_circuits(&self, count: usize) -> Vec<BusyCircuit> {
+        circuits::busiest(&self.process.components.registry, count)
+    }
+
+    fn command_admission(
+        &self,
+        request: &AdmissionRequest,
+    ) -> Result<Vec<ServiceAdmission>, TrafficRefused> {
+        let Components { registry, change_lock, .. } = &self.process.components;
+        admission::command(registry, change_lock, request)
+    }
+
+    fn has_released_state(&self) -> bool {
+        !self.process.lifecycle.state().owns_state_dir()
     }
 
     fn succession(&self) -> Option<&dyn Succession> {

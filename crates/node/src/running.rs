@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use rustbalance_admin::status::{FullStatus, TurboStatus};
+use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, TrafficRefused};
 use rustbalance_admin::{
     ClusterAnswer, ClusterCommand, ClusterRefused, SwapAnswer, SwapRefused, SwapRequest,
     TurboCommand, TurboRefused,
 };
+use rustbalance_components::admission;
 use rustbalance_components::change_lock::ChangeError;
 use rustbalance_components::circuits;
 use rustbalance_components::keys::vault::VaultError;
@@ -264,6 +266,52 @@ impl Running {
     pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
         let Components { registry, listeners, .. } = &self.components;
         circuits::set_verdict(registry, listeners, circuit, verdict, lifetime) > 0
+    }
+
+    /// Admit at most `rate` new clients a second to `service`, and make them solve a puzzle of at
+    /// least this `effort`, as `rustbalance admission tighten` does. Call it when the application
+    /// is under attack. Open circuits go on.
+    ///
+    /// The call never loosens: each earlier call holds until its own end. The rate is that of this
+    /// process alone. The call waits for a reload that is under way.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`](crate::ErrorKind) if there is no such service with proof of work, or
+    /// a value is out of bounds. The largest are a `rate` of 1,000,000, an `effort` of 10,000, and
+    /// a `duration` of one hour. `ErrorKind::Busy` while the other process of an upgrade is in
+    /// charge.
+    pub fn tighten_admission(
+        &self,
+        service: &str,
+        rate: u32,
+        effort: u32,
+        duration: Duration,
+    ) -> Result<(), Error> {
+        let limits = AdmissionLimits { rate, effort, seconds: duration.as_secs() };
+        self.command_admission(service, Some(limits))
+    }
+
+    /// End the limits of [`Running::tighten_admission`] before their time.
+    ///
+    /// # Errors
+    /// As [`Running::tighten_admission`].
+    pub fn reset_admission(&self, service: &str) -> Result<(), Error> {
+        self.command_admission(service, None)
+    }
+
+    fn command_admission(
+        &self,
+        service: &str,
+        limits: Option<AdmissionLimits>,
+    ) -> Result<(), Error> {
+        if !self.lifecycle.state().owns_state_dir() {
+            let text = TrafficRefused::HandingOver.to_string();
+            return Err(Error::new(crate::ErrorKind::Busy, vec![text]).transient());
+        }
+        let Components { registry, change_lock, .. } = &self.components;
+        let request = AdmissionRequest { service: Some(service.to_owned()), limits };
+        let result = admission::command(registry, change_lock, &request);
+        result.map(drop).map_err(|refused| Error::config(vec![refused.to_string()]))
     }
 
     /// Close a client's circuit and its streams; `false` if it is not open.

@@ -15,10 +15,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::{
-    ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, DiskStatus, FullStatus,
-    LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, ServingStatus, VaultStatus,
-    VerificationStatus,
+    ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus, DiskStatus,
+    FullStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, ServingStatus,
+    VaultStatus, VerificationStatus,
 };
+use rustbalance_components::admission;
 use rustbalance_components::bootstrap::Bootstrap;
 use rustbalance_components::cores::Cores;
 use rustbalance_components::registry::ServiceShared;
@@ -32,6 +33,7 @@ use rustbalance_onion::status::{
 };
 use rustbalance_runtime::{CoreHandle, LookUpCounts, net};
 use rustbalance_tor::network::unreachable;
+use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_tor::stack::native;
 use rustbalance_tor::status::{LinkStatus, NetworkStatus};
 use rustbalance_types::clock::{self, rfc3339};
@@ -54,7 +56,9 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     capacity::add_limit(&mut status, components);
     status.extension.config_file = components.config_file.clone();
     status.extension.disk = disk_status(&components.registry.common().state_dir);
+    status.extension.consensus = components.stacks.consensus_times().map(consensus_status);
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
+        service.tightened = admission::limits(shared);
         service.added = shared.is_added;
         service.needs_unlock = components.cluster.needs_unlock(shared);
         service.hostname_file_error = components.hostname_files.error(shared.name());
@@ -62,6 +66,13 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     }
     serving::add_answers(&mut status, components, answers);
     status
+}
+
+fn consensus_status(times: ConsensusTimes) -> ConsensusStatus {
+    let mut consensus = ConsensusStatus::default();
+    consensus.age_s = clock::wall().duration_since(times.valid_after).unwrap_or_default().as_secs();
+    consensus.valid_until = rfc3339(times.valid_until);
+    consensus
 }
 
 fn disk_status(state_dir: &Path) -> Option<DiskStatus> {

@@ -353,6 +353,13 @@ impl InstanceTable {
         local.is_some_and(|local| local.circuits.close(circuit.serial))
     }
 
+    /// Returns the use of every client circuit.
+    #[doc(hidden)]
+    pub fn circuit_usage(&self) -> Vec<crate::CircuitUsage> {
+        let locals = self.local_instances();
+        locals.iter().flat_map(|local| local.circuits.usage(local.entry.number)).collect()
+    }
+
     /// Close every client circuit, with the streams in it.
     pub fn close_circuits(&self) {
         self.local_instances().iter().for_each(|local| local.circuits.close_all());

@@ -61,6 +61,7 @@ pub mod status;
 
 pub use rustbalance_types::role::Role;
 
+pub use self::admission::pow::Tightening;
 pub use self::config::ServiceSettings;
 pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
 #[doc(hidden)]
@@ -71,6 +72,7 @@ pub use self::instance_table::external_instance::{
 pub use self::instance_table::{InstanceEntry, OwnPoints, Stage};
 pub use self::instance_task::Instance;
 pub use self::intro_point::store::erase_unused_points;
+pub use self::open_circuits::CircuitUsage;
 pub use self::publish::publisher::Publisher;
 pub use self::rendezvous::session::{ServeStream, SessionStream};
 pub use self::scaling::{Instances, InstancesError};

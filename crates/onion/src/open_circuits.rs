@@ -14,14 +14,15 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rustbalance_runtime::time;
 use rustbalance_tor::engine::Delivery;
 use rustbalance_types::overload::{ClosedFor, Shortage};
+use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
@@ -122,11 +123,26 @@ pub(crate) struct OpenCircuit {
     /// How long the circuit may be without a stream during a shortage.
     idle_ms_max: u64,
     /// The open streams, and ended streams that are not removed yet.
-    flows: Mutex<Vec<Weak<Flow>>>,
+    flows: Mutex<Vec<Arc<Flow>>>,
+    /// The bytes of the streams that were removed from `flows`. Written under its lock.
+    ended_bytes: AtomicU64,
     /// Whether the circuit was asked to close.
     is_closing: AtomicBool,
     /// Notified when the circuit shall close.
     close: Notify,
+}
+
+/// How much a client has used its circuit. A listener knows neither bytes nor age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CircuitUsage {
+    /// The circuit.
+    pub id: CircuitId,
+    /// Streams that are open, or wait for a backend.
+    pub streams: u64,
+    /// The payload of all streams so far, in both directions.
+    pub bytes: Option<u64>,
+    /// Seconds since the circuit opened.
+    pub age_s: Option<u64>,
 }
 
 /// The order of eviction: circuits of earlier variants close first.
@@ -188,10 +204,23 @@ impl OpenCircuit {
         let mut flows = self.flows.lock();
         // Remove ended streams only when the vector would otherwise grow.
         if flows.len() == flows.capacity() {
-            flows.retain(|flow| flow.strong_count() > 0);
+            self.remove_ended(&mut flows);
         }
-        flows.push(Arc::downgrade(&flow));
+        flows.push(Arc::clone(&flow));
         flow
+    }
+
+    fn remove_ended(&self, flows: &mut Vec<Arc<Flow>>) {
+        let ended = flows.extract_if(.., |flow| Arc::strong_count(flow) == 1);
+        let bytes = ended.map(|flow| flow.bytes_total.load(Ordering::Relaxed)).sum();
+        self.ended_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns the bytes of all streams so far, in both directions.
+    fn bytes(&self) -> u64 {
+        let flows = self.flows.lock();
+        let listed: u64 = flows.iter().map(|flow| flow.bytes_total.load(Ordering::Relaxed)).sum();
+        listed + self.ended_bytes.load(Ordering::Relaxed)
     }
 
     /// Call this when a stream has ended. Waits until the client has acknowledged all cells that
@@ -231,6 +260,8 @@ impl OpenCircuit {
                 flow.note_outward(Some(usize::from(before != current)));
             }
         }
+        // The wait has carried no byte.
+        flow.bytes_total.store(0, Ordering::Relaxed);
         self.note_used(now_ms());
     }
 
@@ -241,14 +272,13 @@ impl OpenCircuit {
     fn poll(&self, now_ms: u64) -> StreamActivity {
         let mut total = StreamActivity { queued_bytes: 0, stuck_bytes: 0, quiet_ms: u64::MAX };
         let mut flows = self.flows.lock();
-        flows.retain(|flow| {
-            let Some(flow) = flow.upgrade() else { return false };
+        self.remove_ended(&mut flows);
+        for flow in flows.iter() {
             let activity = flow.poll(now_ms);
             total.queued_bytes += activity.queued_bytes;
             total.stuck_bytes += activity.stuck_bytes;
             total.quiet_ms = total.quiet_ms.min(activity.quiet_ms);
-            true
-        });
+        }
         total
     }
 
@@ -417,6 +447,7 @@ impl OpenCircuits {
             delivering_since_ms: AtomicU64::new(0),
             idle_ms_max: rand::rng().random_range(bounds),
             flows: Mutex::default(),
+            ended_bytes: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
             close: Notify::new(),
         });
@@ -452,6 +483,18 @@ impl OpenCircuits {
             .values()
             .filter_map(|circuit| circuit.delivering_since_ms())
             .any(|since| since <= ended_ms)
+    }
+
+    /// Returns the use of each circuit. `instance` is the number of the core's instance.
+    pub(crate) fn usage(&self, instance: u16) -> impl Iterator<Item = CircuitUsage> + use<> {
+        let circuits = self.by_serial.lock().clone();
+        let now_ms = now_ms();
+        circuits.into_iter().map(move |(serial, circuit)| CircuitUsage {
+            id: CircuitId { instance, serial },
+            streams: circuit.streams() as u64,
+            bytes: Some(circuit.bytes()),
+            age_s: Some(now_ms.saturating_sub(circuit.opened_ms) / 1000),
+        })
     }
 
     pub(crate) fn has(&self, serial: u32) -> bool {

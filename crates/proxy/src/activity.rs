@@ -21,7 +21,7 @@ use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::histogram::Histogram;
 use rustbalance_types::sync::Mutex;
 
-use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS};
+use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS, CHECK_OVERDUE_MS_MAX};
 use crate::status::{AnswersStatus, BackendStatusExtension};
 
 /// Counts the answers of all backends of one service, and of the built-in page. The counts remain
@@ -47,6 +47,8 @@ pub(crate) struct BackendActivity {
     asked_at_ms: AtomicU64,
     /// The number of streams that have sent a request since the backend's last answer.
     asked_in_a_row: AtomicU64,
+    /// When a stream last got its first byte, in [`now_ms`]; 0 before the first.
+    answered_at_ms: AtomicU64,
     /// Why a connection or a check last failed, and when, in [`now_ms`].
     last_error: Mutex<Option<(String, u64)>>,
 }
@@ -109,6 +111,12 @@ impl BackendActivity {
     /// Records why a connection or a health check has failed.
     pub(crate) fn note_error(&self, error: String) {
         *self.last_error.lock() = Some((error, now_ms()));
+    }
+
+    /// Whether a stream has got its first byte within the time that an overdue check waits.
+    pub(crate) fn has_recent_answer(&self) -> bool {
+        let answered_at_ms = self.answered_at_ms.load(Relaxed);
+        answered_at_ms != 0 && now_ms() < answered_at_ms + CHECK_OVERDUE_MS_MAX
     }
 
     /// Returns the figures at the time `now_ms`. The fields that depend on the backend's state have
@@ -175,6 +183,7 @@ impl StreamWatch {
         self.backend.first_byte_times.note(self.waited());
         self.backend.asked_in_a_row.store(0, Relaxed);
         self.backend.asked_at_ms.store(0, Relaxed);
+        self.backend.answered_at_ms.store(now_ms(), Relaxed);
         self.backend.service.note_answered();
     }
 

@@ -224,11 +224,19 @@ pub struct ResolvedPort {
     pub check_tls: bool,
     /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
     pub check_status: Option<u16>,
+    /// Whether a backend that is down by its checks gets no stream, even as the last resort.
+    pub is_check_strict: bool,
 }
 
 impl From<PortConfig> for ResolvedPort {
     fn from(config: PortConfig) -> ResolvedPort {
-        ResolvedPort { config, has_tor_line: false, check_tls: false, check_status: None }
+        ResolvedPort {
+            config,
+            has_tor_line: false,
+            check_tls: false,
+            check_status: None,
+            is_check_strict: false,
+        }
     }
 }
 

@@ -75,6 +75,8 @@ struct Gate {
     /// When the verdict expires, in [`now_us`].
     verdict_until_us: AtomicU64,
     open_streams: AtomicU32,
+    /// The open streams that have a slot at a backend with a connection limit.
+    slots: AtomicU32,
     /// Limits the rate of new streams.
     streams: Bucket,
     /// Limits the rate of bytes, of both directions together.
@@ -308,6 +310,20 @@ impl Gates {
         shard.gates.get(&circuit).map_or(Verdict::Normal, |gate| gate.verdict(now_us()))
     }
 
+    /// Returns the circuits that have a gate and open streams, with the number of those.
+    pub(crate) fn open_streams(&self) -> Vec<(CircuitId, u32)> {
+        let mut found = Vec::new();
+        for shard in &self.shards {
+            let shard = shard.lock();
+            let counts = shard
+                .gates
+                .iter()
+                .map(|(circuit, gate)| (*circuit, gate.open_streams.load(Ordering::Relaxed)));
+            found.extend(counts.filter(|(_, streams)| *streams > 0));
+        }
+        found
+    }
+
     /// Admits a new stream of `circuit`. `banned_are_served` is whether the stream's port has a
     /// backend for banned circuits.
     ///
@@ -323,9 +339,7 @@ impl Gates {
             return Ok(StreamPermit(None));
         }
         let now = now_us();
-        let (gate, _) = self.get_or_insert(circuit, now);
-        let open = gate.open_streams.fetch_add(1, Ordering::Relaxed);
-        let stream = StreamEntry { gate, gates: Arc::clone(self), limits };
+        let (stream, open) = self.count_stream(circuit, limits, now);
         if stream.gate.verdict(now) == Verdict::Banned && !banned_are_served {
             return Err(stream.refuse(&self.refused_banned_total));
         }
@@ -338,6 +352,25 @@ impl Gates {
             return Err(stream.refuse(&self.refused_rate_total));
         }
         Ok(StreamPermit(Some(Box::new(stream))))
+    }
+
+    /// Gives `permit` the gate of its circuit even if no limit applies, so that it can count slots.
+    pub(crate) fn attach(self: &Arc<Gates>, permit: &mut StreamPermit, circuit: CircuitId) {
+        permit
+            .0
+            .get_or_insert_with(|| Box::new(self.count_stream(circuit, self.limits(), now_us()).0));
+    }
+
+    /// Counts a new stream. Also returns the number of the circuit's other streams.
+    fn count_stream(
+        self: &Arc<Gates>,
+        circuit: CircuitId,
+        limits: Arc<CircuitLimits>,
+        now: u64,
+    ) -> (StreamEntry, u32) {
+        let (gate, _) = self.get_or_insert(circuit, now);
+        let open = gate.open_streams.fetch_add(1, Ordering::Relaxed);
+        (StreamEntry { gate, gates: Arc::clone(self), limits, has_slot: false }, open)
     }
 
     pub(crate) fn status(&self) -> CircuitsStatus {
@@ -383,9 +416,19 @@ struct StreamEntry {
     gates: Arc<Gates>,
     /// The limits that applied when the stream began.
     limits: Arc<CircuitLimits>,
+    /// Whether the stream counts in [`Gate::slots`].
+    has_slot: bool,
 }
 
 impl StreamEntry {
+    fn set_has_slot(&mut self, has_slot: bool) {
+        match (std::mem::replace(&mut self.has_slot, has_slot), has_slot) {
+            (false, true) => self.gate.slots.fetch_add(1, Ordering::Relaxed),
+            (true, false) => self.gate.slots.fetch_sub(1, Ordering::Relaxed),
+            _ => return,
+        };
+    }
+
     /// Increments `counter`, and returns the refusal that the limits prescribe.
     fn refuse(&self, counter: &AtomicU64) -> GateRefusal {
         counter.fetch_add(1, Ordering::Relaxed);
@@ -395,6 +438,7 @@ impl StreamEntry {
 
 impl Drop for StreamEntry {
     fn drop(&mut self) {
+        self.set_has_slot(false);
         self.gate.open_streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -404,6 +448,19 @@ impl StreamPermit {
     #[cfg(test)]
     pub(crate) fn unlimited() -> StreamPermit {
         StreamPermit(None)
+    }
+
+    /// Records whether the stream holds a slot that counts towards its circuit's greed.
+    pub(crate) fn set_has_slot(&mut self, has_slot: bool) {
+        if let Some(stream) = &mut self.0 {
+            stream.set_has_slot(has_slot);
+        }
+    }
+
+    /// Whether the circuit holds so many slots that it gets none of a backend's reserve.
+    pub(crate) fn is_greedy(&self) -> bool {
+        let slots = self.0.as_ref().map_or(0, |stream| stream.gate.slots.load(Ordering::Relaxed));
+        slots >= limits::GREEDY_SLOTS_MIN
     }
 
     /// Counts bytes that the stream has carried, in either direction.

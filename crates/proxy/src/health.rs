@@ -12,16 +12,26 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{Either, join_all, select};
+use futures::future::{BoxFuture, Either, join_all, select};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use rand::RngExt as _;
 use rustbalance_runtime::{self as runtime, net};
+use rustbalance_types::clock;
+use tokio::sync::watch;
 
 use self::answer::{AnswerError, ResponseReader};
 use self::connection::CheckConnection;
 use crate::backend::{Backend, is_exhaustion};
+use crate::check_record::{CheckOutcome, CheckRecord};
 use crate::config::{BackendAddress, CheckConfig, CheckRequest};
-use crate::limits::{BACKEND_RETRY_MS, ONION_CHECK_SECONDS_DEFAULT};
-use crate::port::Port;
+use crate::endpoint::{CheckRule, Endpoint};
+use crate::limits::{
+    BACKEND_RETRY_MS, CHECK_OUTAGE_SPEED_UP, CHECK_OVERDUE_MS_MAX, CHECK_OVERDUE_PAUSES_MAX,
+    ONION_CHECK_SECONDS_DEFAULT,
+};
+use crate::name::HostName;
+use crate::port::{Port, PortBackend};
 use crate::status::BackendCommand;
 use crate::{ServiceProxy, proxy_protocol};
 
@@ -35,7 +45,10 @@ pub(crate) enum CheckError {
     /// The connection could not be opened.
     #[error("refused: {0}")]
     Refused(#[source] io::Error),
-    /// There was no answer in time.
+    /// The connection did not open in time.
+    #[error("no connection within {} ms", .0.as_millis())]
+    Unreached(Duration),
+    /// The connection has opened, and there was no answer in time.
     #[error("no answer within {} ms", .0.as_millis())]
     Silent(Duration),
     /// Reading or writing failed after the connection was opened.
@@ -65,6 +78,17 @@ impl CheckError {
     }
 }
 
+/// Classifies the result of a check.
+fn outcome(result: &Result<(), CheckError>) -> CheckOutcome {
+    use CheckError as E;
+    match result {
+        Ok(()) => CheckOutcome::Passed,
+        Err(E::Silent(_)) => CheckOutcome::Unanswered,
+        Err(E::Refused(_) | E::Unreached(_) | E::BrokeOff(_) | E::Closed) => CheckOutcome::Broken,
+        Err(E::Tls(_) | E::Answer(_) | E::Status(_)) => CheckOutcome::Wrong,
+    }
+}
+
 /// Check the backends of a service's proxy until the proxy is dropped, and start over whenever its
 /// backends change. Returns at once if another call already checks this proxy.
 pub async fn watch(proxy: Weak<ServiceProxy>) {
@@ -87,29 +111,49 @@ pub async fn watch(proxy: Weak<ServiceProxy>) {
 
 /// Checks every backend of `ports`, and resolves their host names. Never returns.
 async fn watch_ports(ports: Arc<[Port]>) {
-    let mut checks = Vec::new();
-    let mut look_ups = Vec::new();
+    let mut backends = Vec::new();
     for port in ports.iter() {
-        let timeout = port.config.connect_timeout;
-        for entry in &port.backends {
-            let backend: &Backend = &entry.backend;
-            let check =
-                port.config.check.clone().unwrap_or_else(|| recovery_check(backend, timeout));
-            checks.push(WatchedBackend { backend, port, check }.watch());
-            look_ups.push(look_up(Arc::clone(&entry.backend), port.config.resolve_interval));
-        }
+        backends.extend(port.backends.iter().map(|entry| watch_backend(port, entry)));
     }
-    futures::future::join(join_all(checks), join_all(look_ups)).await;
+    join_all(backends).await;
     std::future::pending::<()>().await;
 }
 
-/// A backend, and how to check it.
-struct WatchedBackend<'a> {
-    backend: &'a Backend,
+/// Checks each address of a backend for as long as the backend has it.
+async fn watch_backend(port: &Port, entry: &PortBackend) {
+    let backend = &*entry.backend;
+    let recovery = || recovery_check(backend, port.config.connect_timeout);
+    let check = &port.config.check.clone().unwrap_or_else(recovery);
+    let (on_change, mut changed) = watch::channel(());
+    let mut look_ups = std::pin::pin!(look_up(backend, port.config.resolve_interval, &on_change));
+    let mut watched: Vec<Arc<Endpoint>> = Vec::new();
+    let mut checks = FuturesUnordered::new();
+    loop {
+        let before = std::mem::replace(&mut watched, backend.endpoints().clone());
+        for endpoint in watched.iter().filter(|endpoint| !endpoint.is_among(&before)) {
+            checks.push(
+                WatchedEndpoint { endpoint: Arc::clone(endpoint), entry, port, check }.watch(),
+            );
+        }
+        tokio::select! {
+            () = &mut look_ups => {}
+            _ = changed.changed() => {}
+            Some(()) = checks.next() => {}
+        }
+    }
+}
+
+/// One address of a backend, and how to check it.
+struct WatchedEndpoint<'a> {
+    endpoint: Arc<Endpoint>,
+    entry: &'a PortBackend,
     port: &'a Port,
     /// The port's configured check, or else the [`recovery_check`].
-    check: CheckConfig,
+    check: &'a CheckConfig,
 }
+
+/// The rest of a check that has connected and timed out.
+type OverdueCheck<'a> = BoxFuture<'a, Result<(), CheckError>>;
 
 /// Returns the check for a port without configured checks. It runs only after the backend has
 /// refused a stream.
@@ -122,76 +166,151 @@ fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
     CheckConfig { request: CheckRequest::Tcp, interval, timeout, rise: 1, fall: 1 }
 }
 
-/// Resolve the backend's host name, if it has one, repeatedly and for as long as the future is
-/// polled.
-async fn look_up(backend: Arc<Backend>, interval: Duration) {
-    if let Some(name) = backend.path.host_name() {
-        name.look_up(interval, || backend.has_refused() || backend.is_checked_down()).await;
-    }
+/// Resolves the backend's host name, if it has one, and signals each change. Never returns.
+async fn look_up(backend: &Backend, interval: Duration, on_change: &watch::Sender<()>) {
+    let BackendAddress::Name { host, port } = &backend.address else {
+        return std::future::pending().await;
+    };
+    // An address that has never worked, as one of IPv6 may, is no sign of a change.
+    let has_failed = |endpoint: &Arc<Endpoint>| endpoint.was_reached() && !endpoint.is_up();
+    let is_down = || !backend.is_up() || backend.endpoints().iter().any(has_failed);
+    let set_addresses = |addresses: &[_]| {
+        backend.set_addresses(addresses);
+        on_change.send_replace(());
+    };
+    HostName::new(host.clone(), *port).look_up(interval, is_down, set_addresses).await;
 }
 
-impl WatchedBackend<'_> {
-    /// Check the backend repeatedly, for as long as the future is polled.
+impl WatchedEndpoint<'_> {
+    /// Checks the address repeatedly, until the backend no longer has it. At most one overdue check
+    /// waits beside the regular ones.
     async fn watch(self) {
-        // The numbers of consecutive checks that have passed, and that have failed.
-        let mut passed = 0_u32;
-        let mut failed = 0_u32;
-        loop {
-            // For a backend that is an onion service, wait until Tor is ready.
-            self.backend.path.ready().await;
-            if self.backend.command() == BackendCommand::Maintenance {
-                (passed, failed) = (0, 0);
-            } else if self.port.config.check.is_none() {
-                if self.backend.has_refused() && self.run_check().await.is_ok() {
-                    self.backend.note_healthy();
+        let mut overdue = None;
+        while self.endpoint.is_among(&self.entry.backend.endpoints()) {
+            let timed_out = self.beside_overdue(&mut overdue, self.check_once()).await;
+            // An answer in time is newer than any that an overdue check can bring.
+            overdue = timed_out.map(|newer| overdue.unwrap_or(newer));
+            for _ in 0..CHECK_OVERDUE_PAUSES_MAX {
+                self.beside_overdue(&mut overdue, runtime::sleep(self.pause())).await;
+                if overdue.is_none() || !self.endpoint.verdict().is_down() {
+                    break;
                 }
-            } else {
-                let result = self.run_check().await;
-                match &result {
-                    Ok(()) => (passed, failed) = (passed.saturating_add(1), 0),
-                    Err(error) if error.is_local_shortage() => {}
-                    Err(_) => (passed, failed) = (0, failed.saturating_add(1)),
-                }
-                self.update_state(passed, failed, result.as_ref().err());
-                self.backend.note_check(result);
             }
-            let tenth_ms = self.check.interval.as_millis() as u64 / 10;
-            let jitter = rand::rng().random_range(0..=2 * tenth_ms);
-            let pause = self.check.interval.as_millis() as u64 - tenth_ms + jitter;
-            runtime::sleep(Duration::from_millis(pause)).await;
         }
     }
 
-    /// Mark the backend up or down, if enough consecutive checks have `passed` or `failed`.
-    fn update_state(&self, passed: u32, failed: u32, error: Option<&CheckError>) {
-        let down = self.backend.is_checked_down();
-        if down && passed >= self.check.rise {
-            self.backend.set_checked_up(true);
-            tracing::info!(backend = self.backend.address.in_log(), "the backend is up");
-        } else if !down && failed >= self.check.fall {
-            self.backend.set_checked_up(false);
-            let error = error.map(ToString::to_string).unwrap_or_default();
-            let backend = self.backend.address.in_log();
-            tracing::warn!(backend, "the backend is down: {error}");
+    /// Runs `work`, and records the result of the `overdue` check if that ends meanwhile.
+    async fn beside_overdue<T>(
+        &self,
+        overdue: &mut Option<OverdueCheck<'_>>,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let mut work = std::pin::pin!(work);
+        if let Some(check) = overdue {
+            let result = tokio::select! {
+                output = &mut work => return output,
+                result = check => result,
+            };
+            *overdue = None;
+            self.record(&result, |checks| checks.note_overdue(outcome(&result)));
+        }
+        work.await
+    }
+
+    /// Runs a check, if one is needed, and records its result. Returns the rest of an overdue one.
+    async fn check_once(&self) -> Option<OverdueCheck<'_>> {
+        let backend = &self.entry.backend;
+        // For a backend that is an onion service, wait until Tor is ready.
+        self.endpoint.path.ready().await;
+        let is_checked = self.port.check_rule != CheckRule::None;
+        if backend.command() == BackendCommand::Maintenance
+            || !(is_checked || self.endpoint.has_refused())
+        {
+            return None;
+        }
+        let (result, overdue) = self.run_check().await;
+        if is_checked {
+            self.record(&result, |checks| {
+                if !result.as_ref().is_err_and(CheckError::is_local_shortage) {
+                    checks.note(outcome(&result), self.check);
+                }
+                let text = result.as_ref().map_or_else(ToString::to_string, |()| "ok".to_owned());
+                checks.last_result = Some(text);
+            });
+        }
+        if result.is_ok() && !self.endpoint.verdict().is_down() {
+            backend.note_healthy(&self.endpoint);
+        }
+        overdue.filter(|_| is_checked)
+    }
+
+    /// Returns the time until the next check, give or take a tenth.
+    fn pause(&self) -> Duration {
+        let is_outage = self.port.check_rule == CheckRule::Lenient
+            && self.endpoint.verdict().is_down()
+            && !self.port.config.target.is_far()
+            && self.port.best_preference(self.entry.config.lane).is_none();
+        let interval = self.check.interval / if is_outage { CHECK_OUTAGE_SPEED_UP } else { 1 };
+        interval.mul_f64(rand::rng().random_range(0.9..=1.1))
+    }
+
+    /// Updates the record of the checks after a check with this `result`, and logs a change.
+    fn record(&self, result: &Result<(), CheckError>, update: impl FnOnce(&mut CheckRecord)) {
+        let was_down = self.endpoint.verdict().is_down();
+        self.endpoint.update_checks(update);
+        let is_down = self.endpoint.verdict().is_down();
+        let shared = &self.entry.backend;
+        shared.note_state();
+        if outcome(result) == CheckOutcome::Broken && shared.is_unused_address(&self.endpoint) {
+            return;
+        }
+        let backend = shared.address.in_log();
+        let subject =
+            if shared.endpoints().len() > 1 { "an address of the backend" } else { "the backend" };
+        match result {
+            Ok(()) if was_down && !is_down => tracing::info!(backend, "{subject} is up"),
+            Ok(()) => {}
+            Err(error) => {
+                shared.activity.note_error(format!("health check: {error}"));
+                if is_down && !was_down {
+                    tracing::warn!(backend, "{subject} is down: {error}");
+                }
+            }
         }
     }
 
-    /// Run one check, within its timeout.
-    async fn run_check(&self) -> Result<(), CheckError> {
-        let check = runtime::timeout(self.check.timeout, async {
-            match self.backend.path.connect_to_check().await {
-                Ok(Some(connection)) => self.exchange(connection).await,
-                Ok(None) => Ok(()),
-                Err(error) => Err(CheckError::Refused(error)),
-            }
-        });
-        check.await.unwrap_or(Err(CheckError::Silent(self.check.timeout)))
+    /// Runs one check until its timeout. If the check is overdue then, also returns its rest.
+    async fn run_check(&self) -> (Result<(), CheckError>, Option<OverdueCheck<'_>>) {
+        let timeout = self.check.timeout;
+        let begun = clock::now();
+        let connection =
+            match runtime::timeout(timeout, self.endpoint.path.connect_to_check()).await {
+                Ok(Ok(Some(connection))) => connection,
+                Ok(Ok(None)) => return (Ok(()), None),
+                Ok(Err(error)) => return (Err(CheckError::Refused(error)), None),
+                Err(_) => return (Err(CheckError::Unreached(timeout)), None),
+            };
+        let mut exchange = self.exchange(connection).boxed();
+        let time_left = timeout.saturating_sub(clock::since(begun));
+        if let Ok(result) = runtime::timeout(time_left, &mut exchange).await {
+            return (result, None);
+        }
+        let wait = Duration::from_millis(CHECK_OVERDUE_MS_MAX);
+        let rest = runtime::timeout(wait, exchange);
+        let rest =
+            rest.map(move |result| result.unwrap_or(Err(CheckError::Silent(timeout + wait))));
+        (Err(CheckError::Silent(timeout)), Some(rest.boxed()))
     }
 
     /// Send the request over a new connection, and read the answer.
     async fn exchange(&self, connection: net::Stream) -> Result<(), CheckError> {
+        let ends = match &connection {
+            net::Stream::Tcp(socket) => socket.local_addr().ok().zip(socket.peer_addr().ok()),
+            _ => None,
+        };
+        let version = self.port.config.proxy_protocol;
+        let header = version.map(|version| proxy_protocol::health_check_header(version, ends));
         let mut connection = CheckConnection::new(connection);
-        let header = self.port.config.proxy_protocol.map(proxy_protocol::health_check_header);
         let mut request = header.unwrap_or_default();
         if self.port.check_tls && self.port.config.check.is_some() {
             // The PROXY header precedes the handshake.

@@ -43,9 +43,11 @@
 mod activity;
 mod backend;
 pub mod buffers;
+mod check_record;
 mod circuit;
 mod compat;
 pub mod config;
+mod endpoint;
 mod forward;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -54,6 +56,7 @@ pub mod handler;
 pub mod health;
 mod hello;
 mod idle;
+mod inherit;
 pub mod limits;
 pub mod listener;
 mod meter;
@@ -74,7 +77,7 @@ use std::time::Duration;
 
 use rustbalance_runtime::{net, time};
 use rustbalance_types::counters::{InstanceCounters, OpenGuard};
-use rustbalance_types::stream::{Apart, CircuitId, EndReason, IncomingStream};
+use rustbalance_types::stream::{Apart, CircuitId, EndReason, IncomingStream, Party};
 use rustbalance_types::sync::RwLock;
 use tokio::sync::watch;
 
@@ -88,10 +91,9 @@ use self::gate::{GateRefusal, Gates, StreamPermit};
 use self::idle::IdleTimeouts;
 pub use self::listener::handoff;
 use self::meter::Meter;
-use self::port::{Choice, Port};
-use self::queue::QueueEntry;
+use self::port::{Choice, Port, StreamNeeds};
+use self::queue::{QueueEntry, QueueLane};
 use self::reach::{Reach, SocketKind};
-use self::select::BackendSet;
 use self::status::{
     AnswersStatus, BackendCommand, BackendStatus, BackendStatusExtension, CircuitsStatus,
 };
@@ -150,8 +152,8 @@ impl ServiceProxy {
     pub fn set_resolved_ports(&self, ports: Vec<ResolvedPort>) {
         let mut current = self.ports.write();
         let port = |port: ResolvedPort| {
-            let old_ports: Vec<&Port> =
-                current.iter().filter(|old| old.serves(port.config.virtual_first)).collect();
+            let overlaps = |old: &&Port| old.overlaps(&port.config);
+            let old_ports: Vec<&Port> = current.iter().filter(overlaps).collect();
             let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
             let backend = |address: &BackendAddress| {
                 let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
@@ -227,6 +229,18 @@ impl ServiceProxy {
         self.gates.status()
     }
 
+    /// Returns the open streams of each circuit for which a limit makes the proxy count them.
+    #[doc(hidden)]
+    pub fn counted_streams(&self) -> Vec<(CircuitId, u32)> {
+        self.gates.open_streams()
+    }
+
+    /// Returns the verdict on a client's circuit.
+    #[doc(hidden)]
+    pub fn verdict(&self, circuit: CircuitId) -> Verdict {
+        self.gates.verdict(circuit)
+    }
+
     fn ports(&self) -> Arc<[Port]> {
         Arc::clone(&self.ports.read())
     }
@@ -296,41 +310,44 @@ impl ServiceProxy {
         incoming: I,
         kind: SocketKind,
         counters: &Arc<InstanceCounters>,
-        permit: StreamPermit,
+        mut permit: StreamPermit,
     ) -> Result<ConnectedStream<I::Stream>, StreamOutcome> {
         let circuit = incoming.circuit_id();
         let virtual_port = incoming.virtual_port();
         let deadline =
             time::cached_now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
         let mut reason = EndReason::ConnectRefused;
-        let mut tried = BackendSet::default();
+        let mut stream = StreamNeeds::new(circuit);
         let mut waiting = None::<QueueEntry>;
+        let mut queued_at = None;
         loop {
             let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
                 return Err(refuse(incoming, EndReason::ConnectRefused, counters).await);
             };
             let time_left = deadline.saturating_duration_since(time::cached_now());
-            let lane = port.lane(self.gates.verdict(circuit));
-            // If the circuit's verdict has changed, the stream leaves its old lane of the queue.
+            let lane = self.queue_lane(port, &incoming, &mut permit);
+            stream.lane = lane;
+            // If the circuit's verdict or greed has changed, the stream leaves its old lane.
             waiting = waiting.filter(|entry| entry.is_in_lane(lane));
             // A new stream must not take a free slot from the streams that already wait.
-            let is_new = waiting.is_none() && tried.is_empty();
+            let is_new = waiting.is_none() && stream.tried.is_empty();
             let must_queue = is_new && port.queue.has_waiting_streams(lane);
-            let chosen = if must_queue { Choice::Full } else { port.choose(circuit, lane, &tried) };
-            let (index, mut slot) = match chosen {
-                Choice::Slot(index, slot) if !time_left.is_zero() => (index, slot),
+            let chosen = if must_queue { Choice::Full } else { port.choose(&stream) };
+            let mut slot = match chosen {
+                Choice::Slot(slot) if !time_left.is_zero() => slot,
                 Choice::Slot(..) | Choice::None => {
+                    port.report_unresolved(lane.verdict);
                     return Err(refuse(incoming, reason, counters).await);
                 }
                 Choice::Full => {
                     let PortConfig { queue_max, queue_timeout, .. } = port.config;
-                    // Free slots go to the parties in turn. A party is one circuit, or all clients
-                    // of a listener that gets no circuit IDs.
+                    let now = time::cached_now();
+                    let timeout = queue_timeout.saturating_sub(now - *queued_at.get_or_insert(now));
                     let party = incoming.party();
-                    waiting =
-                        waiting.or_else(|| port.queue.enter(party, lane, queue_max, queue_timeout));
+                    waiting = waiting.or_else(|| port.queue.enter(party, lane, queue_max, timeout));
+                    let yields_turn = lane.is_greedy || !stream.tried.is_empty();
                     let may_retry = match &mut waiting {
-                        Some(waiting) => waiting.wait(!tried.is_empty()).await,
+                        Some(waiting) => waiting.wait(yields_turn).await,
                         None => false,
                     };
                     if !may_retry {
@@ -338,11 +355,12 @@ impl ServiceProxy {
                     }
                     // Forget which backends refused this stream: by now they are in back-off or
                     // have recovered. A stream that kept skipping them would block the queue.
-                    tried = BackendSet::default();
+                    stream = StreamNeeds::new(circuit);
                     ports = self.ports();
                     continue;
                 }
             };
+            permit.set_has_slot(port.has_reserve);
             waiting = None;
             let timeout = port.config.connect_timeout.min(time_left);
             let backend = match slot.connect(kind, timeout, circuit, virtual_port).await {
@@ -350,11 +368,13 @@ impl ServiceProxy {
                 Err(error) => {
                     tracing::debug!(backend = %slot.backend.address, "backend: {error}");
                     reason = end_reason_for(&error);
-                    tried.insert(index);
+                    permit.set_has_slot(false);
+                    stream.note_failure(&slot, &error);
                     continue;
                 }
             };
-            let preface = port.preface(index, circuit, virtual_port);
+            let preface = port.preface(&slot.backend, circuit, virtual_port);
+            let preface = preface.as_deref().map(Buffer::from_bytes);
             let timeouts = port.timeouts();
             drop(ports);
             let Ok(client) = incoming.accept().await else { return Err(StreamOutcome::ClientGone) };
@@ -363,6 +383,25 @@ impl ServiceProxy {
             let meter = Meter { counters: Arc::clone(counters), permit, watch };
             return Ok(ConnectedStream { client, backend, preface, meter, timeouts, guards });
         }
+    }
+
+    /// Returns the lane of a stream at this moment. Preferred circuits are never greedy, and
+    /// neither are the clients of a listener that gets no circuit IDs.
+    fn queue_lane(
+        &self,
+        port: &Port,
+        incoming: &impl IncomingStream,
+        permit: &mut StreamPermit,
+    ) -> QueueLane {
+        let circuit = incoming.circuit_id();
+        let verdict = self.gates.verdict(circuit);
+        let is_counted = port.has_reserve
+            && verdict != Verdict::Preferred
+            && incoming.party() == Party::Circuit(circuit);
+        if is_counted {
+            self.gates.attach(permit, circuit);
+        }
+        QueueLane { verdict: port.lane(verdict), is_greedy: is_counted && permit.is_greedy() }
     }
 
     /// Returns the first port of each range, and whether its backends can serve a stream.
@@ -380,9 +419,7 @@ impl ServiceProxy {
     /// [`ServiceProxy::status`].
     #[doc(hidden)]
     pub fn status_extensions(&self) -> Vec<BackendStatusExtension> {
-        let ports = self.ports();
-        let backends = ports.iter().flat_map(|port| &port.backends);
-        backends.map(|entry| entry.backend.status_extension()).collect()
+        self.ports().iter().flat_map(Port::status_extensions).collect()
     }
 
     /// Returns how many streams got an answer, and when the last one did.

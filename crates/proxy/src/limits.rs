@@ -51,6 +51,17 @@ pub const BACKEND_QUEUE_POLL_MS: u64 = 1000;
 /// connect(2) fails at once in that case.
 pub const BACKEND_QUEUE_FULL_WAIT_MS: u64 = 10;
 
+/// A circuit that holds this many connections to backends is *greedy*. A browser holds six, and
+/// perhaps a WebSocket.
+pub(crate) const GREEDY_SLOTS_MIN: u32 = 8;
+
+/// A greedy circuit gets none of the last `connections_max / BACKEND_RESERVE_DIVISOR` slots.
+pub(crate) const BACKEND_RESERVE_DIVISOR: u32 = 4;
+
+/// With `balance = "circuit"`, older circuits avoid a new backend for this long. The time is
+/// bounded because circuit numbers wrap, though not within a day.
+pub(crate) const BACKEND_NEW_MS: u64 = 24 * 3600 * 1000;
+
 const _: () = assert!(BACKEND_BACK_OFF_MS_MIN <= BACKEND_ALL_DOWN_MS_MAX);
 const _: () = assert!(BACKEND_ALL_DOWN_MS_MAX <= BACKEND_BACK_OFF_MS_MAX);
 
@@ -76,6 +87,18 @@ pub const BACKEND_RETRY_MS: u64 = 5_000;
 /// long because each check is a stream through Tor.
 pub const ONION_CHECK_SECONDS_DEFAULT: u64 = 60;
 
+/// How long a check that has timed out still waits for its answer. With the default timeout that
+/// makes 30 s, after which most visitors have left.
+pub(crate) const CHECK_OVERDUE_MS_MAX: u64 = if cfg!(test) { 2_000 } else { 28_000 };
+
+/// While a backend is down and a check is overdue, the next check waits up to this many intervals.
+/// Further checks would take the workers of a saturated application from its visitors.
+pub(crate) const CHECK_OVERDUE_PAUSES_MAX: u32 = 4;
+
+/// While no backend of a port can take a stream, checks come this many times as often. Visitors are
+/// refused from a backend's return until its next check.
+pub(crate) const CHECK_OUTAGE_SPEED_UP: u32 = 8;
+
 /// The most bytes that a health check reads to find the final HTTP status line. Interim responses
 /// count too, so this leaves room for some `103 Early Hints`.
 pub const CHECK_HEAD_BYTES_MAX: usize = 32 * 1024;
@@ -98,8 +121,8 @@ pub const RESOLVE_RETRY_SECONDS_MIN: u64 = 1;
 /// backend is down. The DNS queries then do not reveal whether clients arrive.
 pub const RESOLVE_STEADY_SECONDS_MAX: u64 = 5;
 
-/// The most addresses of one host name that are tried.
-pub const NAME_ADDRESSES_MAX: usize = 16;
+/// The most addresses of one host name that are used: the lowest ones. The log warns of more.
+pub const NAME_ADDRESSES_MAX: usize = 256;
 
 const _: () = assert!(CHECK_LINE_BYTES_KEPT < CHECK_HEAD_BYTES_MAX);
 

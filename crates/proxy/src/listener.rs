@@ -181,7 +181,7 @@ impl ClientListener {
             headers_refused_total: AtomicU64::new(0),
             accept_log_limit: Repeats::new(),
             open_log_limit: Repeats::new(),
-            next_serial: AtomicU32::new(1),
+            next_serial: AtomicU32::new(rand::random()),
             ended: watch::channel(false).0,
             file: Mutex::new(file),
         }))

@@ -1,4 +1,4 @@
-//! Resolves the host name of a backend, and stores its addresses for streams to read.
+//! Resolves the host name of a backend.
 //!
 //! The name is looked up when the backend is configured, then at a fixed interval, and more often
 //! while the backend is down. The system's resolver runs on a separate thread, since it may block.
@@ -10,11 +10,9 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_runtime::{self as runtime, net};
-use rustbalance_types::sync::RwLock;
 
 use crate::limits;
 
@@ -38,40 +36,45 @@ async fn pause(interval: Duration, retry: &mut Duration, is_urgent: impl Fn() ->
     }
 }
 
-/// A host name and its addresses. The look-up task writes the addresses, and each new stream reads
-/// them.
+/// The look-ups of one host name.
 #[derive(Debug)]
 pub(crate) struct HostName {
     host: String,
     /// The backend's port.
     port: u16,
-    /// The addresses, in the resolver's order; empty until a look-up succeeds.
-    addresses: RwLock<Arc<[SocketAddr]>>,
+    /// The addresses, sorted; empty until a look-up succeeds.
+    addresses: Vec<SocketAddr>,
+    /// Whether the last look-up has failed. Only the first of consecutive failures is logged.
+    is_failing: bool,
 }
 
 impl HostName {
     /// Creates a name without addresses.
     pub(crate) fn new(host: String, port: u16) -> HostName {
-        HostName { host, port, addresses: RwLock::default() }
+        HostName { host, port, addresses: Vec::new(), is_failing: false }
     }
 
-    /// Returns the addresses from the last successful look-up.
-    pub(crate) fn addresses(&self) -> Arc<[SocketAddr]> {
-        Arc::clone(&self.addresses.read())
-    }
-
-    /// Looks the name up now and after each `interval`, for as long as the future is polled. In two
-    /// cases it retries sooner, with pauses that double:
+    /// Looks the name up now and after each `interval`, for as long as the future is polled, and
+    /// calls `on_change` with each new set of addresses. In two cases it retries sooner, with
+    /// pauses that double:
     ///
     /// * No address is known yet. At boot, the resolver or the named machine may come up late.
     /// * `is_down` reports that the backend is down, and the interval is long. A restarted
     ///   container has a new address.
-    pub(crate) async fn look_up(&self, interval: Duration, is_down: impl Fn() -> bool) {
-        let mut failing = false;
+    pub(crate) async fn look_up(
+        mut self,
+        interval: Duration,
+        is_down: impl Fn() -> bool,
+        on_change: impl Fn(&[SocketAddr]),
+    ) {
         let mut retry = PAUSE_MIN;
         loop {
             let answer = net::look_up(self.host.clone(), self.port).await;
-            self.record_answer(answer, &mut failing);
+            let before = self.addresses.clone();
+            self.record_answer(answer);
+            if self.addresses != before {
+                on_change(&self.addresses);
+            }
             pause(interval, &mut retry, || self.is_urgent(interval, is_down())).await;
         }
     }
@@ -79,36 +82,34 @@ impl HostName {
     /// Whether the next look-up is due before `interval` has passed.
     fn is_urgent(&self, interval: Duration, is_down: bool) -> bool {
         let is_steady = interval <= Duration::from_secs(limits::RESOLVE_STEADY_SECONDS_MAX);
-        self.addresses().is_empty() || is_down && !is_steady
+        self.addresses.is_empty() || is_down && !is_steady
     }
 
-    /// Stores the resolver's answer. `failing` tracks whether the last look-up failed, so that only
-    /// the first of consecutive failures is logged.
-    fn record_answer(&self, answer: io::Result<Vec<SocketAddr>>, failing: &mut bool) {
-        let host = &self.host;
+    fn record_answer(&mut self, answer: io::Result<Vec<SocketAddr>>) {
+        let name = &self.host;
         match answer {
             Ok(mut addresses) if !addresses.is_empty() => {
+                // Name servers rotate their answers.
+                addresses.sort_unstable();
+                addresses.dedup();
+                let count = addresses.len();
                 addresses.truncate(limits::NAME_ADDRESSES_MAX);
-                if *self.addresses() != *addresses {
-                    tracing::info!(
-                        name = host,
-                        "the backend's host name resolves to {} addresses",
-                        addresses.len()
-                    );
-                    *self.addresses.write() = addresses.into();
+                if self.addresses != addresses {
+                    tracing::info!(name, "the backend's host name resolves to {count} addresses");
+                    if count > addresses.len() {
+                        tracing::warn!(name, "only {} addresses are used", addresses.len());
+                    }
                 }
-                *failing = false;
+                self.addresses = addresses;
+                self.is_failing = false;
             }
-            failed if !std::mem::replace(failing, true) => {
+            _ if self.is_failing => {}
+            failed => {
+                self.is_failing = true;
                 let reason =
                     failed.err().map_or("no address".to_owned(), |error| error.to_string());
-                let known = self.addresses().len();
-                tracing::warn!(
-                    name = host,
-                    "cannot resolve the backend's host name: {reason}; {known} addresses are known"
-                );
+                tracing::warn!(name, "cannot resolve the backend's host name: {reason}");
             }
-            _ => {}
         }
     }
 }
@@ -130,29 +131,28 @@ mod tests {
 
     #[test]
     fn a_refused_client_brings_no_query_forward_at_a_short_interval() {
-        let name = HostName::new("app.internal".to_owned(), 80);
+        let mut name = HostName::new("app.internal".to_owned(), 80);
         let short = Duration::from_secs(limits::RESOLVE_STEADY_SECONDS_MAX);
         assert!(name.is_urgent(short, false), "there is no address yet");
-        name.record_answer(Ok(vec![([192, 0, 2, 1], 80).into()]), &mut false);
+        name.record_answer(Ok(vec![([192, 0, 2, 1], 80).into()]));
         assert!(!name.is_urgent(short, true));
         assert!(name.is_urgent(short + PAUSE_MIN, true));
     }
 
     #[test]
     fn a_query_that_fails_changes_nothing() {
-        let name = HostName::new("app.internal".to_owned(), 80);
-        assert!(name.addresses().is_empty());
+        let mut name = HostName::new("app.internal".to_owned(), 80);
+        assert!(name.addresses.is_empty());
         let [one, two] = ["192.0.2.1:80", "192.0.2.2:80"].map(|text| text.parse().expect("one"));
-        let mut failing = false;
-        name.record_answer(Err(io::ErrorKind::NotFound.into()), &mut failing);
-        assert!(failing && name.addresses().is_empty());
-        name.record_answer(Ok(vec![one, two]), &mut failing);
-        assert!(!failing && *name.addresses() == [one, two]);
+        name.record_answer(Err(io::ErrorKind::NotFound.into()));
+        assert!(name.is_failing && name.addresses.is_empty());
+        name.record_answer(Ok(vec![two, one, two]));
+        assert!(!name.is_failing && name.addresses == [one, two]);
         for wrong in [Ok(Vec::new()), Err(io::ErrorKind::TimedOut.into())] {
-            name.record_answer(wrong, &mut failing);
-            assert!(failing && *name.addresses() == [one, two]);
+            name.record_answer(wrong);
+            assert!(name.is_failing && name.addresses == [one, two]);
         }
-        name.record_answer(Ok(vec![two]), &mut failing);
-        assert!(!failing && *name.addresses() == [two]);
+        name.record_answer(Ok(vec![two]));
+        assert!(!name.is_failing && name.addresses == [two]);
     }
 }

@@ -1,12 +1,8 @@
 //! One virtual port: its backends, and the order in which they are chosen.
 //!
-//! A stream gets a backend from the first of these groups that has a backend which the stream has
-//! not tried yet:
-//!
-//! 1. backends that are up
-//! 2. backup backends that are up
-//! 3. backends that are in back-off after a failed connection, as a last resort
-//! 4. backup backends that are in back-off
+//! A stream gets an endpoint (one address of a backend) with the best [`Preference`] among those
+//! that it has not tried yet. Within one preference, backup backends come last. The backend is
+//! chosen first, by its weight, and then one of its endpoints.
 //!
 //! If no backend is up, every back-off is cut to one second, so that recovered backends soon share
 //! the load again.
@@ -15,30 +11,43 @@
 //! embedding program has given it; see [`crate::gate`]. A *lane* is the set of backends for the
 //! circuits of one verdict. A stream only gets a backend of its circuit's lane.
 //!
-//! A backend that health checks have marked down, or that the operator has disabled, is in no
-//! group. When all backends of a group are at their connection limit, the stream waits.
+//! When the best backends are all at their connection limit, the stream waits. The last quarter of
+//! each limit is reserved: a *greedy* circuit, which holds several slots already, gets none of it.
 
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
-use crate::backend::{Backend, BackendAvailability, BackendSlot};
-use crate::buffers::Buffer;
+use crate::backend::{Backend, BackendAvailability, BackendSlot, ConnectError};
+use crate::check_record::CheckRecord;
 use crate::config::{
-    BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol, ResolvedPort, Verdict,
+    BackendAddress, BackendConfig, Balance, PortConfig, PortTarget, ProxyProtocol, ResolvedPort,
+    Verdict,
 };
+use crate::endpoint::{CheckRule, Endpoint, Preference};
 use crate::idle::IdleTimeouts;
+use crate::limits::{BACKEND_RESERVE_DIVISOR, BACKENDS_PER_PORT_MAX};
 use crate::proxy_protocol;
-use crate::queue::Queue;
-use crate::select::{BackendSet, Selector};
-use crate::status::{BackendCommand, BackendStatus};
+use crate::queue::{Queue, QueueLane};
+use crate::select::{BackendSet, Selector, stable_hash};
+use crate::status::{BackendCommand, BackendStatus, BackendStatusExtension};
 
 /// A backend's shared state, and its settings at this port.
 #[derive(Debug)]
 pub(crate) struct PortBackend {
     pub(crate) backend: Arc<Backend>,
-    config: BackendConfig,
+    pub(crate) config: BackendConfig,
+}
+
+impl PortBackend {
+    /// Returns the number of connections at which the backend is full for the streams of `lane`.
+    fn slots_max(&self, lane: QueueLane) -> Option<u32> {
+        let max = self.config.connections_max?;
+        Some(if lane.is_greedy { max - max / BACKEND_RESERVE_DIVISOR } else { max })
+    }
 }
 
 /// One virtual port, or a range of them with the same backends.
@@ -51,6 +60,9 @@ pub(crate) struct Port {
     pub(crate) check_tls: bool,
     /// See [`ResolvedPort::check_status`].
     pub(crate) check_status: Option<u16>,
+    pub(crate) check_rule: CheckRule,
+    /// Whether a backend has a connection limit, so that each circuit's slots are counted.
+    pub(crate) has_reserve: bool,
     /// The backends, in the order of the configuration; none if the port serves the built-in test
     /// page.
     pub(crate) backends: Vec<PortBackend>,
@@ -59,10 +71,48 @@ pub(crate) struct Port {
     pub(crate) queue: Arc<Queue>,
 }
 
+/// A stream that needs a backend.
+pub(crate) struct StreamNeeds {
+    pub(crate) circuit: CircuitId,
+    pub(crate) lane: QueueLane,
+    /// The endpoints at which the stream has failed.
+    pub(crate) tried: Vec<Arc<Endpoint>>,
+    /// The keys of the backends at which it has timed out. Their other addresses may be as dead, so
+    /// other backends come first.
+    timed_out: Vec<u64>,
+}
+
+impl StreamNeeds {
+    pub(crate) fn new(circuit: CircuitId) -> StreamNeeds {
+        StreamNeeds {
+            circuit,
+            lane: QueueLane::default(),
+            tried: Vec::new(),
+            timed_out: Vec::new(),
+        }
+    }
+
+    pub(crate) fn note_failure(&mut self, slot: &BackendSlot, error: &ConnectError) {
+        self.tried.push(Arc::clone(&slot.endpoint));
+        if matches!(error, ConnectError::Timeout) {
+            self.timed_out.push(slot.backend.key);
+        }
+    }
+}
+
+/// How well an endpoint suits a stream. The lowest is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct EndpointRank {
+    preference: Preference,
+    is_backup: bool,
+    /// Whether the endpoint is in its slow start, or is newer than a circuit that keeps its server.
+    /// The stream gets such an endpoint rather than wait.
+    is_spared: bool,
+}
+
 /// The result of choosing a backend for a stream.
 pub(crate) enum Choice {
-    /// The backend's index, and a connection slot at that backend.
-    Slot(usize, BackendSlot),
+    Slot(BackendSlot),
     /// All backends are at their connection limit.
     Full,
     /// No backend is left to try.
@@ -76,7 +126,7 @@ impl Port {
         queue: Arc<Queue>,
         backend: impl Fn(&BackendAddress) -> Arc<Backend>,
     ) -> Port {
-        let ResolvedPort { config, has_tor_line, check_tls, check_status } = port;
+        let ResolvedPort { config, has_tor_line, check_tls, check_status, is_check_strict } = port;
         let configs: &[BackendConfig] = match &config.target {
             PortTarget::Backends(backends) => backends,
             PortTarget::Hello => &[],
@@ -86,15 +136,40 @@ impl Port {
             config: entry.clone(),
         };
         let backends: Vec<PortBackend> = configs.iter().map(port_backend).collect();
-        if config.check.is_none() {
-            backends.iter().for_each(|entry| entry.backend.forget_checks());
+        let check_rule = match config.check {
+            None => CheckRule::None,
+            Some(_) if is_check_strict => CheckRule::Strict,
+            Some(_) => CheckRule::Lenient,
+        };
+        if check_rule == CheckRule::None {
+            for entry in &backends {
+                entry.backend.update_checks(|checks| *checks = CheckRecord::default());
+            }
         }
-        let selector = Selector::new(config.balance, configs.iter().map(|entry| entry.weight));
-        Port { config, has_tor_line, check_tls, check_status, backends, selector, queue }
+        let weights = backends.iter().map(|entry| (entry.backend.key, entry.config.weight));
+        let selector = Selector::new(config.balance, weights);
+        let has_reserve = configs.iter().any(|entry| entry.connections_max.is_some());
+        Port {
+            config,
+            has_tor_line,
+            check_tls,
+            check_status,
+            check_rule,
+            has_reserve,
+            backends,
+            selector,
+            queue,
+        }
     }
 
     pub(crate) fn serves(&self, virtual_port: u16) -> bool {
         (self.config.virtual_first..=self.config.virtual_last).contains(&virtual_port)
+    }
+
+    /// Whether this range and that of `other` share a port.
+    pub(crate) fn overlaps(&self, other: &PortConfig) -> bool {
+        self.config.virtual_first <= other.virtual_last
+            && other.virtual_first <= self.config.virtual_last
     }
 
     /// Whether there is a backend for circuits with this verdict.
@@ -111,71 +186,117 @@ impl Port {
         }
     }
 
-    /// Chooses a backend of `lane` for a stream of `circuit`, skipping the backends in `tried`.
-    pub(crate) fn choose(&self, circuit: CircuitId, lane: Verdict, tried: &BackendSet) -> Choice {
-        let usable = BackendSet::matching(self.backends.len(), |index| {
-            let backend = &self.backends[index].backend;
-            self.backends[index].config.lane == lane
-                && backend.command() == BackendCommand::Ready
-                && !backend.is_checked_down()
-        });
-        // The four groups, in the order of the list at the top of this file.
-        for (backup, last_resort) in [(false, false), (true, false), (false, true), (true, true)] {
-            if last_resort && !backup {
-                self.shorten_back_offs(&usable);
+    /// Chooses an endpoint for a stream.
+    pub(crate) fn choose(&self, stream: &StreamNeeds) -> Choice {
+        let is_sticky = self.config.balance == Balance::Circuit;
+        let sticky = is_sticky.then(|| circuit_number::of(stream.circuit));
+        let rank_of = |entry: &PortBackend, endpoint: &Arc<Endpoint>| {
+            let mut preference = endpoint.preference(self.check_rule)?;
+            if stream.timed_out.contains(&entry.backend.key) {
+                preference = preference.max(Preference::InBackOff);
             }
-            let group = BackendSet::matching(self.backends.len(), |index| {
-                let entry = &self.backends[index];
-                usable.contains(index)
-                    && !tried.contains(index)
-                    && entry.config.backup == backup
-                    && (last_resort || entry.backend.is_up())
-            });
-            if group.is_empty() {
-                continue;
+            if is_sticky && preference == Preference::Up {
+                endpoint.note_joined();
             }
-            match self.choose_from(group, circuit, last_resort) {
-                // When a back-off is over, only one stream at first may try the backend. Other
-                // streams are making that trial at every backend of this group, so try the next
-                // group.
-                Choice::None => {}
-                chosen => return chosen,
-            }
+            let is_spared = !endpoint.passes_slow_start(self.config.slow_start, sticky)
+                || sticky.is_some_and(|number| endpoint.is_newer_than(number));
+            let rank = EndpointRank { preference, is_backup: entry.config.backup, is_spared };
+            (!endpoint.is_among(&stream.tried)).then_some(rank)
+        };
+        let best_rank = |entry: &PortBackend| {
+            entry.backend.endpoints().iter().filter_map(|endpoint| rank_of(entry, endpoint)).min()
+        };
+        let ranks = &mut [None; BACKENDS_PER_PORT_MAX][..self.backends.len()];
+        for (index, entry) in self.ready(stream.lane.verdict) {
+            ranks[index] = best_rank(entry);
         }
-        Choice::None
-    }
-
-    /// If none of the `usable` backends is up, shorten the back-off of each.
-    fn shorten_back_offs(&self, usable: &BackendSet) {
-        let usable = || (0..self.backends.len()).filter(|index| usable.contains(*index));
-        if !usable().any(|index| self.backends[index].backend.is_up()) {
-            usable().for_each(|index| self.backends[index].backend.shorten_back_off());
-        }
-    }
-
-    /// Chooses a backend of `group`. A backend that has recently recovered gets its share of
-    /// streams back gradually (*slow start*): it is skipped at random, unless no other backend is
-    /// free. With `last_resort`, back-offs are ignored.
-    fn choose_from(&self, mut group: BackendSet, circuit: CircuitId, last_resort: bool) -> Choice {
-        let slow_start = self.config.slow_start;
-        let mut warmed_up = BackendSet::matching(self.backends.len(), |index| {
-            group.contains(index) && self.backends[index].backend.passes_slow_start(slow_start)
-        });
         let open = |index: usize| self.backends[index].backend.open_now();
-        let mut is_any_full = false;
-        loop {
-            let first = self.selector.pick(&warmed_up, circuit, open);
-            let Some(index) = first.or_else(|| self.selector.pick(&group, circuit, open)) else {
-                return if is_any_full { Choice::Full } else { Choice::None };
-            };
-            let PortBackend { backend, config } = &self.backends[index];
-            if let Some(slot) = backend.take_slot(config.connections_max, &self.queue, last_resort)
-            {
-                return Choice::Slot(index, slot);
+        // Once a backend is found full, the stream waits rather than take a worse rank than this.
+        let mut rank_max = None;
+        while let Some(best) = ranks.iter().flatten().copied().min()
+            && rank_max.is_none_or(|rank_max| best <= rank_max)
+        {
+            let candidates = BackendSet::matching(ranks.len(), |index| ranks[index] == Some(best));
+            let Some(index) = self.selector.pick(&candidates, stream.circuit, open) else { break };
+            let entry = &self.backends[index];
+            let last_resort = best.preference >= Preference::InBackOff;
+            if last_resort {
+                self.shorten_back_offs(stream.lane.verdict);
             }
-            is_any_full |= config.connections_max.is_some_and(|max| open(index) >= u64::from(max));
-            group.remove(index);
-            warmed_up.remove(index);
+            let slots_max = entry.slots_max(stream.lane);
+            let endpoint = self.pick_endpoint(entry, stream.circuit, rank_of);
+            let take =
+                |endpoint| entry.backend.take_slot(&endpoint, slots_max, &self.queue, last_resort);
+            if let Some(slot) = endpoint.and_then(take) {
+                return Choice::Slot(slot);
+            }
+            if slots_max.is_some_and(|max| open(index) >= u64::from(max)) {
+                rank_max = Some(EndpointRank { is_spared: true, ..best });
+                ranks[index] = None;
+            } else {
+                // Another core has changed the backend, as by beginning the endpoint's trial.
+                ranks[index] = best_rank(entry);
+            }
+        }
+        if rank_max.is_some() { Choice::Full } else { Choice::None }
+    }
+
+    /// Picks one of a backend's endpoints with the lowest rank, by the port's way of balancing.
+    fn pick_endpoint(
+        &self,
+        entry: &PortBackend,
+        circuit: CircuitId,
+        rank_of: impl Fn(&PortBackend, &Arc<Endpoint>) -> Option<EndpointRank>,
+    ) -> Option<Arc<Endpoint>> {
+        let endpoints = entry.backend.endpoints();
+        let ranked =
+            endpoints.iter().filter_map(|endpoint| Some((rank_of(entry, endpoint)?, endpoint)));
+        let cost = |endpoint: &Endpoint| match self.config.balance {
+            Balance::RoundRobin => 0,
+            Balance::LeastConnections | Balance::RandomTwo => endpoint.open.load(Ordering::Relaxed),
+            Balance::Circuit => stable_hash((circuit, endpoint.key)),
+        };
+        let last_turn = |endpoint: &Endpoint| endpoint.last_turn.load(Ordering::Relaxed);
+        let (_, endpoint) =
+            ranked.min_by_key(|(rank, endpoint)| (*rank, cost(endpoint), last_turn(endpoint)))?;
+        if endpoints.len() > 1 {
+            let turn = entry.backend.turns.fetch_add(1, Ordering::Relaxed) + 1;
+            endpoint.last_turn.store(turn, Ordering::Relaxed);
+        }
+        Some(Arc::clone(endpoint))
+    }
+
+    /// Returns the backends of `lane` that the operator has not taken out, with their indexes.
+    fn ready(&self, lane: Verdict) -> impl Iterator<Item = (usize, &PortBackend)> {
+        self.backends.iter().enumerate().filter(move |(_, entry)| {
+            entry.config.lane == lane && entry.backend.command() == BackendCommand::Ready
+        })
+    }
+
+    /// Returns the best preference in `lane`; `None` if no endpoint may get a stream.
+    pub(crate) fn best_preference(&self, lane: Verdict) -> Option<Preference> {
+        let best = |(_, entry): (usize, &PortBackend)| {
+            let endpoints = entry.backend.endpoints();
+            endpoints.iter().filter_map(|endpoint| endpoint.preference(self.check_rule)).min()
+        };
+        self.ready(lane).filter_map(best).min()
+    }
+
+    /// Counts a refused stream at each host name of `lane` that has no address.
+    pub(crate) fn report_unresolved(&self, lane: Verdict) {
+        for (_, entry) in self.ready(lane).filter(|(_, entry)| entry.backend.endpoints().is_empty())
+        {
+            let unknown = io::Error::new(io::ErrorKind::NotFound, "the name is unknown");
+            entry.backend.report_failure(&ConnectError::Refused(unknown));
+        }
+    }
+
+    /// If no backend of `lane` is up, shortens every back-off there.
+    fn shorten_back_offs(&self, lane: Verdict) {
+        if self.best_preference(lane) >= Some(Preference::InBackOff) {
+            for (_, entry) in self.ready(lane) {
+                entry.backend.endpoints().iter().for_each(|endpoint| endpoint.shorten_back_off());
+            }
         }
     }
 
@@ -184,23 +305,34 @@ impl Port {
         IdleTimeouts { idle: self.config.idle_timeout, half_close: self.config.half_close_timeout }
     }
 
-    /// Returns the PROXY header, if any, that backend `index` gets before a client's first byte.
-    pub(crate) fn preface(&self, index: usize, circuit: CircuitId, port: u16) -> Option<Buffer> {
+    /// Returns the PROXY header, if any, that `backend` gets before a client's first byte.
+    pub(crate) fn preface(
+        &self,
+        backend: &Backend,
+        circuit: CircuitId,
+        port: u16,
+    ) -> Option<Vec<u8>> {
         let version = self.config.proxy_protocol?;
-        match self.backends[index].config.address {
+        match backend.address {
             BackendAddress::Handler(_) => None,
             _ if version == ProxyProtocol::V1 && self.has_tor_line => {
-                let line = proxy_protocol::tor_line(circuit_number::of(circuit), port);
-                Some(Buffer::from_bytes(&line))
+                Some(proxy_protocol::tor_line(circuit_number::of(circuit), port))
             }
-            _ => Some(Buffer::from_bytes(&proxy_protocol::header(version, circuit, port))),
+            _ => Some(proxy_protocol::header(version, circuit, port)),
         }
     }
 
     /// Returns the state of the best backend for circuits without a verdict.
     pub(crate) fn state(&self) -> BackendAvailability {
         let normal = self.backends.iter().filter(|entry| entry.config.lane == Verdict::Normal);
-        normal.map(|entry| entry.backend.port_state()).min().unwrap_or(BackendAvailability::Open)
+        normal
+            .map(|entry| entry.backend.port_state(self.check_rule))
+            .min()
+            .unwrap_or(BackendAvailability::Open)
+    }
+
+    pub(crate) fn status_extensions(&self) -> impl Iterator<Item = BackendStatusExtension> + '_ {
+        self.backends.iter().map(|entry| entry.backend.status_extension(self.check_rule))
     }
 
     pub(crate) fn status(&self) -> impl Iterator<Item = BackendStatus> + '_ {

@@ -16,8 +16,9 @@
 pub(crate) mod read;
 
 use std::io::Write as _;
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use ppp::{v1, v2};
 use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
@@ -27,12 +28,8 @@ use crate::config::ProxyProtocol;
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The version and command byte for a connection on behalf of a client.
 const V2_PROXY: u8 = 0x21;
-/// The version and command byte for a connection that the proxy makes for itself.
-const V2_LOCAL: u8 = 0x20;
 /// The address family byte for TCP over IPv6.
 const TCP6: u8 = 0x21;
-/// The address family byte for a header without addresses.
-const UNSPECIFIED: u8 = 0;
 /// The type of the TLV field that holds the circuit's ID.
 const UNIQUE_ID: u8 = 5;
 /// The length of two IPv6 addresses and two ports.
@@ -82,11 +79,20 @@ pub(crate) fn tor_line(number: u32, virtual_port: u16) -> Vec<u8> {
     out
 }
 
-/// The header for a connection without a client: a health check.
-pub(crate) fn health_check_header(version: ProxyProtocol) -> Vec<u8> {
+/// The header of a health check. It has the `ends` of the check's own connection, so a backend's
+/// rules for addresses see the same peer as without a header. `UNKNOWN` and `LOCAL` mean the same,
+/// but gunicorn refuses them. A connection without IP addresses is described as one on loopback.
+pub(crate) fn health_check_header(
+    version: ProxyProtocol,
+    ends: Option<(SocketAddr, SocketAddr)>,
+) -> Vec<u8> {
+    let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
+    let ends = ends.unwrap_or((loopback, loopback));
     match version {
-        ProxyProtocol::V1 => b"PROXY UNKNOWN\r\n".to_vec(),
-        ProxyProtocol::V2 => [SIGNATURE.as_slice(), &[V2_LOCAL, UNSPECIFIED, 0, 0]].concat(),
+        ProxyProtocol::V1 => v1::Addresses::from(ends).to_string().into_bytes(),
+        ProxyProtocol::V2 => v2::Builder::with_addresses(V2_PROXY, v2::Protocol::Stream, ends)
+            .build()
+            .expect("two addresses fit into a header"),
     }
 }
 
@@ -131,9 +137,11 @@ mod tests {
     }
 
     #[test]
-    fn a_check_says_that_it_is_our_own() {
-        assert_eq!(health_check_header(ProxyProtocol::V1), b"PROXY UNKNOWN\r\n");
-        let local = health_check_header(ProxyProtocol::V2);
-        assert_eq!((local.len(), &local[12..]), (16, [0x20, 0, 0, 0].as_slice()));
+    fn a_check_names_the_ends_of_its_own_connection() {
+        let ends = Some((([10, 0, 0, 1], 4000).into(), ([10, 0, 0, 2], 80).into()));
+        let line = health_check_header(ProxyProtocol::V1, ends);
+        assert_eq!(line, b"PROXY TCP4 10.0.0.1 10.0.0.2 4000 80\r\n");
+        let binary = health_check_header(ProxyProtocol::V2, None);
+        assert_eq!(binary[12..], [0x21, 0x11, 0, 12, 127, 0, 0, 1, 127, 0, 0, 1, 0, 1, 0, 1]);
     }
 }

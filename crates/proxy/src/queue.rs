@@ -14,7 +14,8 @@
 //! circuit by one slot.
 //!
 //! A *lane* is the set of backends for one class of circuits (a [`Verdict`]: normal, preferred or
-//! banned). Each lane has its own lines and turns.
+//! banned). Each lane has its own lines and turns. Greedy circuits wait apart, because the last
+//! slots of a backend are not for them, and they must not hold up the streams that may take those.
 //!
 //! When the queue is full, a new stream evicts the newest stream of the longest line, if that line
 //! is at least two streams longer than the line of the new stream's party. Otherwise the new stream
@@ -37,8 +38,22 @@ use tokio::sync::Notify;
 use crate::limits;
 use crate::status::Verdict;
 
-/// The number of lanes: one for each [`Verdict`].
-const LANES: usize = 3;
+/// The number of lanes: two for each [`Verdict`].
+const LANES: usize = 6;
+
+/// The streams that compete for the same slots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueLane {
+    pub(crate) verdict: Verdict,
+    /// Whether the stream's circuit holds [`limits::GREEDY_SLOTS_MIN`] slots or more.
+    pub(crate) is_greedy: bool,
+}
+
+impl QueueLane {
+    fn index(self) -> usize {
+        2 * self.verdict as usize + usize::from(self.is_greedy)
+    }
+}
 
 /// The queue of one port.
 #[derive(Debug, Default)]
@@ -221,8 +236,8 @@ impl Queue {
     }
 
     /// Whether streams wait in this lane. A new stream must then leave any free slot to them.
-    pub(crate) fn has_waiting_streams(&self, lane: Verdict) -> bool {
-        self.waiting[lane as usize].load(Ordering::Relaxed) > 0
+    pub(crate) fn has_waiting_streams(&self, lane: QueueLane) -> bool {
+        self.waiting[lane.index()].load(Ordering::Relaxed) > 0
     }
 
     /// The number of streams that timed out, were evicted, or found the queue full.
@@ -236,12 +251,12 @@ impl Queue {
     pub(crate) fn enter(
         self: &Arc<Queue>,
         party: Party,
-        lane: Verdict,
+        lane: QueueLane,
         length_max: u32,
         timeout: Duration,
     ) -> Option<QueueEntry> {
         let mut lanes = self.lanes.lock();
-        let own_lane = lane as usize;
+        let own_lane = lane.index();
         if self.waiting() >= length_max {
             // Either the new stream or an evicted stream is refused.
             self.refused_total.fetch_add(1, Ordering::Relaxed);
@@ -292,17 +307,17 @@ pub(crate) struct QueueEntry {
 
 impl QueueEntry {
     /// Whether the stream waits in this lane.
-    pub(crate) fn is_in_lane(&self, lane: Verdict) -> bool {
-        self.lane == lane as usize
+    pub(crate) fn is_in_lane(&self, lane: QueueLane) -> bool {
+        self.lane == lane.index()
     }
 
     /// Waits until a slot may be free. Returns `false` if the stream has timed out or was evicted.
     ///
     /// A stream that gets no slot calls this again. Its party then gets the next turn, unless
-    /// `has_tried_backends` is set. That flag means that some backends have refused the stream.
-    pub(crate) async fn wait(&mut self, has_tried_backends: bool) -> bool {
+    /// `yields_turn` says that another party may succeed where this stream has failed.
+    pub(crate) async fn wait(&mut self, yields_turn: bool) -> bool {
         if std::mem::take(&mut self.was_woken) {
-            self.requeue(has_tried_backends);
+            self.requeue(yields_turn);
         }
         loop {
             match *self.ticket.state.lock() {
@@ -335,11 +350,11 @@ impl QueueEntry {
 
     /// Returns the woken stream to its line. If a slot may have become free meanwhile, the stream
     /// stays woken instead.
-    fn requeue(&self, has_tried_backends: bool) {
+    fn requeue(&self, yields_turn: bool) {
         let lane = &mut self.queue.lanes.lock()[self.lane];
         if !std::mem::take(&mut lane.has_missed_wake) {
             lane.woken -= 1;
-            lane.put(self.party, Arc::clone(&self.ticket), !has_tried_backends);
+            lane.put(self.party, Arc::clone(&self.ticket), !yields_turn);
         }
     }
 }

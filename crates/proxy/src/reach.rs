@@ -14,7 +14,6 @@ use socket2::SockAddr;
 use crate::config::BackendAddress;
 use crate::handler::{Handler, Handlers};
 use crate::limits;
-use crate::name::HostName;
 
 /// Everything that the proxy needs to connect to backends that are not sockets.
 #[derive(Clone, Debug, Default)]
@@ -51,8 +50,6 @@ pub(crate) enum BackendPath {
     /// A handler; `None` if the embedding program has added no handler of that name.
     Handler(Option<Handler>),
     Onion(OnionPath),
-    /// A host name, whose last known addresses are tried in order.
-    Name(HostName),
 }
 
 /// The address of another onion service, and the means to connect to it.
@@ -77,10 +74,16 @@ impl OnionPath {
 
 impl BackendPath {
     /// Prepares connections to `address`. Streams to an onion service share circuits only with
-    /// streams that have the same `isolation` token.
-    pub(crate) fn new(address: &BackendAddress, reach: &Reach, isolation: Apart) -> BackendPath {
-        match address {
+    /// streams that have the same `isolation` token. Returns `None` for a host name, which has
+    /// to be looked up first.
+    pub(crate) fn new(
+        address: &BackendAddress,
+        reach: &Reach,
+        isolation: Apart,
+    ) -> Option<BackendPath> {
+        Some(match address {
             BackendAddress::Tcp(address) => BackendPath::Sockets(vec![SockAddr::from(*address)]),
+            // Not balanced: any local user could take streams by binding the unused address.
             BackendAddress::Localhost { port } => {
                 let loopbacks =
                     [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
@@ -101,18 +104,8 @@ impl BackendPath {
                 opener: reach.onions.clone(),
                 isolation,
             }),
-            BackendAddress::Name { host, port } => {
-                BackendPath::Name(HostName::new(host.clone(), *port))
-            }
-        }
-    }
-
-    /// Returns the host name to resolve, if the backend has one.
-    pub(crate) fn host_name(&self) -> Option<&HostName> {
-        match self {
-            BackendPath::Name(name) => Some(name),
-            _ => None,
-        }
+            BackendAddress::Name { .. } => return None,
+        })
     }
 
     /// Connect for a stream of this circuit to this port; there is no time limit.
@@ -123,26 +116,13 @@ impl BackendPath {
         port: u16,
     ) -> io::Result<net::Stream> {
         match self {
-            BackendPath::Sockets(addresses) => {
-                let invalid = io::ErrorKind::InvalidInput.into();
-                connect_first(addresses.iter().cloned(), kind, invalid).await
-            }
+            BackendPath::Sockets(addresses) => connect_first(addresses, kind).await,
             BackendPath::Handler(Some(handler)) => {
                 handler.connect(circuit, port).map(net::Stream::Pipe)
             }
             BackendPath::Handler(None) => Err(io::ErrorKind::NotFound.into()),
             BackendPath::Onion(onion) => onion.open().await,
-            BackendPath::Name(name) => {
-                let unknown = io::Error::new(io::ErrorKind::NotFound, "the name is unknown");
-                let addresses = name.addresses();
-                connect_first(addresses.iter().copied().map(SockAddr::from), kind, unknown).await
-            }
         }
-    }
-
-    /// Whether the backend has a host name that has not resolved to any address yet.
-    pub(crate) fn is_unresolved(&self) -> bool {
-        self.host_name().is_some_and(|name| name.addresses().is_empty())
     }
 
     /// Waits until a health check can succeed: for an onion service, until the Tor stack is ready.
@@ -165,22 +145,17 @@ impl BackendPath {
     }
 }
 
-/// Connects to the first of `addresses` that accepts; fails with `error_if_empty` if there are
-/// none. If all fail, returns the first error, because later errors can be less useful. For
+/// Connects to the first of `addresses` that accepts. If all fail, returns the first error. For
 /// `localhost`, the second error may only say that the machine has no IPv6.
-async fn connect_first(
-    addresses: impl Iterator<Item = SockAddr>,
-    kind: SocketKind,
-    error_if_empty: io::Error,
-) -> io::Result<net::Stream> {
+async fn connect_first(addresses: &[SockAddr], kind: SocketKind) -> io::Result<net::Stream> {
     let mut first_error = None;
     for address in addresses {
-        match connect_socket(&address, kind).await {
+        match connect_socket(address, kind).await {
             Ok(connection) => return Ok(connection),
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    Err(first_error.unwrap_or(error_if_empty))
+    Err(first_error.unwrap_or_else(|| io::ErrorKind::InvalidInput.into()))
 }
 
 /// Connect to a socket; there is no time limit.

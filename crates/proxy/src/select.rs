@@ -1,7 +1,7 @@
 //! The balancing methods ([`Balance`]): picks a stream's backend among the candidates that its port
 //! offers. Picking takes no lock and allocates nothing.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rand::RngExt as _;
@@ -29,7 +29,8 @@ impl BackendSet {
         self.0[index / 64] |= 1 << (index % 64);
     }
 
-    pub(crate) fn remove(&mut self, index: usize) {
+    #[cfg(test)]
+    fn remove(&mut self, index: usize) {
         self.0[index / 64] &= !(1 << (index % 64));
     }
 
@@ -47,6 +48,8 @@ impl BackendSet {
 pub(crate) struct Selector {
     balance: Balance,
     weights: Box<[u16]>,
+    /// Each backend's [`stable_hash`], so that no circuit's choice depends on a position.
+    keys: Box<[u64]>,
     /// One cycle of weighted round robin, as backend indexes. Each backend occurs in proportion to
     /// its weight, evenly spread.
     schedule: Box<[u16]>,
@@ -55,11 +58,15 @@ pub(crate) struct Selector {
 }
 
 impl Selector {
-    /// Creates a selector for backends with these weights; a weight of 0 counts as 1.
-    pub(crate) fn new(balance: Balance, weights: impl Iterator<Item = u16>) -> Selector {
-        let weights: Box<[u16]> = weights.map(|weight| weight.max(1)).collect();
+    /// Creates a selector for backends with these keys and weights; a weight of 0 counts as 1.
+    pub(crate) fn new(
+        balance: Balance,
+        backends: impl Iterator<Item = (u64, u16)> + Clone,
+    ) -> Selector {
+        let keys = backends.clone().map(|(key, _)| key).collect();
+        let weights: Box<[u16]> = backends.map(|(_, weight)| weight.max(1)).collect();
         let schedule = build_schedule(&weights);
-        Selector { balance, weights, schedule, next: AtomicUsize::new(0) }
+        Selector { balance, weights, keys, schedule, next: AtomicUsize::new(0) }
     }
 
     /// Picks one of `candidates`; `None` if there is none. `open` returns the number of open
@@ -98,7 +105,7 @@ impl Selector {
             }
             Balance::Circuit => (0..self.weights.len())
                 .filter(|index| candidates.contains(*index))
-                .map(|index| (hash_score(circuit, index, self.weights[index]), index))
+                .map(|index| (hash_score(circuit, self.keys[index], self.weights[index]), index))
                 .min_by(|(a, _), (b, _)| a.total_cmp(b))
                 .map(|(_, index)| index),
         }
@@ -117,14 +124,19 @@ impl Selector {
     }
 }
 
-/// Returns the score of backend `index` for a circuit; the lowest score wins. This is weighted
+/// Returns a hash that is the same throughout the process.
+pub(crate) fn stable_hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Returns the score of backend `key` for a circuit; the lowest score wins. This is weighted
 /// rendezvous hashing (Schindelhauer and Schomaker 2005): when a backend leaves, only its own
 /// circuits move.
-fn hash_score(circuit: CircuitId, index: usize, weight: u16) -> f64 {
-    let mut hasher = DefaultHasher::new();
-    (circuit.instance, circuit.serial, index).hash(&mut hasher);
+fn hash_score(circuit: CircuitId, key: u64, weight: u16) -> f64 {
     // 52 bits make a number between 0 and 1, both excluded.
-    let uniform = ((hasher.finish() >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
+    let uniform = ((stable_hash((circuit, key)) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
     -uniform.ln() / f64::from(weight)
 }
 
@@ -201,7 +213,8 @@ mod tests {
         let mut set = BackendSet::default();
         set.insert(last);
         assert!(set.contains(last) && !set.contains(last - 1) && !set.is_empty());
-        let selector = Selector::new(Balance::RoundRobin, std::iter::repeat_n(1, last + 1));
+        let selector =
+            Selector::new(Balance::RoundRobin, (0..).zip(std::iter::repeat_n(1, last + 1)));
         assert_eq!(selector.pick(&set, circuit(0), |_| 0), Some(last));
         set.remove(last);
         assert_eq!(selector.pick(&set, circuit(0), |_| 0), None);
@@ -209,7 +222,7 @@ mod tests {
 
     #[test]
     fn round_robin_gives_each_its_weight_and_skips_who_is_out() {
-        let selector = Selector::new(Balance::RoundRobin, [3, 1, 2].into_iter());
+        let selector = Selector::new(Balance::RoundRobin, (0..).zip([3, 1, 2]));
         assert_eq!(picked(&selector, &all(3), 3, 600), [300, 100, 200]);
         let mut two = all(3);
         two.remove(0);
@@ -219,19 +232,19 @@ mod tests {
 
     #[test]
     fn least_connections_counts_for_the_weight() {
-        let selector = Selector::new(Balance::LeastConnections, [1, 4].into_iter());
+        let selector = Selector::new(Balance::LeastConnections, (0..).zip([1, 4]));
         let pick = |open: [u64; 2]| selector.pick(&all(2), circuit(0), |index| open[index]);
         assert_eq!(pick([0, 1]), Some(1));
         assert_eq!(pick([0, 4]), Some(0));
         assert_eq!(pick([9, 20]), Some(1));
         // Equals take turns.
-        let equal = Selector::new(Balance::LeastConnections, [1, 1].into_iter());
+        let equal = Selector::new(Balance::LeastConnections, (0..).zip([1, 1]));
         assert_eq!(picked(&equal, &all(2), 2, 10), [5, 5]);
     }
 
     #[test]
     fn the_better_of_two_keeps_loads_together() {
-        let selector = Selector::new(Balance::RandomTwo, std::iter::repeat_n(1, 10));
+        let selector = Selector::new(Balance::RandomTwo, (0..).zip(std::iter::repeat_n(1, 10)));
         let mut open = [0_u64; 10];
         for serial in 0..10_000 {
             let index = selector.pick(&all(10), circuit(serial), |index| open[index]);
@@ -244,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_circuit_stays_and_moves_only_when_its_backend_goes() {
-        let selector = Selector::new(Balance::Circuit, [1, 1, 2].into_iter());
+        let selector = Selector::new(Balance::Circuit, (0..).zip([1, 1, 2]));
         let shares = picked(&selector, &all(3), 3, 4000);
         for (share, expected) in shares.iter().zip([1000, 1000, 2000]) {
             assert!(share.abs_diff(expected) < 150, "{shares:?}");

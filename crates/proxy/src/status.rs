@@ -100,13 +100,20 @@ pub struct BackendStatus {
 }
 
 /// The backend fields that were added after the release of [`BackendStatus`]. Times are RFC 3339,
-/// in UTC. None of these fields has an effect on which backend gets a stream.
+/// in UTC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct BackendStatusExtension {
     /// Whether neither a stream nor a health check has tried the backend yet.
     pub untried: bool,
+    /// Whether the backend is down by its checks and still answers, so that it gets the streams
+    /// that no other backend can take.
+    pub last_resort: bool,
+    /// The number of a host name's addresses; `None` for any other backend.
+    pub addresses: Option<usize>,
+    /// How many of these addresses are up.
+    pub addresses_up: Option<usize>,
     /// When [`BackendStatus::state`] last changed, or the backend was configured.
     pub state_since: Option<String>,
     /// Set while the backend accepts connections and does not answer: when the first request

@@ -10,6 +10,7 @@ mod handler;
 mod listener;
 mod names;
 mod onions;
+mod pools;
 mod queue;
 mod relay;
 mod serve;

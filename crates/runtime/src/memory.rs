@@ -108,9 +108,10 @@ fn field_bytes(text: &str, name: &str) -> Option<u64> {
 fn cgroup_limit(root: &Path, proc_self_cgroup: &str) -> Option<u64> {
     cgroup::smallest(root, proc_self_cgroup, "memory", |group| {
         let read = |name: &str| std::fs::read_to_string(group.join(name)).ok();
-        let text = read("memory.max").or_else(|| read("memory.limit_in_bytes"))?;
+        // Above `memory.high` the kernel throttles the process until it hardly runs.
+        let texts = ["memory.max", "memory.high", "memory.limit_in_bytes"].map(read);
         // Without a limit, cgroups version 2 has "max" here, and version 1 has a huge number.
-        text.trim().parse().ok()
+        texts.iter().flatten().filter_map(|text| text.trim().parse().ok()).min()
     })
 }
 
@@ -147,6 +148,8 @@ mod tests {
         assert_eq!(cgroup_limit(root.path(), own), None);
         write("system.slice", "memory.max", "5000000\n");
         assert_eq!(cgroup_limit(root.path(), own), Some(5_000_000));
+        write("system.slice/rb.service", "memory.high", "4500000\n");
+        assert_eq!(cgroup_limit(root.path(), own), Some(4_500_000));
         write("system.slice/rb.service", "memory.max", "4000000\n");
         assert_eq!(cgroup_limit(root.path(), own), Some(4_000_000));
         write("memory/job", "memory.limit_in_bytes", "3000000\n");

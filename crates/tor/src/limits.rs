@@ -110,7 +110,7 @@ pub const POINT_TURNS_MAX: usize = 8192;
 
 /// The most descriptor uploads that may wait for a turn. Polls have a separate queue with the same
 /// limit. A queue has room for all requests that the services can start at once.
-pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
+pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * CONFIGURED_SERVICES_MAX;
 
 /// Minimum time between the starts of two descriptor uploads, across all services; the same holds
 /// for two polls of HSDirs. Without it, hundreds of circuits would begin together, and would delay
@@ -211,6 +211,13 @@ pub const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
 
 /// How often the results of connections to relays are checked while there is no directory.
 pub const NETWORK_POLL_MS: u64 = 1_000;
+
+/// A first download of the directory that has not advanced for this long is reported with a cause.
+pub(crate) const BOOTSTRAP_STALL_SECONDS: u64 = 40;
+
+/// The slowest line on which the public consensus arrives within the 10 s that tor-dirclient allows
+/// for a body.
+pub(crate) const DIRECTORY_KBIT_MIN: u32 = 620;
 
 /// Attempts to download a directory before arti gives up and the process exits. The network may be
 /// down for months.

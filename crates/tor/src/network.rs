@@ -5,10 +5,14 @@
 //! [`crate::stack`] calls this module while it has no directory, and for the descriptor publisher
 //! while no link is open. DNS is never a cause, because links are opened to IP addresses.
 
+use std::time::{Duration, Instant};
+
 use rustbalance_link::Failures;
 use tor_chanmgr::ConnBlockage;
 use tor_circmgr::SkewEstimate;
 use tor_dirmgr::DirBlockage;
+
+use crate::limits::{BOOTSTRAP_STALL_SECONDS, DIRECTORY_KBIT_MIN};
 
 /// The problems that arti has reported while it fetches the directory.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +23,58 @@ pub(crate) struct DirectoryReport {
     pub(crate) skew: Option<SkewEstimate>,
     /// Why the download of the directory does not advance.
     pub(crate) directory: Option<DirBlockage>,
+    /// Set by a [`StallWatch`], because arti reports nothing for minutes.
+    pub(crate) stall: Option<StallCause>,
+}
+
+/// Why the download of the directory has made no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StallCause {
+    /// No connection was attempted.
+    NoRelay,
+    /// Relays refuse our circuits.
+    Refused,
+    /// Relays have our requests, and no usable document has arrived.
+    NoDocument,
+}
+
+/// Notices that the download of the directory makes no progress.
+#[derive(Debug)]
+pub(crate) struct StallWatch {
+    /// The highest progress so far. A download that begins anew has not advanced.
+    fraction: f32,
+    advanced_at: Instant,
+}
+
+impl StallWatch {
+    pub(crate) fn new(now: Instant) -> StallWatch {
+        StallWatch { fraction: 0.0, advanced_at: now }
+    }
+
+    pub(crate) fn note_progress(&mut self, fraction: f32, now: Instant) {
+        if fraction > self.fraction {
+            *self = StallWatch { fraction, advanced_at: now };
+        }
+    }
+
+    /// Returns the cause, if the download has stalled. `dials` counts the attempts to connect, and
+    /// `refused_at` is the last time at which a relay refused a circuit.
+    pub(crate) fn cause(
+        &self,
+        dials: u64,
+        refused_at: Option<Instant>,
+        now: Instant,
+    ) -> Option<StallCause> {
+        if now < self.advanced_at + Duration::from_secs(BOOTSTRAP_STALL_SECONDS) {
+            None
+        } else if refused_at > Some(self.advanced_at) {
+            Some(StallCause::Refused)
+        } else if dials == 0 {
+            Some(StallCause::NoRelay)
+        } else {
+            Some(StallCause::NoDocument)
+        }
+    }
 }
 
 /// Returns a message that explains why no relay can be reached, based on the most frequent kind of
@@ -67,12 +123,21 @@ pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -
             "none of them completes a handshake: something in between filters or intercepts the \
              connections"
         }
-        _ => match &reported.directory {
-            Some(_) => {
-                "none of them has a directory that can be used now; if that lasts, check this \
-                 machine's clock"
+        _ => match (reported.stall, &reported.directory) {
+            (Some(StallCause::NoRelay), _) => {
+                let problem = "no Tor relay was dialled: [arti.path_rules] reachable_addrs allows \
+                               none of the relays that are known without a directory; allow more";
+                return Some(problem.to_owned());
             }
-            None => return None,
+            (Some(StallCause::Refused), _) => {
+                "refuse circuits: they limit an address that has several Tor clients; give this \
+                 process an address of its own, or wait an hour"
+            }
+            (Some(StallCause::NoDocument), _) | (None, Some(_)) => &format!(
+                "none of them sends a directory that can be used now; check this machine's clock, \
+                 that its line has {DIRECTORY_KBIT_MIN} kbit/s, and that RustBalance is up to date"
+            ),
+            (None, None) => return None,
         },
     };
     Some(format!("Tor relays accept connections, and {problem}"))
@@ -132,5 +197,26 @@ mod tests {
         );
         let refused = Failures { refused: 1, ..none };
         assert!(why_no_directory(refused, &filtered).is_some_and(|text| text.contains("refused")));
+    }
+
+    #[test]
+    fn a_download_without_progress_has_a_cause_within_a_minute() {
+        let start = rustbalance_types::clock::now();
+        let after = |seconds| start + std::time::Duration::from_secs(seconds);
+        let mut watch = super::StallWatch::new(start);
+        watch.note_progress(0.3, after(20));
+        assert_eq!(watch.cause(1, None, after(40)), None);
+        watch.note_progress(0.0, after(50));
+        watch.note_progress(0.3, after(70));
+        for (dials, refused_at, word) in [
+            (0, None, "reachable_addrs"),
+            (3, Some(after(30)), "refuse circuits"),
+            (3, Some(after(10)), "620 kbit/s"),
+        ] {
+            let stall = watch.cause(dials, refused_at, after(75));
+            let reported = DirectoryReport { stall, ..DirectoryReport::default() };
+            let text = why_no_directory(Failures::default(), &reported).expect("a cause");
+            assert!(text.contains(word), "{text}");
+        }
     }
 }

@@ -37,7 +37,7 @@ use tor_netdir::{MdReceiver as _, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
 use tor_rtcompat::scheduler::TaskHandle;
 
-pub use self::bootstrap::BootstrapProgress;
+pub use self::bootstrap::{BootstrapProgress, ConsensusTimes};
 pub use self::inherited_links::link_settings;
 use self::locked_cache::LockedCacheDownload;
 use self::managers::{Managers, open_state, read_kept_guards};

@@ -3,16 +3,19 @@
 //! protocol header (the *PROXY line*). `components` finds the circuit for a number.
 //!
 //! Numbers run from 1 to `CIRCUIT_NUMBER_MAX`. The process has one counter, so a number is reused
-//! only after all others. For a circuit of an in-process instance, the number is the `serial` of
-//! its [`CircuitId`]. Other circuits arrive through a *listener*, a socket on which another program
-//! brings clients. That program chooses the serial, so such a circuit gets a separate number when a
-//! PROXY line first needs one.
+//! only after all others. The counter begins at random, because a backend sees the numbers of
+//! several nodes, and remembers them over a restart.
+//!
+//! For a circuit of an in-process instance, the number is the `serial` of its [`CircuitId`]. Other
+//! circuits arrive through a *listener*, a socket on which another program brings clients. That
+//! program chooses the serial, so such a circuit gets a separate number when it first needs one.
 //!
 //! A PROXY line encodes a circuit as an IPv6 address. tor's address for number N equals our address
 //! for the [`CircuitId`] `0/N` (instance 0, serial N). So every admin command that takes an ID
 //! reads `0/N` as the circuit with number N, on any instance; see [`id`].
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -42,7 +45,7 @@ struct NumberTable {
     circuits: HashMap<u32, CircuitId>,
 }
 
-static COUNTER: NumberSource = NumberSource(AtomicU32::new(1));
+static COUNTER: LazyLock<NumberSource> = LazyLock::new(NumberSource::random);
 static LISTENER_NUMBERS: LazyLock<Mutex<ListenerNumbers>> = LazyLock::new(Mutex::default);
 
 /// Allocate the number of a new circuit.
@@ -53,6 +56,11 @@ pub fn allocate() -> u32 {
 /// Returns the counter's current value, from which the next number is allocated.
 pub fn peek_next() -> u32 {
     COUNTER.0.load(Ordering::Relaxed) & CIRCUIT_NUMBER_MAX
+}
+
+/// Whether `number` was allocated before `other`, if less than half of all numbers lie between.
+pub fn precedes(number: u32, other: u32) -> bool {
+    number.wrapping_sub(other) & CIRCUIT_NUMBER_MAX > CIRCUIT_NUMBER_MAX / 2
 }
 
 /// Move the counter far ahead of another process's counter, so that their numbers do not collide.
@@ -82,6 +90,11 @@ pub fn listener_circuit(number: u32) -> Option<CircuitId> {
 }
 
 impl NumberSource {
+    fn random() -> NumberSource {
+        // The standard library seeds each `RandomState` from the kernel.
+        NumberSource(AtomicU32::new(RandomState::new().hash_one(()) as u32))
+    }
+
     fn allocate(&self) -> u32 {
         loop {
             // To tor's controllers, 0 means no circuit.
@@ -162,5 +175,18 @@ mod tests {
         assert_eq!([1, 2].map(|number| numbers.circuit(number)), [Some(busy), None]);
         let remembered = numbers.recent.circuits.len() + numbers.older.circuits.len();
         assert!(remembered <= LISTENER_NUMBERS_MAX, "{remembered}");
+    }
+
+    #[test]
+    fn counters_begin_all_over_the_range() {
+        let quarters = BTreeSet::from([(); 200].map(|()| NumberSource::random().allocate() >> 29));
+        assert_eq!(quarters, BTreeSet::from([0, 1, 2, 3]));
+    }
+
+    #[test]
+    fn the_order_of_numbers_holds_where_the_counter_wraps() {
+        let last = i32::MAX as u32;
+        assert!(super::precedes(1, 2) && super::precedes(last, 1));
+        assert!(!super::precedes(2, 2) && !super::precedes(1, last));
     }
 }

@@ -69,8 +69,11 @@ pub const PERIODS_LIVE_MAX: usize = 2;
 /// Clients ask three HSDirs (`hsdir_spread_fetch`) in each of two replicas (`hsdir_n_replicas`).
 pub const DOCUMENTS_PER_PERIOD_MAX: usize = 6;
 
-/// Maximum number of services in one configuration.
+/// Maximum number of services on a node of a cluster.
 pub const SERVICES_MAX: usize = 64;
+
+/// Maximum number of services in the configuration of a process that is in no cluster.
+pub const CONFIGURED_SERVICES_MAX: usize = 256;
 
 /// Maximum number of in-process instances. Each has a thread of its own, pinned to a CPU.
 pub const INSTANCES_MAX: u16 = 256;

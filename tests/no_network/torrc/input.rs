@@ -61,7 +61,7 @@ fn every_bound_ends_the_import_with_its_number() {
     refused(&numbered(257, &|port| format!("HiddenServicePort 80 {port}\n")), "256 targets");
     refused(&"HiddenServicePort 80\n".repeat(100), "100 such lines");
     let service = |number| format!("HiddenServiceDir s{number}\nHiddenServicePort 80\n");
-    refused(&numbered(64, &service), "more than 64 services");
+    refused(&numbered(256, &service), "more than 256 services");
     refused(&"HiddenServicePort 0\n".repeat(150), "\nand 50 more problems\n");
     refused(&"HiddenServiceMaxStreams 1\n".repeat(19_000), "too large");
 }

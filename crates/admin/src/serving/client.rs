@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VerdictRequest};
 use super::status::{EventStatus, FullStatus, PublishedStatus, TurboStatus, VerifiedStatus};
 use super::{CircuitId, ClusterAnswer, ClusterCommand, SwapAnswer, SwapRequest, TurboCommand};
+use crate::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission};
 use crate::{
     ClientsAnswer, ClientsCommand, ClusterVaultAnswer, ClusterVaultCommand, SecretText, limits,
 };
@@ -126,6 +127,24 @@ pub fn verify(path: &Path, service: Option<&str>) -> Result<Vec<VerifiedStatus>,
 pub fn order_backend(path: &Path, request: &BackendRequest) -> Result<u64, AskError> {
     let answer: Value = post(path, "/api/v1/backends/order", request)?;
     serde_json::from_value(answer["changed"].clone()).map_err(unparsable(path))
+}
+
+/// Returns at most `count` circuits: those with the most streams and the most bytes.
+pub fn busiest_circuits(path: &Path, count: u16) -> Result<Vec<BusyCircuit>, AskError> {
+    get(path, &format!("/api/v1/circuits?count={count}"))
+}
+
+/// Tightens or resets the admission of new clients.
+pub fn command_admission(
+    path: &Path,
+    request: &AdmissionRequest,
+) -> Result<Vec<ServiceAdmission>, AskError> {
+    let (route, mut body) = match request.limits {
+        Some(limits) => ("/api/v1/admission/tighten", json!(limits)),
+        None => ("/api/v1/admission/reset", json!({})),
+    };
+    body["service"] = json!(request.service);
+    post(path, route, &body)
 }
 
 /// Close a client's circuit.

@@ -58,8 +58,8 @@ enum LineRefused {
     #[error("there is no service {0}")]
     UnknownService(String),
     /// No backend has this address.
-    #[error("there is no such backend as {0}")]
-    UnknownBackend(String),
+    #[error(transparent)]
+    Backend(#[from] crate::traffic::TrafficRefused),
     /// No open circuit has this id.
     #[error("there is no open circuit {0}")]
     UnknownCircuit(String),
@@ -81,7 +81,7 @@ pub(super) async fn answer(line: &[u8], source: &dyn StatusSource) -> Option<Val
     let answer = match command.as_str() {
         "descriptor" => serde_json::to_value(source.descriptors()).map_err(LineRefused::from),
         "verify" => verify(line, source).await,
-        "backend" => backend(line, source),
+        "backend" => backend(line, source).await,
         "circuit" => circuit(line, source).await,
         _ => return None,
     };
@@ -108,12 +108,9 @@ async fn verify(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRef
 }
 
 /// Take backends out of service, or put them back.
-fn backend(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
+async fn backend(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
     let request: BackendRequest = serde_json::from_slice(line)?;
-    match source.order_backend(&request) {
-        0 => Err(LineRefused::UnknownBackend(request.address)),
-        changed => Ok(json!({ "changed": changed })),
-    }
+    Ok(json!({ "changed": super::revocations::command_backend(source, request).await? }))
 }
 
 /// Close a client's circuit, or set a verdict on it.

@@ -2,6 +2,7 @@
 //! still serves clients for a while, but the operator's commands reach only the new process, which
 //! has taken over the admin socket. A *revocation* is one of three commands: removing authorized
 //! clients, setting a circuit's verdict (normal, preferred or banned), or closing a circuit.
+//! Commands about backends and about the admission take the same way.
 //!
 //! ```text
 //!   new process                                      old process
@@ -10,7 +11,9 @@
 //!   {"clients":{"onion":"...","update":{...}}} ->    revokes the clients that were removed
 //!   {"verdict":{"circuit":"1/7",...}}          ->    sets the verdict
 //!   {"close":{"circuit":"1/7"}}                ->    closes the circuit
-//!                                              <-    {"found":true}, after each of these three
+//!   {"backend":{"address":"...",...}}          ->    takes the backend out, or puts it back
+//!   {"admission":{"limits":{...},...}}         ->    tightens or resets the admission
+//!                                              <-    {"found":true}, after each of these
 //!                                              <-    (the connection ends with the process)
 //! ```
 //!
@@ -35,9 +38,10 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
 use super::client::connect;
-use super::requests::VerdictRequest;
+use super::requests::{BackendRequest, VerdictRequest};
 use super::upgrade::write_line;
 use super::{CircuitId, StatusSource};
+use crate::traffic::{AdmissionRequest, ServiceAdmission, TrafficRefused};
 use crate::{Verdict, limits};
 
 /// Why a revocation has not reached the old process, and so has taken effect only in the new one.
@@ -66,6 +70,8 @@ enum Revocation {
     Clients { onion: String, update: serde_json::Value },
     Verdict { circuit: String, verdict: Verdict, seconds: u64 },
     Close { circuit: String },
+    Backend(BackendRequest),
+    Admission(AdmissionRequest),
 }
 
 /// The old process's answer to a [`Revocation`].
@@ -109,6 +115,8 @@ async fn apply(line: &str, source: &dyn StatusSource) -> Option<bool> {
             source.set_verdict(&VerdictRequest { circuit, verdict, lifetime }) > 0
         }
         Revocation::Close { circuit } => source.close_circuit(circuit.parse().ok()?).await,
+        Revocation::Backend(request) => source.order_backend(&request) > 0,
+        Revocation::Admission(request) => source.command_admission(&request).is_ok(),
     })
 }
 
@@ -234,6 +242,45 @@ pub async fn close_circuit(
     match (source.close_circuit(circuit).await, source.old_process()) {
         (false, Some(old)) => old.send(Revocation::Close { circuit: circuit.to_string() }).await,
         (is_closed, _) => Ok(is_closed),
+    }
+}
+
+/// Gives a command to the backends of both processes; returns their number in this process.
+pub(super) async fn command_backend(
+    source: &dyn StatusSource,
+    request: BackendRequest,
+) -> Result<usize, TrafficRefused> {
+    if source.has_released_state() {
+        return Err(TrafficRefused::HandingOver);
+    }
+    let count = source.order_backend(&request);
+    if count == 0 {
+        return Err(TrafficRefused::UnknownBackend(request.address));
+    }
+    forward(source, Revocation::Backend(request)).await;
+    Ok(count)
+}
+
+/// Tightens or resets the admission in both processes.
+pub(super) async fn command_admission(
+    source: &dyn StatusSource,
+    request: AdmissionRequest,
+) -> Result<Vec<ServiceAdmission>, TrafficRefused> {
+    if source.has_released_state() {
+        return Err(TrafficRefused::HandingOver);
+    }
+    let services = source.command_admission(&request)?;
+    forward(source, Revocation::Admission(request)).await;
+    Ok(services)
+}
+
+/// Sends a command to the old process, if there is one. A failure is only logged, because the
+/// command is in force for the clients of this process.
+async fn forward(source: &dyn StatusSource, command: Revocation) {
+    if let Some(old) = source.old_process()
+        && let Err(error) = old.send(command).await
+    {
+        tracing::warn!("{error}; the command does not apply to its last clients");
     }
 }
 

@@ -19,6 +19,7 @@ use super::{
     AnswersStatus, BackendStatusExtension, CapacityStatus, ProcessStatus, ServiceStatus,
     ServingStatus,
 };
+use crate::traffic::AdmissionLimits;
 
 /// A snapshot of the whole process, from `Running::full_status`. Its JSON form is what `rustbalance
 /// status --json` prints. Dereferences to [`ProcessStatus`].
@@ -52,6 +53,8 @@ pub struct StatusExtension {
     /// What the relays carry, and whether they or the cores are the limit. `None` if the process
     /// has no instance, or if the status comes from an earlier release.
     pub capacity: Option<CapacityStatus>,
+    /// The newest consensus. `None` without one, or if the status comes from an earlier release.
+    pub consensus: Option<ConsensusStatus>,
     /// The disk of the state directory. `None` if it cannot be measured, or if the status comes
     /// from an earlier release.
     pub disk: Option<DiskStatus>,
@@ -77,6 +80,8 @@ pub struct ServiceStatusExtension {
     /// How many clients a second may currently be taken from the proof-of-work queue; `None` if
     /// proof of work is off.
     pub pow_queue_rate: Option<u32>,
+    /// The limits of `rustbalance admission tighten`, with the seconds that are left.
+    pub tightened: Option<AdmissionLimits>,
     /// Whether a new client gets through to this service here, and if not, why. `None` if the
     /// status comes from an earlier release.
     pub serving: Option<ServingStatus>,
@@ -117,12 +122,25 @@ pub struct RecentStatus {
     pub served: u64,
     /// Introductions that led to no rendezvous, and streams that were refused or got no answer.
     pub failed: u64,
+    /// The part of `failed` that a defence has refused: proof of work, a circuit's limits, a ban.
+    pub refused: u64,
     /// The time from an introduction to its open rendezvous; `None` without one.
     pub rendezvous: Option<Percentiles>,
     /// The lag of the data core that lags most.
     pub lag: Option<Percentiles>,
     /// Circuits that guards have refused.
     pub creates_refused: u64,
+}
+
+/// The age of the newest consensus, Tor's list of relays.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ConsensusStatus {
+    /// Seconds since the consensus was made. On the public network it expires after three hours.
+    pub age_s: u64,
+    /// When it expires (RFC 3339, UTC).
+    pub valid_until: String,
 }
 
 /// The free space on the disk of the state directory.

@@ -35,3 +35,16 @@ pub fn service_failures(
         pow.map_or(0, |pow| pow.trimmed_total + pow.expired_total + pow.dropped_total),
     ]
 }
+
+/// Returns the part of the failures that a defence has refused: streams by the limits and bans of
+/// circuits, and introductions by proof of work. A reload can reset each count separately.
+pub fn service_refusals(service: &ServiceStatus) -> [u64; 2] {
+    let circuits = &service.circuits;
+    [
+        circuits.refused_streams_total
+            + circuits.refused_rate_total
+            + circuits.refused_banned_total
+            + circuits.unknown_ports_total,
+        service.pow.as_ref().map_or(0, |pow| pow.trimmed_total + pow.expired_total),
+    ]
+}

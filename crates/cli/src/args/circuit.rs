@@ -4,6 +4,8 @@
 //! of backends that serves the circuits with one verdict.
 
 use clap::{Args, Subcommand};
+use rustbalance_admin::limits::{LISTED_CIRCUITS_DEFAULT, LISTED_CIRCUITS_MAX};
+use rustbalance_admin::traffic::BAN_TIME;
 use rustbalance_types::stream::CircuitId;
 
 use super::target::Target;
@@ -12,6 +14,7 @@ use crate::limits;
 /// Arguments of `circuit`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
+        rustbalance circuit list\n  \
         rustbalance circuit ban 1/666 --for 600\n  \
         rustbalance circuit close 1/666\n  \
         rustbalance circuit close fc00:dead:beef:4dad:0:1:0:29a\n\n\
@@ -26,6 +29,21 @@ pub struct CircuitArgs {
 /// The subcommands of `circuit`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum CircuitSubcommand {
+    /// Show the circuits with the most streams, and those with the most bytes
+    List {
+        /// The most circuits to show
+        #[arg(long, value_name = "N", default_value_t = LISTED_CIRCUITS_DEFAULT)]
+        #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(LISTED_CIRCUITS_MAX)))]
+        count: u16,
+
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
     /// Send a circuit's streams to the lane `banned`, or refuse them if it has no backend
     Ban(VerdictArgs),
     /// Send a circuit's streams to the lane `preferred`
@@ -63,7 +81,7 @@ pub struct VerdictArgs {
     #[arg(
         long = "for",
         value_name = "SECONDS",
-        default_value_t = 3600,
+        default_value_t = BAN_TIME.as_secs(),
         value_parser = clap::value_parser!(u64).range(1..=limits::VERDICT_SECONDS_MAX)
     )]
     pub seconds: u64,

@@ -3,6 +3,7 @@
 
 use clap::{Command, CommandFactory, Parser};
 
+use super::circuit::ReleasedCircuitArgs;
 use super::commands::{
     ReleasedCheckArgs, ReleasedClusterArgs, ReleasedDoctorArgs, ReleasedImportArgs,
     ReleasedKeyArgs, ReleasedVaultArgs,
@@ -73,7 +74,6 @@ released_commands! {
         "status" => Status(args::StatusArgs),
         "descriptor" => Descriptor(args::DescriptorArgs),
         "backend" => Backend(args::BackendArgs),
-        "circuit" => Circuit(args::CircuitArgs),
         "turbo" => Turbo(args::TurboArgs),
         "hydra" => Hydra(args::HydraArgs),
         #[cfg(feature = "top")]
@@ -86,6 +86,7 @@ released_commands! {
         "man" => Man(args::ManArgs),
     }
     converted {
+        "circuit" => Circuit(ReleasedCircuitArgs),
         "check" => Check(ReleasedCheckArgs),
         "doctor" => Doctor(ReleasedDoctorArgs),
         "key" => Key(ReleasedKeyArgs),

@@ -4,6 +4,7 @@
 use std::cmp::Ordering;
 
 use rustbalance_admin::BackendRequest;
+use rustbalance_admin::status::view::StateGrade;
 
 /// The kind of state that a cell shows. It determines the cell's colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,6 +15,17 @@ pub(super) enum Tone {
     /// Something is under way.
     Busy,
     Bad,
+}
+
+impl From<StateGrade> for Tone {
+    fn from(grade: StateGrade) -> Tone {
+        match grade {
+            StateGrade::Good => Tone::Good,
+            StateGrade::Plain => Tone::Plain,
+            StateGrade::Pending | StateGrade::Inactive | StateGrade::Warn => Tone::Busy,
+            StateGrade::Bad => Tone::Bad,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -13,7 +13,6 @@ use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 use rustbalance_admin::status::EventStatus;
-use rustbalance_admin::{BackendCommand, BackendRequest};
 
 use super::cells::Tone;
 use super::palette::Palette;
@@ -26,7 +25,7 @@ const TABLE_LINES_MIN: usize = 3;
 
 /// The help screen: each key and its action. There are only nine, so that they fit on a screen of
 /// ten lines.
-const KEY_BINDINGS: [(&str, &str); 9] = [
+const KEY_BINDINGS: [(&str, &str); 10] = [
     ("q", "end"),
     ("Tab", "next table"),
     ("up, down", "select a row"),
@@ -36,6 +35,7 @@ const KEY_BINDINGS: [(&str, &str); 9] = [
     ("d", "drain the selected backend"),
     ("m", "the same, and no health check"),
     ("r", "give it streams again"),
+    ("b, c", "ban, close the selected circuit"),
 ];
 
 /// Draws the whole screen into `buffer`, and updates the scroll positions in `view`.
@@ -97,7 +97,10 @@ fn draw_tables(view: &mut View, palette: Palette, area: Rect, buffer: &mut Buffe
 
 /// Returns the height at which each table shows its header, all its rows and its last line.
 fn full_table_heights(view: &View) -> Vec<usize> {
-    (0..TABLES.len()).map(|table_index| view.rows(table_index).len().max(1) + 2).collect()
+    // The last table, that of the circuits, takes no room until it has rows or is selected.
+    let last = TABLES.len() - 1;
+    let count = if view.active == last || !view.rows(last).is_empty() { last + 1 } else { last };
+    (0..count).map(|table_index| view.rows(table_index).len().max(1) + 2).collect()
 }
 
 /// Divides the `available` lines among the tables, and returns each table's height. A table grows
@@ -173,7 +176,7 @@ fn draw_help(palette: Palette, area: Rect, buffer: &mut Buffer) {
 /// Returns the footer's lines, such as a confirmation prompt, a command's result or the filter.
 fn footer_lines(view: &View, palette: Palette, columns: usize) -> Vec<(String, Style)> {
     let (text, style) = match (&view.mode, &view.notice) {
-        (InputMode::Confirm(request), _) => (confirmation_prompt(request), palette.selected()),
+        (InputMode::Confirm(command), _) => (command.prompt(), palette.selected()),
         (InputMode::Filter, _) => (format!("filter: {}_", view.filter), palette.emphasis()),
         (InputMode::Help, _) => ("any key goes back".to_owned(), palette.dim()),
         (InputMode::Browse, Some(Ok(text))) => (text.clone(), palette.emphasis()),
@@ -196,6 +199,7 @@ fn draw_key_hints(palette: Palette, area: Rect, buffer: &mut Buffer) {
         ("/", "filter"),
         ("d", "drain"),
         ("r", "ready"),
+        ("b", "ban"),
     ];
     let mut x = area.x;
     for (key, description) in keys {
@@ -207,21 +211,6 @@ fn draw_key_hints(palette: Palette, area: Rect, buffer: &mut Buffer) {
         let (after, _) = buffer.set_stringn(after + 1, area.y, description, columns, palette.dim());
         x = after + 3;
     }
-}
-
-/// Returns the question with which the user is asked to confirm a backend command.
-fn confirmation_prompt(request: &BackendRequest) -> String {
-    let BackendRequest { address, service, port, order } = request;
-    let port = port.map(|port| format!(", port {port}")).unwrap_or_default();
-    let service = service.as_deref().unwrap_or("every service");
-    let (action, effect) = match order {
-        BackendCommand::Drain => ("Drain", "It gets no new stream; open ones go on."),
-        BackendCommand::Maintenance => {
-            ("Maintenance of", "It gets no new stream and is not checked.")
-        }
-        BackendCommand::Ready => ("Put back", "It gets streams again."),
-    };
-    format!("{action} {address} ({service}{port})? {effect} y: yes, any other key: no")
 }
 
 #[cfg(test)]

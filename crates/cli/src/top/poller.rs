@@ -1,33 +1,45 @@
 //! Polls the service on a thread of its own, so that a slow answer does not delay key presses.
 //!
 //! The thread sends status samples to the event loop of `rustbalance top`. It also forwards the
-//! user's backend commands, such as drain, to the service, and sends their results to the loop.
+//! user's commands, such as drain, to the service, and sends their results to the loop.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use rustbalance_admin::BackendRequest;
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::questions::effect_text;
+use rustbalance_admin::limits::LISTED_CIRCUITS_DEFAULT;
 use rustbalance_admin::status::{EventStatus, FullStatus};
+use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_types::clock;
 
+use super::command::TopCommand;
 use super::sample::StatusSample;
 use super::view::TopEvent;
 
 /// How many past log events a poll asks for: enough to fill a screen.
 const LOG_EVENTS_MAX: u64 = 50;
 
+/// The time between two lists of circuits. For each list the service reads all its circuits.
+const CIRCUITS_INTERVAL: Duration = Duration::from_secs(5);
+
 pub(super) struct StatusPoller {
     socket: PathBuf,
     /// The sequence number of the newest log event received so far.
     newest_event: u64,
+    /// The busiest circuits at `listed_at`.
+    circuits: Vec<BusyCircuit>,
+    listed_at: Option<Instant>,
 }
 
 impl StatusPoller {
     pub(super) fn new(socket: &Path) -> StatusPoller {
-        StatusPoller { socket: socket.to_owned(), newest_event: 0 }
+        StatusPoller {
+            socket: socket.to_owned(),
+            newest_event: 0,
+            circuits: Vec::new(),
+            listed_at: None,
+        }
     }
 
     /// Fetches the status and the newest events.
@@ -36,9 +48,15 @@ impl StatusPoller {
     /// [`AskError`].
     pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
         let FullStatus { process: status, extension, .. } = client::status(&self.socket)?;
-        // An earlier version of the service has no event log.
+        // An earlier version of the service has no event log, and lists no circuits.
         let events = self.fetch_log_events().unwrap_or_default();
-        Ok(StatusSample { at: clock::now(), status, extension, events })
+        if self.listed_at.is_none_or(|at| clock::since(at) >= CIRCUITS_INTERVAL) {
+            self.listed_at = Some(clock::now());
+            self.circuits =
+                client::busiest_circuits(&self.socket, LISTED_CIRCUITS_DEFAULT).unwrap_or_default();
+        }
+        let circuits = self.circuits.clone();
+        Ok(StatusSample { at: clock::now(), status, extension, events, circuits })
     }
 
     /// Fetches the newest log events. The list is empty if the service has begun to number its
@@ -55,7 +73,7 @@ impl StatusPoller {
     fn run(
         mut self,
         interval: Duration,
-        commands: &Receiver<BackendRequest>,
+        commands: &Receiver<TopCommand>,
         events: &SyncSender<TopEvent>,
     ) {
         loop {
@@ -66,7 +84,9 @@ impl StatusPoller {
             }
             match commands.recv_timeout(interval.saturating_sub(clock::since(begun))) {
                 Ok(command) => {
-                    if events.send(TopEvent::CommandResult(self.send_command(&command))).is_err() {
+                    self.listed_at = None;
+                    let result = command.send(&self.socket).map_err(|error| error.to_string());
+                    if events.send(TopEvent::CommandResult(result)).is_err() {
                         return;
                     }
                 }
@@ -74,12 +94,6 @@ impl StatusPoller {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
-    }
-
-    /// Sends a backend command to the service. Returns a message about the result.
-    fn send_command(&self, request: &BackendRequest) -> Result<String, String> {
-        client::order_backend(&self.socket, request).map_err(|error| error.to_string())?;
-        Ok(format!("{} {}", request.address, effect_text(request.order)))
     }
 }
 
@@ -92,7 +106,7 @@ pub(super) fn start(
     poller: StatusPoller,
     interval: Duration,
     events: SyncSender<TopEvent>,
-) -> std::io::Result<SyncSender<BackendRequest>> {
+) -> std::io::Result<SyncSender<TopCommand>> {
     let (command_sender, commands) = sync_channel(1);
     let thread = std::thread::Builder::new().name("poller".to_owned());
     thread.spawn(move || poller.run(interval, &commands, &events))?;

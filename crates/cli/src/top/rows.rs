@@ -1,12 +1,14 @@
-//! Defines the three tables of `rustbalance top`, and builds their rows from the polled status. The
-//! tables list the services' instances, their backends, and the links (TLS connections) to relays.
+//! Defines the tables of `rustbalance top`, and builds their rows from the polled status. The
+//! tables list the services' instances, their backends, the links to relays, and busy circuits.
 
 use std::time::SystemTime;
 
-use rustbalance_admin::status::questions::{
-    FullBackend, ShownBackendState, backends_of, engine_word, is_down, services_of,
+use rustbalance_admin::status::view::{
+    FullBackend, ShownBackendState, backends_of, engine_word, format_seconds, instance_label,
+    is_down, services_of,
 };
-use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus, ServiceStatus};
+use rustbalance_admin::status::{InstanceStatus, ServiceStatus};
+use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_admin::{BackendCommand, BackendRequest};
 use rustbalance_types::clock;
 
@@ -20,10 +22,12 @@ pub(super) enum TopTable {
     Instances,
     Backends,
     Links,
+    Circuits,
 }
 
 /// All tables, in their order on the screen.
-pub(super) const TABLES: [TopTable; 3] = [TopTable::Instances, TopTable::Backends, TopTable::Links];
+pub(super) const TABLES: [TopTable; 4] =
+    [TopTable::Instances, TopTable::Backends, TopTable::Links, TopTable::Circuits];
 
 // A column's arguments are its title, its minimum width and its drop priority. On a narrow screen,
 // the columns with the highest drop priority are dropped first.
@@ -71,12 +75,22 @@ const LINKS: &[Column] = &[
     number_column("refused", 7, 5),
 ];
 
+const CIRCUITS: &[Column] = &[
+    text_column("circuit", 12, 0),
+    long_text_column("service", 7, 5),
+    number_column("streams", 7, 1),
+    number_column("bytes", 8, 2),
+    number_column("age", 7, 4),
+    text_column("verdict", 9, 3),
+];
+
 impl TopTable {
     pub(super) fn columns(self) -> &'static [Column] {
         match self {
             TopTable::Instances => INSTANCES,
             TopTable::Backends => BACKENDS,
             TopTable::Links => LINKS,
+            TopTable::Circuits => CIRCUITS,
         }
     }
 
@@ -105,6 +119,9 @@ impl TopTable {
         let status = &samples.latest.status;
         if self == TopTable::Links {
             return (0..status.links.len()).map(|index| link_row(samples, index)).collect();
+        }
+        if self == TopTable::Circuits {
+            return samples.latest.circuits.iter().map(circuit_row).collect();
         }
         let now = clock::wall();
         let mut rows = Vec::new();
@@ -158,19 +175,7 @@ fn instance_row(
         Some(name) => format!("{} {name}", instance.id),
         None => instance.id.to_string(),
     };
-    let (state, tone) = match (instance.state, instance.role) {
-        // The role `Out` means that the instance was replaced, and closes its introduction points.
-        // The status reports an instance without points as `Starting`, which would mislead here.
-        (InstanceState::Starting | InstanceState::Serving, Some(InstanceRole::Out)) => {
-            ("replaced", Tone::Busy)
-        }
-        (InstanceState::Starting, _) => ("starting", Tone::Busy),
-        (InstanceState::Serving, Some(InstanceRole::Standby)) => ("standby", Tone::Good),
-        (InstanceState::Serving, Some(InstanceRole::Grace)) => ("grace", Tone::Good),
-        (InstanceState::Serving, _) => ("serving", Tone::Good),
-        (InstanceState::Draining, _) => ("draining", Tone::Busy),
-        (InstanceState::Failed, _) => ("failed", Tone::Bad),
-    };
+    let state = instance_label(instance.state, instance.role);
     let engine = engine_word(&samples.latest.status, instance.engine);
     let cells = vec![
         // Sort by id, not by text, so that 10 follows 9. The id is negated because the largest
@@ -179,7 +184,7 @@ fn instance_row(
         Cell::text(&service.name, Tone::Plain),
         Cell::text(engine, Tone::Plain),
         Cell::count(instance.core.map(u64::from)),
-        Cell::text(state, tone),
+        Cell::text(state.word, state.grade.into()),
         Cell::count(Some(instance.intro_points)),
         Cell::count(instance.rendezvous_open),
         Cell::count(instance.streams_open),
@@ -195,19 +200,13 @@ fn instance_row(
 fn backend_row(service: &ServiceStatus, full: FullBackend<'_>, now: SystemTime) -> Row {
     let (backend, figures) = full;
     let state = ShownBackendState::of(full);
-    let tone = match state {
-        ShownBackendState::Up => Tone::Good,
-        ShownBackendState::Untried => Tone::Plain,
-        ShownBackendState::Silent | ShownBackendState::Down => Tone::Bad,
-        ShownBackendState::Draining | ShownBackendState::Maintenance => Tone::Busy,
-    };
     let total = |bytes: Option<u64>| Cell::number(bytes.map(|bytes| bytes as f64), format_bytes);
     let check = backend.check.as_deref().unwrap_or("-");
     let cells = vec![
         Cell::text(&backend.address, Tone::Plain),
         Cell::text(&service.name, Tone::Plain),
         Cell::count(Some(backend.virtual_port.into())),
-        Cell::text(&variant_name(state), tone),
+        Cell::text(state.label().word, state.label().grade.into()),
         Cell::count(Some(backend.open)),
         Cell::count(Some(backend.queued.into())).with_tone_if(Tone::Busy, backend.queued > 0),
         Cell::count(Some(backend.failed_total)),
@@ -228,6 +227,18 @@ fn backend_row(service: &ServiceStatus, full: FullBackend<'_>, now: SystemTime) 
     };
     let key = format!("{}/{}/{}", service.name, backend.virtual_port, backend.address);
     Row { key, cells, backend: Some(request) }
+}
+
+fn circuit_row(listed: &BusyCircuit) -> Row {
+    let cells = vec![
+        Cell::text(&listed.circuit, Tone::Plain),
+        Cell::text(&listed.service, Tone::Plain),
+        Cell::count(Some(listed.streams)),
+        Cell::number(listed.bytes.map(|bytes| bytes as f64), format_bytes),
+        Cell::number(listed.age_s.map(|age| age as f64), |age| format_seconds(age as u64)),
+        Cell::text(&variant_name(listed.verdict), Tone::Plain),
+    ];
+    Row { key: listed.circuit.clone(), cells, backend: None }
 }
 
 fn link_row(samples: &StatusSamples, index: usize) -> Row {

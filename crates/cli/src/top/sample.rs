@@ -3,10 +3,11 @@
 
 use std::time::Instant;
 
-use rustbalance_admin::status::questions::instances_of;
+use rustbalance_admin::status::view::instances_of;
 use rustbalance_admin::status::{
     EventStatus, InstanceStatus, LinkStatus, ProcessStatus, StatusExtension,
 };
+use rustbalance_admin::traffic::BusyCircuit;
 
 #[derive(Clone, Debug)]
 pub(super) struct StatusSample {
@@ -16,6 +17,7 @@ pub(super) struct StatusSample {
     pub(super) extension: StatusExtension,
     /// The newest log events, the oldest first.
     pub(super) events: Vec<EventStatus>,
+    pub(super) circuits: Vec<BusyCircuit>,
 }
 
 /// The newest sample, and the one before it from the same process.

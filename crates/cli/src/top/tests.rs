@@ -12,6 +12,7 @@ use rustbalance_types::clock;
 use serde_json::json;
 
 use super::cells::Tone;
+use super::command::TopCommand;
 use super::palette::Palette;
 use super::sample::StatusSample;
 use super::view::{InputMode, LoopAction, TopEvent, View};
@@ -68,6 +69,7 @@ fn sample(begun: Instant, status: ProcessStatus, seconds: u64) -> TopEvent {
     };
     let events = (1..=5).map(event).collect();
     TopEvent::Polled(Ok(Box::new(StatusSample {
+        circuits: Vec::new(),
         at: begun + Duration::from_secs(seconds),
         status,
         extension: StatusExtension::default(),
@@ -139,7 +141,7 @@ events
 00:00:04  warn   main: event 4
 00:00:05  warn   main: event 5
 
-q end   ? keys   Tab table   s sort   / filter   d drain   r ready";
+q end   ? keys   Tab table   s sort   / filter   d drain   r ready   b ban";
     assert_eq!(lines.join("\n"), expected);
 }
 
@@ -359,7 +361,8 @@ fn a_backend_is_drained_after_a_question_and_any_other_key_is_a_no() {
     assert_eq!(press(&mut view, KeyCode::Enter), LoopAction::Nothing);
     assert_eq!(view.mode, InputMode::Browse);
     press(&mut view, KeyCode::Char('d'));
-    let LoopAction::Send(request) = press(&mut view, KeyCode::Char('y')) else {
+    let LoopAction::Send(TopCommand::Backend(request)) = press(&mut view, KeyCode::Char('y'))
+    else {
         panic!("no command")
     };
     assert_eq!(request.address, "unix:/run/app/second.sock");
@@ -368,9 +371,28 @@ fn a_backend_is_drained_after_a_question_and_any_other_key_is_a_no() {
     let lines = frame(&mut view, now, RICH, (80, 24));
     assert_eq!(lines[23], "it gets no new stream");
     press(&mut view, KeyCode::Char('r'));
-    let LoopAction::Send(request) = press(&mut view, KeyCode::Char('y')) else {
+    let LoopAction::Send(TopCommand::Backend(request)) = press(&mut view, KeyCode::Char('y'))
+    else {
         panic!("no command")
     };
     assert_eq!(request.order, BackendCommand::Ready);
     assert_eq!(press(&mut view, KeyCode::Char('q')), LoopAction::End);
+}
+
+#[test]
+fn a_listed_circuit_is_banned_after_a_question() {
+    use rustbalance_admin::traffic::CircuitAction;
+
+    let (mut view, now) = view("main", 4);
+    let listed = json!([{ "circuit": "1/666", "service": "main", "streams": 1000,
+        "bytes": 2_500_000, "age_s": 9, "verdict": "normal" }]);
+    let samples = view.samples.as_mut().expect("the view has a sample");
+    samples.latest.circuits = serde_json::from_value(listed).expect("the contract");
+    for _ in 0..2 {
+        assert_eq!(press(&mut view, KeyCode::Char('b')), LoopAction::Nothing);
+    }
+    let screen = frame(&mut view, now, RICH, (80, 24)).join("\n");
+    assert!(screen.contains("2.5 MB") && screen.contains("Ban circuit 1/666 for an"), "{screen}");
+    let command = TopCommand::Circuit("1/666".parse().expect("an id"), CircuitAction::Ban);
+    assert_eq!(press(&mut view, KeyCode::Char('y')), LoopAction::Send(command));
 }

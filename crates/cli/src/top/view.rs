@@ -3,9 +3,11 @@
 //! drive a [`View`] with events alone.
 
 use ratatui_crossterm::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use rustbalance_admin::traffic::CircuitAction;
 use rustbalance_admin::{BackendCommand, BackendRequest};
 
 use super::cells::{Row, Sort, filter_and_sort};
+use super::command::TopCommand;
 use super::rows::{TABLES, TopTable};
 use super::sample::{StatusSample, StatusSamples};
 use crate::limits;
@@ -28,7 +30,7 @@ pub(super) enum LoopAction {
     /// Clear and redraw the screen (Ctrl-L), in case another program has written to the terminal.
     Redraw,
     /// Send this backend command to the service.
-    Send(BackendRequest),
+    Send(TopCommand),
     End,
 }
 
@@ -43,7 +45,7 @@ pub(super) enum InputMode {
     /// Read the list of key bindings.
     Help,
     /// Confirm or cancel this backend command.
-    Confirm(BackendRequest),
+    Confirm(TopCommand),
 }
 
 /// The sort order, selection and scroll position of one table.
@@ -137,7 +139,7 @@ impl View {
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Tab => self.active = (self.active + 1) % TABLES.len(),
             KeyCode::BackTab => self.active = (self.active + TABLES.len() - 1) % TABLES.len(),
-            KeyCode::Char(digit @ '1'..='3') => self.active = digit as usize - '1' as usize,
+            KeyCode::Char(digit @ '1'..='4') => self.active = digit as usize - '1' as usize,
             KeyCode::Up | KeyCode::Char('k') => {
                 self.move_selection(|index| index.saturating_sub(1))
             }
@@ -148,9 +150,11 @@ impl View {
             KeyCode::End | KeyCode::Char('G') => self.move_selection(|_| usize::MAX),
             KeyCode::Char('s') => self.sort_by_next_column(),
             KeyCode::Char('S') => self.tables[self.active].sort.reversed ^= true,
-            KeyCode::Char('d') => self.ask_to_confirm(BackendCommand::Drain),
-            KeyCode::Char('m') => self.ask_to_confirm(BackendCommand::Maintenance),
-            KeyCode::Char('r') => self.ask_to_confirm(BackendCommand::Ready),
+            KeyCode::Char('d') => self.ask_about_backend(BackendCommand::Drain),
+            KeyCode::Char('m') => self.ask_about_backend(BackendCommand::Maintenance),
+            KeyCode::Char('r') => self.ask_about_backend(BackendCommand::Ready),
+            KeyCode::Char('b') => self.ask_about_circuit(CircuitAction::Ban),
+            KeyCode::Char('c') => self.ask_about_circuit(CircuitAction::Close),
             _ => {}
         }
         LoopAction::Nothing
@@ -195,22 +199,35 @@ impl View {
         *sort = Sort { column: next, reversed: false };
     }
 
-    /// Asks the user to confirm the command `order` for the selected backend.
-    fn ask_to_confirm(&mut self, order: BackendCommand) {
+    fn ask_about_backend(&mut self, order: BackendCommand) {
+        self.ask(TopTable::Backends, "backend", |row| {
+            Some(TopCommand::Backend(BackendRequest { order, ..row.backend.clone()? }))
+        });
+    }
+
+    fn ask_about_circuit(&mut self, action: CircuitAction) {
+        self.ask(TopTable::Circuits, "circuit", |row| {
+            Some(TopCommand::Circuit(row.key.parse().ok()?, action))
+        });
+    }
+
+    /// Asks the user to confirm the `command` for the selected row of `table`. If another table is
+    /// active, switches first, so that the user sees which row the command would apply to.
+    fn ask(
+        &mut self,
+        table: TopTable,
+        noun: &str,
+        command: impl FnOnce(&Row) -> Option<TopCommand>,
+    ) {
+        if TABLES[self.active] != table {
+            self.active = TABLES.iter().position(|other| *other == table).unwrap_or_default();
+            self.notice = Some(Ok(format!("select a {noun}, then press the key again")));
+            return;
+        }
         let rows = self.rows(self.active);
-        let row = rows.get(self.selected_index(self.active, &rows));
-        match row.and_then(|row| row.backend.clone()) {
-            Some(backend) => self.mode = InputMode::Confirm(BackendRequest { order, ..backend }),
-            None if TABLES[self.active] == TopTable::Backends => {
-                self.notice = Some(Err("there is no backend here".to_owned()));
-            }
-            // Another table is active. Switch to the backends first, so that the user sees which
-            // row the command would apply to.
-            None => {
-                let backends = TABLES.iter().position(|table| *table == TopTable::Backends);
-                self.active = backends.unwrap_or_default();
-                self.notice = Some(Ok("select a backend, then press the key again".to_owned()));
-            }
+        match rows.get(self.selected_index(self.active, &rows)).and_then(command) {
+            Some(command) => self.mode = InputMode::Confirm(command),
+            None => self.notice = Some(Err(format!("there is no {noun} here"))),
         }
     }
 }

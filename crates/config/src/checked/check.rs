@@ -27,9 +27,9 @@ use crate::full::{ConfigExtension, FullConfig};
 use crate::keys::{KEY_FROM_CLUSTER, RawConfig, RawLog, RawTurbo, RawVault};
 use crate::kinds::Scalar;
 use crate::limits::{
-    ADDED_SERVICES_DEFAULT, ADDED_SERVICES_MAX, CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX,
-    DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN, SERVICES_MAX, SPIN_MICROSECONDS_MAX,
-    STORED_PERIODS_MAX,
+    ADDED_SERVICES_DEFAULT, ADDED_SERVICES_MAX, CONFIGURED_SERVICES_MAX, CPU_NUMBER_MAX,
+    CREDENTIALS_WARN_DAYS_MAX, DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN, SERVICES_MAX,
+    SPIN_MICROSECONDS_MAX, STORED_PERIODS_MAX,
 };
 use crate::memory::MemoryMax;
 use crate::place;
@@ -197,8 +197,10 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
         }
         return None;
     }
-    if let Some(excess) = raw.services.get(SERVICES_MAX) {
-        let fix = format!("keep {SERVICES_MAX} of them");
+    let is_node = raw.cluster.enabled().value();
+    let services_max = if is_node { SERVICES_MAX } else { CONFIGURED_SERVICES_MAX };
+    if let Some(excess) = raw.services.get(services_max) {
+        let fix = format!("keep {services_max} of them");
         checker.problems.push(excess.place.problem("there are too many services", fix));
         return None;
     }

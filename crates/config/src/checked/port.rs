@@ -299,7 +299,7 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
 /// Checks the keys of `[service.port.check]` for which [`CheckConfig`] has no field.
 pub(super) fn check_health_extension(raw: &RawCheck, checker: &mut Checker<'_>) -> CheckExtension {
     let status = raw.status.as_ref().map(|entry| checker.number(Some(entry), 200..=599, 200));
-    CheckExtension { tls: raw.tls().value(), status }
+    CheckExtension { tls: raw.tls().value(), status, strict: raw.strict().value() }
 }
 
 /// Checks a text that is copied unescaped into a health check's HTTP request. The text must be

@@ -25,7 +25,7 @@ use crate::address::onion_alone;
 use crate::checked;
 use crate::full::FullConfig;
 use crate::keys::RawConfig;
-use crate::limits::{REMOTES_MAX, SERVICE_NAME_CHARS_MAX, SERVICES_MAX};
+use crate::limits::{CONFIGURED_SERVICES_MAX, REMOTES_MAX, SERVICE_NAME_CHARS_MAX};
 use crate::load::read_file;
 use crate::problem::{ConfigError, Problem};
 use crate::raw;
@@ -270,7 +270,7 @@ impl Reader<'_> {
 
     /// Reads the list `services` of the document's top-level map.
     fn services(&mut self, top: &YamlMap<'_>) -> Vec<Frontend> {
-        let list = self.list(top, "services", SERVICES_MAX);
+        let list = self.list(top, "services", CONFIGURED_SERVICES_MAX);
         let mut services: Vec<Frontend> = Vec::new();
         for (number, node) in list.iter().enumerate() {
             let place = format!("services[{number}]");

@@ -28,7 +28,7 @@ use self::report::{TorrcLine, TorrcReport};
 use self::service::{DIRECTORY, TorrcService};
 use super::check_result;
 use super::escape::{printable, printable_path};
-use crate::limits::{CONFIG_FILE_BYTES_MAX, SERVICES_MAX, TORRC_BYTES_MAX};
+use crate::limits::{CONFIG_FILE_BYTES_MAX, CONFIGURED_SERVICES_MAX, TORRC_BYTES_MAX};
 
 /// The comment at the top of the output.
 const HEAD: &str = "\
@@ -182,9 +182,9 @@ fn convert_services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<Torrc
     let mut services = Vec::new();
     for (index, lines) in lines.chunk_by(|_, next| !next.is(DIRECTORY)).enumerate() {
         let Some(first) = lines.first() else { continue };
-        if index == SERVICES_MAX {
-            let reason = format!("there are more than {SERVICES_MAX} services");
-            report.refuse(first, format_args!("{reason}; split them over several processes"));
+        if index == CONFIGURED_SERVICES_MAX {
+            let reason = format!("there are more than {CONFIGURED_SERVICES_MAX} services");
+            report.refuse(first, format_args!("{reason}; move some to another machine"));
             break;
         }
         if first.is(DIRECTORY) {

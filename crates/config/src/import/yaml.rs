@@ -1,13 +1,15 @@
 //! Parses a YAML document into a tree in which each value has its line number.
 //!
 //! The import of OnionBalance and GoBalance configurations uses it. It supports what those files
-//! need: maps, lists and strings. It refuses aliases (`*name`), because a few nested aliases can
-//! expand to a tree that exhausts the memory.
+//! need: maps, lists, strings, aliases (`*name`) and merge keys (`<<`). The copies for aliases are
+//! limited, because a few nested aliases can expand to a tree that exhausts the memory.
+
+use std::collections::{HashMap, HashSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
 use crate::characters::lookalike;
-use crate::limits::YAML_DEPTH_MAX;
+use crate::limits::{YAML_COPIED_BYTES_MAX, YAML_DEPTH_MAX};
 use crate::problem::Problem;
 
 /// A value, and the line in which it begins.
@@ -40,6 +42,32 @@ pub(super) struct MapEntry {
 }
 
 impl YamlValue {
+    /// Returns about how much memory a copy takes.
+    fn bytes(&self) -> usize {
+        size_of::<MapEntry>()
+            + match self {
+                YamlValue::Null => 0,
+                YamlValue::Text(text) => text.len(),
+                YamlValue::List(list) => list.iter().map(|node| node.value.bytes()).sum(),
+                YamlValue::Map(map) => {
+                    map.iter().map(|entry| entry.key.len() + entry.value.value.bytes()).sum()
+                }
+            }
+    }
+
+    /// Returns how deep the lists and maps are nested.
+    fn depth(&self) -> usize {
+        match self {
+            YamlValue::Null | YamlValue::Text(_) => 0,
+            YamlValue::List(list) => {
+                1 + list.iter().map(|node| node.value.depth()).fold(0, usize::max)
+            }
+            YamlValue::Map(map) => {
+                1 + map.iter().map(|entry| entry.value.value.depth()).fold(0, usize::max)
+            }
+        }
+    }
+
     /// Returns the name of the value's type, for an error message.
     pub(super) fn kind(&self) -> &'static str {
         match self {
@@ -61,8 +89,12 @@ enum OpenCollection {
 /// Builds the tree from the parser's events.
 #[derive(Default)]
 struct YamlTreeBuilder {
-    /// The lists and maps that have begun but not ended, the outermost first.
-    open: Vec<OpenCollection>,
+    /// The lists and maps that have begun but not ended, the outermost first, each with its anchor.
+    open: Vec<(OpenCollection, usize)>,
+    /// The complete values that have an anchor, by the parser's number for it. 0 means no anchor.
+    anchored: HashMap<usize, YamlValue>,
+    /// The size of all copies for anchors and aliases.
+    copied_bytes: usize,
     /// The document's top-level value, once it is complete.
     root: Option<YamlNode>,
 }
@@ -111,30 +143,38 @@ impl YamlTreeBuilder {
             Event::DocumentStart(_) if self.root.is_some() => {
                 return refused("a second document begins here", "keep one document in the file");
             }
-            Event::Alias(_) => {
-                return refused("an alias (`*name`) is not read here", "write the value out");
+            Event::Alias(anchor) => {
+                let Some(value) = self.anchored.get(&anchor).cloned() else {
+                    return refused("this alias is inside its own anchor", "write the value out");
+                };
+                self.check_depth(value.depth(), line)?;
+                let node = YamlNode { line, value };
+                self.count_copy(&node)?;
+                return self.add_node(node, 0);
             }
-            Event::Scalar(text, style, ..) => {
+            Event::Scalar(text, style, anchor, _) => {
                 let is_unquoted = matches!(style, ScalarStyle::Plain);
                 let value = match &*text {
                     "" | "~" | "null" | "Null" | "NULL" if is_unquoted => YamlValue::Null,
                     text => YamlValue::Text(text.to_owned()),
                 };
-                return self.add_node(YamlNode { line, value });
+                return self.add_node(YamlNode { line, value }, anchor);
             }
-            Event::SequenceStart(..) => self.open.push(OpenCollection::List(line, Vec::new())),
-            Event::MappingStart(..) => self.open.push(OpenCollection::Map(line, Vec::new(), None)),
+            Event::SequenceStart(anchor, _) => {
+                self.open.push((OpenCollection::List(line, Vec::new()), anchor))
+            }
+            Event::MappingStart(anchor, _) => {
+                self.open.push((OpenCollection::Map(line, Vec::new(), None), anchor))
+            }
             Event::SequenceEnd | Event::MappingEnd => {
-                let node = match self.open.pop() {
-                    Some(OpenCollection::List(line, list)) => {
-                        YamlNode { line, value: YamlValue::List(list) }
-                    }
-                    Some(OpenCollection::Map(line, map, _)) => {
-                        YamlNode { line, value: YamlValue::Map(map) }
-                    }
-                    None => return refused("something ends here that has not begun", "correct it"),
+                let Some((collection, anchor)) = self.open.pop() else {
+                    return refused("something ends here that has not begun", "correct it");
                 };
-                return self.add_node(node);
+                let (line, value) = match collection {
+                    OpenCollection::List(line, list) => (line, YamlValue::List(list)),
+                    OpenCollection::Map(line, map, _) => (line, YamlValue::Map(merged(map)?)),
+                };
+                return self.add_node(YamlNode { line, value }, anchor);
             }
             Event::DocumentStart(_)
             | Event::DocumentEnd
@@ -142,17 +182,36 @@ impl YamlTreeBuilder {
             | Event::StreamEnd
             | Event::Nothing => {}
         }
-        if self.open.len() > YAML_DEPTH_MAX {
-            return refused("lists and maps are nested too deep here", "write it flatter");
+        self.check_depth(0, line)
+    }
+
+    /// Fails if a value with `depth` levels may not stand in the innermost open list or map.
+    fn check_depth(&self, depth: usize, line: usize) -> Result<(), Problem> {
+        if self.open.len() + depth > YAML_DEPTH_MAX {
+            let reason = "lists and maps are nested too deep here";
+            return Err(Problem::at(line, "", reason, "write it flatter"));
+        }
+        Ok(())
+    }
+
+    fn count_copy(&mut self, node: &YamlNode) -> Result<(), Problem> {
+        self.copied_bytes += node.value.bytes();
+        if self.copied_bytes > YAML_COPIED_BYTES_MAX {
+            let reason = format!("the aliases expand to over {} MiB", YAML_COPIED_BYTES_MAX >> 20);
+            return Err(Problem::at(node.line, "", reason, "use fewer of them"));
         }
         Ok(())
     }
 
     /// Adds a complete value to the innermost open list or map, or makes it the root if none is
     /// open. In a map, the values are alternately a key and that key's value.
-    fn add_node(&mut self, node: YamlNode) -> Result<(), Problem> {
+    fn add_node(&mut self, node: YamlNode, anchor: usize) -> Result<(), Problem> {
+        if anchor != 0 {
+            self.count_copy(&node)?;
+            self.anchored.insert(anchor, node.value.clone());
+        }
         let YamlNode { line, .. } = node;
-        match self.open.last_mut() {
+        match self.open.last_mut().map(|(collection, _)| collection) {
             None => self.root = Some(node),
             Some(OpenCollection::List(_, list)) => list.push(node),
             Some(OpenCollection::Map(_, map, key)) => match (key.take(), node.value) {
@@ -174,6 +233,26 @@ impl YamlTreeBuilder {
         }
         Ok(())
     }
+}
+
+/// Replaces the merge key of `map` by the entries of its map, or of its list of maps. The first
+/// entry with a key wins, and the map's own entries come first
+/// (<https://yaml.org/type/merge.html>).
+fn merged(mut map: Vec<MapEntry>) -> Result<Vec<MapEntry>, Problem> {
+    let Some(index) = map.iter().position(|entry| entry.key == "<<") else { return Ok(map) };
+    let sources = match map.remove(index).value {
+        YamlNode { value: YamlValue::List(list), .. } => list,
+        node => vec![node],
+    };
+    let mut keys: HashSet<String> = map.iter().map(|entry| entry.key.clone()).collect();
+    for YamlNode { line, value } in sources {
+        let YamlValue::Map(entries) = value else {
+            let reason = format!("expected a map, found {}", value.kind());
+            return Err(Problem::at(line, "<<", reason, "write the alias of a map"));
+        };
+        map.extend(entries.into_iter().filter(|entry| keys.insert(entry.key.clone())));
+    }
+    Ok(map)
 }
 
 #[cfg(test)]
@@ -199,7 +278,8 @@ mod tests {
     fn what_cannot_be_read_has_a_line_and_takes_no_memory() {
         let line = |text: &str| read(text).expect_err(text).line;
         assert_eq!(line("a: 1\na: 2\n"), Some(2));
-        assert_eq!(line("a: &x 1\nb: *x\n"), Some(2));
+        assert_eq!(line("a: &x\n- *x\n"), Some(2));
+        assert_eq!(line("a: &x 1\n<<: *x\n"), Some(2));
         assert_eq!(line("a: 1\n---\nb: 2\n"), Some(2));
         assert_eq!(line("a: !python/object 1\n"), Some(1));
         assert_eq!(line("? [a]\n: 1\n"), Some(1));
@@ -208,6 +288,24 @@ mod tests {
         for nested in [YAML_DEPTH_MAX + 1, 100_000] {
             assert!(read(&format!("{}1", "[".repeat(nested))).is_err());
             assert!(read(&"- ".repeat(nested)).is_err());
+        }
+    }
+
+    #[test]
+    fn aliases_and_merge_keys_are_read_as_if_written_out() {
+        let short = "[&a {k: &t 1, l: [x]}, *a, {k: 2, <<: [*a, {l: y, m: *t}]}]";
+        let long = "[{k: 1, l: [x]}, {k: 1, l: [x]}, {k: 2, l: [x], m: 1}]";
+        assert_eq!(read(short).expect("YAML"), read(long).expect("YAML"));
+    }
+
+    #[test]
+    fn nested_aliases_are_limited_in_size_and_depth() {
+        for (copies, word) in [(9, "aliases expand"), (1, "too deep")] {
+            let level =
+                |n: usize| format!("- &a{} [{}]\n", n + 1, format!("*a{n}, ").repeat(copies));
+            let text = format!("- &a0 x\n{}", (0..40).map(level).collect::<String>());
+            let problem = format!("{:?}", read(&text).expect_err("a limit"));
+            assert!(problem.contains(word), "{problem}");
         }
     }
 }

@@ -152,6 +152,8 @@ table! {
 
         /// Connections at a time, 1 to 1000000. When all backends are at their limit,
         /// new streams wait.
+        ///
+        /// Idle connections count, and a browser keeps six: 500 is room for about 80 visitors.
         connections_max: Number = unset("no limit", "500"), Reload,
             |backend| backend.connections_max;
 
@@ -219,9 +221,14 @@ table! {
         rise: Number = number(CHECK_RISE_DEFAULT as u64), "good checks in a row", Reload,
             |check| check.config.rise;
 
-        /// Bad checks in a row until a backend is down, 1 to 100.
+        /// Bad checks in a row until a backend is down, 1 to 100. A wrong first answer is enough.
         fall: Number = number(CHECK_FALL_DEFAULT as u64), "bad checks in a row", Reload,
             |check| check.config.fall;
+
+        /// `true`: a backend that is down gets no stream, even if no other backend is up.
+        ///
+        /// Otherwise a backend that only answers late is the last resort.
+        strict: Switch = switch(false), Reload, |check| check.extension.strict;
     }
 }
 

@@ -108,7 +108,10 @@ fn a_check_with_tls_and_a_status_belongs_to_its_port_and_is_explained() {
     let check = full.services[0].ports[0].check.as_ref().expect("a check");
     assert!(matches!(check.request, CheckRequest::Http { .. }));
     let checks = full.extension.service(&full.services[0].settings.name).checks;
-    assert_eq!(checks, [(80, CheckExtension { tls: true, status: Some(401) })].into());
+    assert_eq!(
+        checks,
+        [(80, CheckExtension { tls: true, status: Some(401), strict: false })].into()
+    );
     assert_eq!(good(&explain(&full)).extension, full.extension);
 }
 

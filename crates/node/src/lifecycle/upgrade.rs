@@ -6,6 +6,7 @@
 //! | this file | the new process | finds the old process, before any thread starts |
 //! | [`take_over`] | the new process | performs each step until the old process has exited |
 //! | [`hand_over`] | the old process | answers the new process's requests |
+//! | [`commands`] | the new process | copies the operator's commands from the old process |
 //! | [`links`] | both | shares the links to relays |
 //! | [`ration`] | both | limits new circuits if the links are not shared |
 //! | [`revocations`] | both | revokes a client in both processes |
@@ -14,6 +15,7 @@
 //!
 //! Compiled with the feature `admin`; otherwise `no_upgrade.rs` replaces it.
 
+mod commands;
 mod hand_over;
 mod links;
 mod ration;

@@ -29,6 +29,7 @@ mod rate;
 mod renewal;
 mod seeds;
 mod stored_effort;
+mod tightening;
 
 use std::fmt;
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub(crate) use self::control::PowControl;
 use self::nonces::NonceKey;
 use self::queue::{Priority, SharedEffortQueue};
 use self::seeds::LiveSeed;
+pub use self::tightening::Tightening;
 use super::client::{DecryptedClient, IntroductionError, PointCheck, catch_panic, count_error};
 use crate::config::PowSettings;
 use crate::instance_table::LocalInstance;
@@ -89,6 +91,11 @@ pub struct PowDefence {
     client_queued: Notify,
     /// The effort that this process needs, computed from the load of its queue.
     own_effort: AtomicU32,
+    tightenings: Mutex<Vec<Tightening>>,
+    /// The highest effort of `tightenings`, or 0.
+    effort_min: AtomicU32,
+    /// `own_effort`, without its rises during a tightening.
+    effort_of_harm: AtomicU32,
     /// The highest effort that any other node of the cluster needs.
     others_effort: AtomicU32,
     /// The earliest expiry of a published seed, in seconds since the epoch; 0 for none.
@@ -123,6 +130,9 @@ impl PowDefence {
             is_rate_auto: AtomicBool::new(false),
             client_queued: Notify::new(),
             own_effort: AtomicU32::new(0),
+            tightenings: Mutex::default(),
+            effort_min: AtomicU32::new(0),
+            effort_of_harm: AtomicU32::new(0),
             others_effort: AtomicU32::new(0),
             seed_expiry_seconds: AtomicU64::new(0),
             verified_total: AtomicU64::new(0),
@@ -258,9 +268,9 @@ impl PowDefence {
         self.own_effort().max(self.others_effort.load(Relaxed))
     }
 
-    /// The effort that this process needs, computed from the load of its queue.
+    /// The effort that this process needs, by the load of its queue or by a tightening.
     pub fn own_effort(&self) -> u32 {
-        self.own_effort.load(Relaxed)
+        self.own_effort.load(Relaxed).max(self.effort_min.load(Relaxed))
     }
 
     /// Sets the highest effort that any other node of the cluster needs.

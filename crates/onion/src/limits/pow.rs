@@ -134,3 +134,6 @@ const _: () = assert!(POW_CONGESTED_MS < POW_WAIT_MS_MAX);
 const _: () = assert!(POW_WAIT_MS_MAX < RENDEZVOUS_WAIT_MS_MAX);
 const _: () = assert!(POW_SEED_OVERLAP_SECONDS < POW_SEED_SECONDS);
 const _: () = assert!(POW_UPDATE_SECONDS + ACCESS_ROUND_INTERVAL_SECONDS < 30);
+
+/// The most tightenings with separate ends. A further one is merged with the newest.
+pub(crate) const POW_TIGHTENINGS_MAX: usize = 16;

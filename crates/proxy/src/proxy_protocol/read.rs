@@ -151,7 +151,7 @@ mod tests {
 
     use super::{Extent, HeaderError, HeaderFields, extent, parse};
     use crate::config::ProxyProtocol;
-    use crate::proxy_protocol::{header, health_check_header};
+    use crate::proxy_protocol::{SIGNATURE, header};
 
     /// A circuit, and a port.
     fn says(instance: u16, serial: u32, port: u16) -> HeaderFields {
@@ -181,8 +181,6 @@ mod tests {
             let header = header(version, circuit, 8080);
             assert_eq!(extent(&header), Ok(Extent::Whole(header.len())));
             assert_eq!(parse(&header), Ok(says(7, 0xfedc_ba98, 8080)));
-            let check = health_check_header(version);
-            assert_eq!(parse(&check), Ok(HeaderFields::default()));
             for end in 0..header.len() {
                 assert_eq!(extent(&header[..end]), Ok(Extent::Partial), "{end}");
             }
@@ -195,6 +193,8 @@ mod tests {
         let one = of("PROXY TCP4 192.0.2.1 192.0.2.9 1000 80\r\n");
         assert_eq!(one, of("PROXY TCP4 192.0.2.1 192.0.2.9 2000 80\r\n"));
         assert_ne!(one, of("PROXY TCP4 192.0.2.2 192.0.2.9 1000 80\r\n"));
+        let local = [SIGNATURE.as_slice(), &[0x20, 0, 0, 0]].concat();
+        assert_eq!(parse(&local), Ok(HeaderFields::default()));
         assert_eq!(of("PROXY UNKNOWN\r\n"), HeaderFields::default());
         assert_eq!(of("PROXY UNKNOWN ffff::1 what ever\r\n"), HeaderFields::default());
     }

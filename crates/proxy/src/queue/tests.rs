@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use rustbalance_types::clock;
 use rustbalance_types::stream::{CircuitId, Party};
 
-use super::{Queue, QueueEntry, Verdict, WaitState};
+use super::{Queue, QueueEntry, QueueLane, Verdict, WaitState};
 use crate::limits;
 
 /// Longer than a test takes.
@@ -20,7 +20,7 @@ fn of(serial: u32) -> Party {
 
 /// A stream that is in line: the first of all tries once before.
 async fn in_line(queue: &Arc<Queue>, serial: u32, most: u32) -> Option<QueueEntry> {
-    let mut waiting = queue.enter(of(serial), Verdict::Normal, most, LONG)?;
+    let mut waiting = queue.enter(of(serial), QueueLane::default(), most, LONG)?;
     let first_try = waiting.wait(false).now_or_never();
     let first_try = first_try.and_then(|_| waiting.wait(false).now_or_never());
     assert!(first_try.is_none(), "there is no place");
@@ -40,7 +40,7 @@ async fn a_circuit_that_waits_with_1024_streams_holds_up_anothers_only_stream_by
         greedy.push(in_line(&queue, 1, most).await.expect("there is room"));
     }
     assert!(
-        queue.enter(of(1), Verdict::Normal, most, LONG).is_none(),
+        queue.enter(of(1), QueueLane::default(), most, LONG).is_none(),
         "no more of the same circuit"
     );
     let mut other = in_line(&queue, 2, most).await.expect("in the place of the newest");
@@ -56,7 +56,7 @@ async fn a_circuit_that_waits_with_1024_streams_holds_up_anothers_only_stream_by
     assert!(is_called(&mut other));
     drop((other, greedy));
     assert_eq!(queue.waiting(), 0);
-    assert!(!queue.has_waiting_streams(Verdict::Normal));
+    assert!(!queue.has_waiting_streams(QueueLane::default()));
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn who_finds_no_place_keeps_its_turn_and_who_tried_some_leaves_the_next_to
 #[tokio::test]
 async fn a_place_that_becomes_free_while_a_stream_tries_is_not_missed() {
     let queue = Arc::new(Queue::default());
-    let mut stream = queue.enter(of(1), Verdict::Normal, 1, LONG).expect("there is room");
+    let mut stream = queue.enter(of(1), QueueLane::default(), 1, LONG).expect("there is room");
     // It finds a place that became free before it came by trying, and one that becomes free
     // while it tries by this call.
     assert!(is_called(&mut stream));
@@ -115,11 +115,12 @@ async fn a_place_that_becomes_free_while_a_stream_tries_is_not_missed() {
 #[tokio::test]
 async fn a_queue_is_bounded_in_length_and_time() {
     let queue = Arc::new(Queue::default());
-    assert!(queue.enter(of(1), Verdict::Normal, 0, LONG).is_none());
-    let mut late = queue.enter(of(1), Verdict::Normal, 2, Duration::ZERO).expect("there is room");
+    assert!(queue.enter(of(1), QueueLane::default(), 0, LONG).is_none());
+    let mut late =
+        queue.enter(of(1), QueueLane::default(), 2, Duration::ZERO).expect("there is room");
     let _second = in_line(&queue, 2, 2).await.expect("there is room");
     // Each circuit has one: the third has no more right to wait than the others.
-    assert!(queue.enter(of(3), Verdict::Normal, 2, LONG).is_none());
+    assert!(queue.enter(of(3), QueueLane::default(), 2, LONG).is_none());
     assert!(late.wait(false).await && !late.wait(false).await);
     assert_eq!((queue.waiting(), queue.refused_total()), (2, 3));
     drop(late);
@@ -131,7 +132,8 @@ async fn each_lane_has_turns_of_its_own() {
     let queue = Arc::new(Queue::default());
     let mut normal = in_line(&queue, 1, 10).await.expect("there is room");
     let party = of(2);
-    let banned = queue.enter(party, Verdict::Banned, 10, LONG);
+    let banned =
+        queue.enter(party, QueueLane { verdict: Verdict::Banned, is_greedy: false }, 10, LONG);
     let mut banned = banned.expect("there is room");
     assert!(is_called(&mut banned));
     assert!(banned.wait(false).now_or_never().is_none());

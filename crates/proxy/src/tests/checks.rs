@@ -112,7 +112,9 @@ async fn http_checks_want_a_good_status_in_time() {
     let down = once(&proxy, |status| status.state == BackendState::Down).await;
     assert_eq!(down.check.as_deref(), Some("status 503"));
     let head = String::from_utf8(soon(told).await.expect("a request")).expect("text");
-    assert!(head.starts_with("PROXY UNKNOWN\r\nGET /up HTTP/1.1\r\nHost: app\r\n"), "{head}");
+    let (line, request) = head.split_once("\r\n").expect("a line");
+    assert!(line.starts_with("PROXY TCP4 127.0.0.1 127.0.0.1 "), "{head}");
+    assert!(request.starts_with("GET /up HTTP/1.1\r\nHost: app\r\n"), "{head}");
 
     status.store(204, Ordering::Relaxed);
     once(&proxy, |status| status.state == BackendState::Up).await;

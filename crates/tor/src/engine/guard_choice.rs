@@ -62,7 +62,9 @@ impl GuardChoice {
         if self.cached_until.is_none_or(|until| until <= now) || link_cores.contains(&None) {
             let count = netdir.params().guard_use_parallelism.get_u32() as usize;
             self.refill_cache(&paths.guards, count)?;
-            paths.classes.note_guards(self.cached.iter().map(|(guard, _)| *guard).collect(), count);
+            let guards = self.cached.iter().map(|(guard, _)| *guard);
+            paths.guards.health.note_drawn_from(guards.clone().collect());
+            paths.classes.note_guards(guards.collect(), count);
             self.cached_until = Some(now + Duration::from_millis(limits::GUARD_CACHE_MS));
             link_cores = self.link_cores(paths);
         }

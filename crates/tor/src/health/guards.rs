@@ -42,7 +42,11 @@ struct GuardRecord {
 
 /// The records of the guards that have a link, and of the silent guards without one.
 #[derive(Debug, Default)]
-pub(super) struct GuardRecords(BTreeMap<Ed25519Identity, GuardRecord>);
+pub(super) struct GuardRecords {
+    records: BTreeMap<Ed25519Identity, GuardRecord>,
+    /// The guards among which the planner of paths last drew. Empty if arti chooses the guards.
+    drawn_from: Vec<Ed25519Identity>,
+}
 
 /// Whether at least `ms` milliseconds lie between `since` and `now`.
 fn has_passed(ms: u64, since: Instant, now: Instant) -> bool {
@@ -92,8 +96,9 @@ impl GuardRecord {
         self.ration.as_ref().is_none_or(|(rate, _)| rate.next_token_at(now) <= now)
     }
 
-    /// Whether circuits go to this guard. The link of a former guard may stay open for hours.
-    fn is_in_use(&self, now: Instant) -> bool {
+    /// Whether circuits have recently gone to this guard. The link of a former guard may stay open
+    /// for hours.
+    fn has_recent_use(&self, now: Instant) -> bool {
         let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
         let Some(hop) = self.link else { return false };
         let is_in_trouble = self.verdict != RelayVerdict::Good;
@@ -124,32 +129,37 @@ impl GuardRecords {
     /// Updates the records from the state of all open links.
     pub(super) fn note_links(&mut self, links: &[GuardLink], now: Instant) {
         let had_link = self.link_count() > 0;
-        for record in self.0.values_mut() {
+        for record in self.records.values_mut() {
             record.link = None;
         }
         for link in links {
             let Some(relay) = link.hop.relay else { continue };
             let new = || GuardRecord::new(RelayVerdict::Good, now);
-            self.0.entry(relay.into()).or_insert_with(new).note_link(*link, now);
+            self.records.entry(relay.into()).or_insert_with(new).note_link(*link, now);
         }
         // If no guard had a link, our own network was probably down. When the first link opens
         // again, the silent guards are therefore forgotten.
         let is_outage_over = !had_link && self.link_count() > 0;
-        self.0.retain(|_, record| {
+        self.records.retain(|_, record| {
             let is_silent = record.verdict == RelayVerdict::Silent;
             let has_expired = has_passed(1000 * health::VERDICT_SECONDS_MAX, record.since, now);
             record.link.is_some() || (is_silent && !is_outage_over && !has_expired)
         });
     }
 
+    /// Records the guards among which the planner of paths draws.
+    pub(super) fn note_drawn_from(&mut self, guards: Vec<Ed25519Identity>) {
+        self.drawn_from = guards;
+    }
+
     /// Records that no link to `guard` has opened.
     pub(super) fn note_unreachable(&mut self, guard: Ed25519Identity, now: Instant) {
-        self.0.entry(guard).or_insert_with(|| GuardRecord::new(RelayVerdict::Silent, now));
+        self.records.entry(guard).or_insert_with(|| GuardRecord::new(RelayVerdict::Silent, now));
     }
 
     /// Counts a CREATE to `guard`. Returns `false` if its ration allows none now.
     pub(super) fn take_circuit(&mut self, guard: &Ed25519Identity, now: Instant) -> bool {
-        let Some(record) = self.0.get_mut(guard) else { return true };
+        let Some(record) = self.records.get_mut(guard) else { return true };
         let is_allowed = record.has_allowance(now);
         if let Some((rate, _)) = record.ration.as_mut().filter(|_| is_allowed) {
             rate.take(now);
@@ -163,7 +173,7 @@ impl GuardRecords {
     /// * It has no link, or refuses circuits.
     /// * It has sent nothing for `quiet_max`. Half that time is enough if all guards are quiet, as
     ///   they are when our own network is down.
-    /// * It has created no circuit since another guard fell silent.
+    /// * It has created no circuit since another guard fell silent or began to refuse.
     ///
     /// The last two cases need no trial while a CREATE already waits on the link.
     pub(super) fn take_trial(
@@ -172,12 +182,13 @@ impl GuardRecords {
         now: Instant,
     ) -> Option<Ed25519Identity> {
         let guard_links =
-            self.0.values().filter_map(|record| record.link).filter(|hop| hop.is_guard);
+            self.records.values().filter_map(|record| record.link).filter(|hop| hop.is_guard);
         let last_heard = guard_links.filter_map(|hop| hop.heard_at).max();
         let are_all_quiet = last_heard.is_some_and(|at| at + quiet_max / 2 <= now);
-        let fell_silent = self.last_fell_silent();
+        let fell_silent = self.last_began(RelayVerdict::Silent);
+        let began_to_refuse = self.last_began(RelayVerdict::Refusing);
         // The pause after a trial of this guard; `None` if the guard needs no trial.
-        let pause = |record: &GuardRecord| match (record.link, record.verdict) {
+        let pause = |record: &GuardRecord, is_drawn: bool| match (record.link, record.verdict) {
             (None, _) => {
                 Some(back_off(record.since, health::TRIAL_MS_MIN, health::TRIAL_MS_MAX, now))
             }
@@ -185,23 +196,24 @@ impl GuardRecords {
             (Some(hop), _) => {
                 let is_quiet =
                     are_all_quiet || hop.heard_at.is_some_and(|at| at + quiet_max <= now);
-                let is_unproven = hop.created_at < fell_silent;
+                let is_unproven =
+                    hop.created_at < fell_silent || (is_drawn && hop.created_at < began_to_refuse);
                 (hop.is_guard && (is_quiet || is_unproven) && hop.silent_since.is_none())
                     .then_some(Duration::from_millis(health::TRIAL_MS_MIN))
             }
         };
-        self.0.iter_mut().find_map(|(guard, record)| {
+        self.records.iter_mut().find_map(|(guard, record)| {
             if now < record.next_trial_at {
                 return None;
             }
-            record.next_trial_at = now + pause(record)?;
+            record.next_trial_at = now + pause(record, self.drawn_from.contains(guard))?;
             Some(*guard)
         })
     }
 
     /// Returns the verdicts other than `Good`. A guard whose ration is used up gets `Rationed`.
     pub(super) fn findings(&self, now: Instant) -> impl Iterator<Item = RelayFinding> {
-        self.0.iter().flat_map(move |(guard, record)| {
+        self.records.iter().flat_map(move |(guard, record)| {
             let finding =
                 |verdict, is_lasting| RelayFinding { position: (0, *guard), verdict, is_lasting };
             let is_lasting = record.verdict == RelayVerdict::Silent && record.is_lasting(now);
@@ -217,14 +229,15 @@ impl GuardRecords {
     /// `choose_guards` says whether we choose each circuit's guard. If arti chooses it, any circuit
     /// may go to a rationed guard, so the smallest ration applies to all.
     pub(super) fn pace(&self, choose_guards: bool, now: Instant) -> Option<TokenRate> {
-        let in_use = self.0.values().filter(|record| record.is_in_use(now));
+        let in_use = self.in_use(now);
         let working = in_use.clone().filter(|record| record.trouble_pace(now).is_none());
         let rations = working.clone().filter_map(|record| Some(record.ration.as_ref()?.0.pace()));
         let Some(smallest) = rations.clone().min_by_key(|pace| pace.burst) else {
             // No working guard has a ration, so the rate of the fastest guard applies. A guard
             // without trouble has the rate `None` (no limit), which `min_by_key` prefers.
             let slowed = in_use.map(|record| record.trouble_pace(now));
-            return slowed.min_by_key(|pace| pace.map(|pace| pace.interval))?;
+            let fastest = slowed.min_by_key(|pace| pace.map(|pace| pace.interval))?;
+            return fastest.filter(|_| !self.has_undialled_guard());
         };
         if !choose_guards {
             return Some(smallest);
@@ -239,8 +252,9 @@ impl GuardRecords {
 
     /// Whether a guard has refused all circuits for some seconds, and no other takes them.
     pub(super) fn are_refusing(&self, now: Instant) -> bool {
-        let mut in_use = self.0.values().filter(|record| record.is_in_use(now));
-        in_use.clone().all(|record| record.verdict != RelayVerdict::Good)
+        let mut in_use = self.in_use(now);
+        !self.has_undialled_guard()
+            && in_use.clone().all(|record| record.verdict != RelayVerdict::Good)
             && in_use
                 .any(|record| record.verdict == RelayVerdict::Refusing && record.is_lasting(now))
     }
@@ -248,22 +262,35 @@ impl GuardRecords {
     /// Whether a guard is silent, and no other has created a circuit since. An open link proves
     /// nothing, because a former guard keeps its link and gets no circuit.
     pub(super) fn are_silent(&self, now: Instant) -> bool {
-        let Some(since) = self.last_fell_silent() else { return false };
+        let Some(since) = self.last_began(RelayVerdict::Silent) else { return false };
         // For a short time, another guard counts as working although its trial has not ended yet.
         let awaits_trial = !has_passed(health::GUARD_LASTING_MS, since, now);
-        let good = self.0.values().filter(|record| record.verdict == RelayVerdict::Good);
+        let good = self.records.values().filter(|record| record.verdict == RelayVerdict::Good);
         let mut links = good.filter_map(|record| record.link).filter(|hop| hop.is_guard);
         !links.any(|hop| awaits_trial || hop.created_at >= Some(since))
     }
 
-    /// Returns the latest time at which a guard fell silent, among the guards that still are.
-    fn last_fell_silent(&self) -> Option<Instant> {
-        let silent = self.0.values().filter(|record| record.verdict == RelayVerdict::Silent);
-        silent.map(|record| record.since).max()
+    /// Returns the latest time at which a guard got `verdict`, among the guards that still have it.
+    fn last_began(&self, verdict: RelayVerdict) -> Option<Instant> {
+        let matching = self.records.values().filter(|record| record.verdict == verdict);
+        matching.map(|record| record.since).max()
+    }
+
+    /// Returns the guards with a link to which circuits go, however long ago the last one went.
+    fn in_use(&self, now: Instant) -> impl Iterator<Item = &GuardRecord> + Clone {
+        self.records.iter().filter_map(move |(guard, record)| {
+            let is_drawn = record.link.is_some() && self.drawn_from.contains(guard);
+            (is_drawn || record.has_recent_use(now)).then_some(record)
+        })
+    }
+
+    /// Whether the planner draws from a guard that has no link, and is not known to be silent.
+    fn has_undialled_guard(&self) -> bool {
+        self.drawn_from.iter().any(|guard| !self.records.contains_key(guard))
     }
 
     pub(super) fn link_count(&self) -> usize {
-        self.0.values().filter(|record| record.link.is_some()).count()
+        self.records.values().filter(|record| record.link.is_some()).count()
     }
 }
 

@@ -113,6 +113,10 @@ impl StackHealth {
         record.guards.take_circuit(guard, time::cached_now()).then(|| record.hops.last_judged_hop())
     }
 
+    pub(crate) fn note_drawn_from(&self, guards: Vec<Ed25519Identity>) {
+        self.state.lock().record.guards.note_drawn_from(guards);
+    }
+
     pub(crate) fn note_unreachable(&self, guard: Ed25519Identity) {
         self.state.lock().record.guards.note_unreachable(guard, time::cached_now());
     }

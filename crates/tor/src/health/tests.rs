@@ -160,6 +160,7 @@ impl World {
     }
 
     fn choose(&mut self, trial: Option<HopPosition>) -> [u8; 3] {
+        self.health.guards.note_drawn_from(vec![id(0), id(1)]);
         let verdicts = self.health.verdicts(self.now);
         [0, 1, 2].map(|hop| {
             let mut layer = LAYERS[hop].to_vec();
@@ -244,6 +245,24 @@ fn a_guard_that_refuses_all_is_spared_and_returns_with_its_first_circuit() {
         world.run(2 + 2 * limits::REFUSED_PAUSE_MS_MAX / 1000, true);
         assert_eq!(world.run(60, true).lost, 0);
         assert!(world.creates.iter().all(|creates| *creates > 150), "{:?}", world.creates);
+    });
+}
+
+#[test]
+fn one_working_guard_is_enough_however_quiet_and_a_former_guard_is_not() {
+    each_seed(|world| {
+        world.troubles.insert(0, Trouble::Refuses(1.0));
+        world.run(30, true);
+        world.run(600, false);
+        assert_eq!(world.verdict(0, 0), RelayVerdict::Refusing);
+        let guards = &mut world.health.guards;
+        assert!(!guards.are_refusing(world.now) && guards.pace(true, world.now).is_none());
+        guards.note_drawn_from(vec![id(0), id(2)]);
+        assert!(!guards.are_refusing(world.now), "guard 2 was not dialled yet");
+        guards.note_drawn_from(vec![id(0)]);
+        assert!(guards.are_refusing(world.now));
+        guards.note_drawn_from(vec![id(0), id(1)]);
+        assert_eq!(world.run(5, true).lost, 0);
     });
 }
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::StreamExt as _;
-use rustbalance_link::connect_attempts;
+use rustbalance_link::{connect_attempts, open_links};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 use tor_dirmgr::DirProvider;
@@ -14,7 +14,7 @@ use super::TorStack;
 use crate::config::report;
 use crate::error::StackError;
 use crate::limits;
-use crate::network::{self, DirectoryReport};
+use crate::network::{self, DirectoryReport, StallWatch};
 
 /// The progress of the bootstrap, for display.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,6 +27,17 @@ pub struct BootstrapProgress {
     pub trouble: Option<String>,
     /// The time by which the download will be tried again.
     pub next_try: SystemTime,
+}
+
+/// The times of the newest consensus.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConsensusTimes {
+    /// When the consensus was made.
+    pub valid_after: SystemTime,
+    /// When it expires. arti goes on using it for three days.
+    pub valid_until: SystemTime,
+    /// The end of the last time period whose HSDirs follow from this consensus.
+    pub periods_end: SystemTime,
 }
 
 /// How often a download is retried while there is no directory.
@@ -83,6 +94,8 @@ impl TorStack {
         let mut skews = self.managers.circmgr.skew_events();
         let mut directory = None;
         let mut reported = DirectoryReport::default();
+        let mut stall = StallWatch::new(clock::now());
+        let mut refused_at = None;
         // Uses the monotonic clock, because the system time may be changed.
         let mut retry_at = clock::now() + NETWORK_RETRY;
         loop {
@@ -102,12 +115,32 @@ impl TorStack {
             let next_try = now + retry_at.saturating_duration_since(clock::now());
             let Some(directory) = &directory else { continue };
             reported.directory = directory.blockage(now);
-            let failures = connect_attempts().failures;
-            let trouble = network::why_no_directory(failures, &reported);
             let fraction = directory.frac_at(now);
+            stall.note_progress(fraction, clock::now());
+            let open = open_links();
+            refused_at =
+                open.iter().map(|link| link.first_hop().refused_at).fold(refused_at, Ord::max);
+            let attempts = connect_attempts();
+            // The new process of an upgrade has links that it has not dialled.
+            let dials = attempts.connected_total + attempts.failed_total + open.len() as u64;
+            reported.stall = stall.cause(dials, refused_at, clock::now());
+            let trouble = network::why_no_directory(attempts.failures, &reported);
             let text = directory.to_string();
             on_progress(BootstrapProgress { fraction, text, trouble, next_try });
         }
+    }
+
+    /// Returns the times of the newest consensus; `None` without a directory.
+    #[doc(hidden)]
+    pub fn consensus_times(&self) -> Option<ConsensusTimes> {
+        let netdir = self.directory.netdir(Timeliness::Unchecked).ok()?;
+        let periods = netdir.hs_all_time_periods();
+        let ends = periods.iter().filter_map(|period| Some(period.time_period().range().ok()?.end));
+        Some(ConsensusTimes {
+            valid_after: netdir.lifetime().valid_after(),
+            valid_until: netdir.lifetime().valid_until(),
+            periods_end: ends.max()?,
+        })
     }
 
     /// Make arti retry a directory download now. arti's own retry delay doubles without a bound, so

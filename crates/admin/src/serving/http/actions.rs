@@ -13,9 +13,13 @@ use rustbalance_types::clock;
 use super::access::FormFields;
 use super::pages::{self, ActionNotice, Confirmation};
 use super::site::Site;
-use crate::status::questions::effect_text;
+use crate::status::view::effect_text;
 use crate::status::{RouletteLevel, TurboStatus};
-use crate::{BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand};
+use crate::traffic::{BAN_TIME, CircuitAction};
+use crate::{
+    BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand, Verdict,
+    VerdictRequest, revocations,
+};
 
 /// `POST /actions/turbo` sets the number of in-process instances. The field `enabled` is `on` or
 /// missing.
@@ -76,9 +80,38 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
         port,
         order: command,
     };
-    let notice = match site.source.order_backend(&request) {
-        0 => ActionNotice::Refused(format!("There is no such backend as {address}.")),
-        _ => ActionNotice::Done(format!("{address} {}.", effect_text(command))),
+    let notice = match revocations::command_backend(&*site.source, request).await {
+        Ok(_) => ActionNotice::Done(format!("{address} {}.", effect_text(command))),
+        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+    };
+    redirect(&site, &fields, notice)
+}
+
+/// `POST /actions/circuit`. Fields: `circuit`, `order` (`ban` or `close`), and `confirmed`.
+pub(super) async fn circuit(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
+    let action = match fields.get("order") {
+        Some("ban") => Some(CircuitAction::Ban),
+        Some("close") => Some(CircuitAction::Close),
+        _ => None,
+    };
+    let (Some(action), Some(Ok(circuit))) = (action, fields.get("circuit").map(str::parse)) else {
+        return refuse(&site, &fields, "The form has no valid circuit or command.");
+    };
+    if fields.get("confirmed") != Some("yes") {
+        let text = action.question(circuit);
+        return confirm(&fields, &text, "/actions/circuit", &["circuit", "order"]);
+    }
+    let was_open = match action {
+        CircuitAction::Ban => {
+            let request = VerdictRequest { circuit, verdict: Verdict::Banned, lifetime: BAN_TIME };
+            revocations::set_verdict(&*site.source, &request).await
+        }
+        CircuitAction::Close => revocations::close_circuit(&*site.source, circuit).await,
+    };
+    let notice = match was_open {
+        Ok(true) => ActionNotice::Done(action.effect(circuit)),
+        Ok(false) => ActionNotice::Refused(format!("There is no open circuit {circuit}.")),
+        Err(error) => ActionNotice::Refused(format!("Circuit {circuit} may go on: {error}.")),
     };
     redirect(&site, &fields, notice)
 }

@@ -15,6 +15,7 @@ mod document;
 mod hydra;
 mod keys;
 mod schemas;
+mod traffic;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -264,16 +265,16 @@ struct Ordered {
     responses((status = 200, description = "The command is applied", body = Ordered),
         (status = 404, description = "There is no such backend", body = Refusal,
             content_type = "application/problem+json"),
+        (status = 409, description = "A new process is taking over", body = Refusal,
+            content_type = "application/problem+json"),
         Refusals))]
 async fn order_backend(
     _: Operator,
     State(site): SiteState,
     JsonBody(request): JsonBody<BackendRequest>,
 ) -> JsonResult<Ordered> {
-    match site.source.order_backend(&request) {
-        0 => Err(not_found(format!("there is no such backend as {}", request.address))),
-        changed => Ok(Json(Ordered { changed })),
-    }
+    let changed = revocations::command_backend(&*site.source, request).await;
+    Ok(Json(Ordered { changed: changed.map_err(traffic::refusal)? }))
 }
 
 /// A verdict on a client's circuit.

@@ -12,6 +12,7 @@
 
 mod backends;
 mod charts;
+mod circuits;
 mod cluster;
 mod descriptor;
 mod history;
@@ -33,7 +34,8 @@ use self::parts::csrf_field;
 pub use self::view::PageView;
 use self::words::without_green_if;
 use crate::status::StatusExtension;
-use crate::status::questions::is_down;
+use crate::status::view::is_down;
+use crate::traffic::BusyCircuit;
 
 /// The style sheet, served at `/style.css`.
 pub const STYLE: &str = include_str!("pages/style.css");
@@ -116,6 +118,7 @@ fn dashboard_page(
                     }
                 }
             }
+            a href="/circuits" { "Circuits" }
             form method="post" action="/logout" {
                 (csrf_field(csrf))
                 button .plain { "Log out" }
@@ -143,6 +146,19 @@ pub fn live(view: &PageView<'_>) -> String {
 /// As [`live`], with the parts that need the status fields in `extension`.
 pub(super) fn full_live(view: &PageView<'_>, extension: &StatusExtension) -> String {
     content(view, extension, "", clock::wall()).into_string()
+}
+
+/// Renders the page with the busiest circuits.
+pub(super) fn busiest_circuits(listed: &[BusyCircuit], csrf: &str) -> Markup {
+    let body = html! {
+        header .bar {
+            (brand())
+            p #connection { a href="/circuits" { "Reload" } }
+            a href="/" { "Dashboard" }
+        }
+        main { (circuits::section(listed, csrf)) }
+    };
+    page("Circuits", &html! {}, &body)
 }
 
 /// Renders the login page, which asks for the admin token. `problem` says why the last attempt

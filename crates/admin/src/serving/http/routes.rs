@@ -30,12 +30,14 @@ pub(super) fn router(site: &Arc<Site>, listener: ListenerKind) -> Router {
     Router::new()
         .route("/", get(dashboard))
         .route("/watch", get(watch))
+        .route("/circuits", get(circuits))
         .route("/login", get(login_page).post(login))
         .route("/logout", post(logout))
         .route("/events", get(live::events))
         .route("/actions/turbo", post(actions::turbo))
         .route("/actions/turbo/reset", post(actions::turbo_reset))
         .route("/actions/backend", post(actions::backend))
+        .route("/actions/circuit", post(actions::circuit))
         .route("/actions/swap", post(actions::swap))
         .route("/actions/roulette", post(actions::roulette))
         .route("/style.css", get(|| file("text/css; charset=utf-8", pages::STYLE)))
@@ -84,6 +86,12 @@ async fn watch(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> 
     site.with_view(|view, extension| {
         Html(pages::watch(view, extension, &browser.csrf).into_string())
     })
+}
+
+/// `GET /circuits`
+async fn circuits(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
+    let listed = site.source.busiest_circuits(limits::LISTED_CIRCUITS_DEFAULT.into());
+    Html(pages::busiest_circuits(&listed, &browser.csrf).into_string())
 }
 
 /// `GET /login`

@@ -5,7 +5,7 @@ use rustbalance_types::clock::unix_seconds;
 
 use super::backends::{BACKEND_LABELS, visit_backends};
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram};
-use crate::status::questions::{backends_of, guard_links, services_of};
+use crate::status::view::{backends_of, guard_links, services_of};
 use crate::status::{
     AnswersStatus, BackendStatusExtension, FullStatus, ServingLevel, ServingStatus, ServingStep,
 };

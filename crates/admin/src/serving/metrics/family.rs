@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
 use rustbalance_types::histogram::Durations;
 
-use crate::status::questions::instances_of;
+use crate::status::view::instances_of;
 use crate::status::{FullStatus, InstanceStatus, ProcessStatus, ServiceStatus};
 
 /// The extra labels that `encode_info` takes: none, since `encode_family` has written all labels.

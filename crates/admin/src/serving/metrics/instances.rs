@@ -5,7 +5,7 @@
 //! `instance` to every sample that it scrapes.
 
 use super::family::{Family, counter, gauge, histogram, info};
-use crate::status::questions::{instances_of, variant_name};
+use crate::status::view::{instances_of, variant_name};
 use crate::status::{InstanceRole, InstanceState};
 
 const INSTANCE_LABELS: &[&str] = &["service", "instance_id"];

@@ -27,6 +27,17 @@ pub(super) static FAMILIES: &[Family] = &[
         "How far relays say that the machine's clock is off; positive when it is slow.",
         |status, out| out.add_if_known(&[], status.clock_skew_ms.map(|ms| ms as f64 / 1000.0)),
     ),
+    gauge(
+        "consensus_age_seconds",
+        &[],
+        "The age of the newest consensus. On the public network it expires after three hours.",
+        |status, out| {
+            out.add_if_known(
+                &[],
+                status.extension.consensus.as_ref().map(|consensus| consensus.age_s),
+            )
+        },
+    ),
     counter(
         "log_lines_lost",
         &[],

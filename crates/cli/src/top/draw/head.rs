@@ -8,10 +8,10 @@ use std::time::Instant;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
-use rustbalance_admin::status::questions::{self, ReplyGrade, is_down, services_of};
+use rustbalance_admin::status::questions;
+use rustbalance_admin::status::view::{StateLabel, is_down, service_label, services_of};
 use rustbalance_admin::status::{
     ClusterStatus, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
-    ServiceStatusExtension,
 };
 use rustbalance_types::clock;
 
@@ -84,12 +84,7 @@ fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<
     replies.extend(questions::capacity(&sample.extension));
     let mut lines = Vec::new();
     for reply in replies.iter().take(replies_max) {
-        let style = palette.tone(match reply.grade {
-            ReplyGrade::Good => Tone::Good,
-            ReplyGrade::Plain => Tone::Plain,
-            ReplyGrade::Warn => Tone::Busy,
-            ReplyGrade::Bad => Tone::Bad,
-        });
+        let style = palette.tone(reply.grade.into());
         let mut parts = vec![reply.line()];
         if area.height >= TALL_SCREEN_LINES {
             // Wrap once: the second line gets all the remaining text, and is truncated below.
@@ -127,7 +122,9 @@ fn service_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Lin
     let name_width = name_width.min(20).min(columns / 4);
     let mut lines = Vec::new();
     for &(service, extension) in services.iter().take(lines_max) {
-        let (state, tone) = state_label(service, extension);
+        let StateLabel { word: state, grade } =
+            service_label(service.state, is_down(extension.serving.as_ref()));
+        let tone = Tone::from(grade);
         let name = truncate(&service.name, name_width, palette.ellipsis());
         let (state, name) = if is_only_service {
             (format!("{state}  "), String::new())
@@ -154,22 +151,6 @@ fn service_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Lin
         lines.push(truncated_line(&text, columns, palette.dim(), palette));
     }
     lines
-}
-
-fn state_label(
-    service: &ServiceStatus,
-    extension: &ServiceStatusExtension,
-) -> (&'static str, Tone) {
-    match service.state {
-        ServiceState::Ready | ServiceState::Degraded if is_down(extension.serving.as_ref()) => {
-            ("down", Tone::Bad)
-        }
-        ServiceState::Starting => ("starting", Tone::Busy),
-        ServiceState::Publishing => ("publishing", Tone::Busy),
-        ServiceState::Ready => ("ready", Tone::Good),
-        ServiceState::Degraded => ("degraded", Tone::Bad),
-        ServiceState::Draining => ("draining", Tone::Busy),
-    }
 }
 
 /// Fits the service's one-line summary into `columns`, by shortening the onion address in it.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{InProcess, LocalPorts, OnionBalance};
-use crate::limits::{REMOTES_MAX, SERVICES_MAX};
+use crate::limits::{CONFIGURED_SERVICES_MAX, REMOTES_MAX};
 use crate::{Config, InstanceCount};
 
 /// Addresses of services that exist nowhere.
@@ -175,6 +175,6 @@ fn there_are_bounds() {
     let lines = wrong(&format!("services:\n- key: a\n  instances:\n{instances}"));
     assert!(lines[0].contains("too many instances; keep 64 of them"), "{lines:?}");
     let one = format!("- key: a\n  instances:\n  - address: {FIRST}\n");
-    let lines = wrong(&format!("services:\n{}", one.repeat(SERVICES_MAX + 1)));
-    assert!(lines[0].contains("too many services; keep 64 of them"), "{lines:?}");
+    let lines = wrong(&format!("services:\n{}", one.repeat(CONFIGURED_SERVICES_MAX + 1)));
+    assert!(lines[0].contains("too many services; keep 256 of them"), "{lines:?}");
 }

@@ -13,6 +13,7 @@ use super::report::{TorrcLine, TorrcReport};
 use super::values;
 use crate::DASHBOARD_SERVICE;
 use crate::import::escape::{is_printable_text, printable, shell_word};
+use crate::import::service_name::may_reveal_address;
 use crate::import::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::{
     INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
@@ -59,9 +60,7 @@ const SETTINGS: [(&str, RangeInclusive<u32>, u32); 14] = [
     (ONIONBALANCE_INSTANCE, 0..=1, 0),
 ];
 
-/// The longest directory name that is used as a service's name. Service names appear in the log.
-/// The limit is below the length of an onion address, so that a directory that is named after its
-/// address does not put that address into the log.
+/// The longest directory name that is used as a service's name.
 const NAME_CHARS_MAX: usize = 40;
 
 /// For each option of [`SETTINGS`] that a service sets: the value, and the last line that sets it.
@@ -298,7 +297,9 @@ fn unique_name(directory: &Path, earlier: &[TorrcService]) -> String {
     let base = directory.file_name().unwrap_or_default().to_string_lossy();
     let base = base.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
     let base = base.trim_matches('-');
-    let is_usable = (1..=NAME_CHARS_MAX).contains(&base.len()) && base != DASHBOARD_SERVICE;
+    let is_usable = (1..=NAME_CHARS_MAX).contains(&base.len())
+        && base != DASHBOARD_SERVICE
+        && !may_reveal_address(base);
     let numbered = (earlier.len() + 1..).map(|number| format!("service-{number}"));
     let mut names = is_usable.then(|| base.to_owned()).into_iter().chain(numbered);
     let name = names.find(|name| earlier.iter().all(|service| service.name != *name));

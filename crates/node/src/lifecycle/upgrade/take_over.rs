@@ -16,7 +16,7 @@ use rustbalance_types::{circuit_number, clock};
 use tokio::time::{sleep, timeout};
 
 use super::links::BorrowedLinks;
-use super::{ration, revocations};
+use super::{commands, ration, revocations};
 use crate::added::AddedService;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
@@ -52,6 +52,7 @@ impl TakeOver {
             // Keep the circuit numbers of the two processes distinct.
             circuit_number::begin_apart_from(old_process.next_serial());
         }
+        commands::inherit(process);
         TakeOver { process: Arc::clone(process), links: BorrowedLinks::new(options), old_process }
     }
 
@@ -102,6 +103,9 @@ impl TakeOver {
                 dialogue.take().await.map_err(|error| {
                     format!("the old process did not release the state directory: {error}")
                 })?;
+                let process = Arc::clone(&self.process);
+                // The task fails only by a panic, which the hook has logged.
+                let _ = tokio::task::spawn_blocking(move || commands::inherit(&process)).await;
             }
             StartStep::LockStateDir => {
                 let locked = self.process.state_dir.lock_soon().await;

@@ -24,6 +24,8 @@ pub(super) struct FloodControl {
     effort: EffortControl,
     renewal: PointRenewal,
     updated_at: Instant,
+    /// Whether a tightening was in force at `updated_at`.
+    was_tightened: bool,
     /// The number of rendezvous that all cores had completed at `updated_at`.
     completed_total: u64,
     /// The number of rendezvous that they had dropped by then, because of a rate limit or to make
@@ -35,10 +37,12 @@ impl FloodControl {
     /// Resumes from the effort that was stored before a reload or a restart.
     pub(super) fn resume(pow: &PowDefence, stored: StoredEffort, now: Instant) -> FloodControl {
         pow.own_effort.store(stored.effort, Relaxed);
+        pow.effort_of_harm.store(stored.effort, Relaxed);
         FloodControl {
             effort: EffortControl::new(stored.effort, now),
             renewal: PointRenewal::new(stored.held_effort_min),
             updated_at: now,
+            was_tightened: false,
             completed_total: 0,
             lost_total: 0,
         }
@@ -50,7 +54,7 @@ impl FloodControl {
         // the superseded points have closed, clients can use older descriptors, so store 0.
         let is_renewing = pow.is_renewing_points(self.updated_at);
         let held_effort_min = if is_renewing { 0 } else { self.renewal.cached_effort_min };
-        match pow.own_effort() {
+        match pow.effort_of_harm() {
             0 => StoredEffort::default(),
             effort => StoredEffort { effort, held_effort_min, minute: now_seconds / 60 },
         }
@@ -67,6 +71,7 @@ impl FloodControl {
         may_change_points: bool,
         now: Instant,
     ) {
+        pow.expire_tightening(now);
         let service = &settings.name;
         let points = table.point_store();
         let superseded = points.superseded();
@@ -86,13 +91,7 @@ impl FloodControl {
         self.updated_at = now;
         let load = pow.queue.with(|queue| queue.take_load(pow.suggested_effort(), now));
         self.update_rate(settings, table, pow, load, now);
-        let effort = self.effort.update(pow.suggested_effort(), load, now);
-        let effort_before = pow.own_effort.swap(effort, Relaxed);
-        if effort_before == 0 && effort > 0 {
-            tracing::warn!(service, "introductions are backing up: clients must solve a puzzle");
-        } else if effort_before > 0 && effort == 0 {
-            tracing::info!(service, "the backlog of introductions is gone: no puzzle is needed");
-        }
+        self.update_effort(service, pow, load, now);
         let signs = FloodSigns {
             suggested: pow.suggested_effort(),
             stuck_effort_max: load.stuck_effort_max,
@@ -106,6 +105,26 @@ impl FloodControl {
             );
             *pow.renewal_seen_at.lock() = Some(now);
             points.supersede();
+        }
+    }
+
+    fn update_effort(&mut self, service: &str, pow: &PowDefence, load: QueueLoad, now: Instant) {
+        let is_tightened = pow.tightening(now).is_some();
+        let of_harm = pow.effort_of_harm();
+        let effort = if self.was_tightened && !is_tightened {
+            // The load is still that of the tightening.
+            self.effort = EffortControl::new(of_harm, now);
+            of_harm
+        } else {
+            self.effort.update(pow.suggested_effort(), load, now)
+        };
+        self.was_tightened = is_tightened;
+        pow.effort_of_harm.store(if is_tightened { effort.min(of_harm) } else { effort }, Relaxed);
+        let effort_before = pow.own_effort.swap(effort, Relaxed);
+        if effort_before == 0 && effort > 0 {
+            tracing::warn!(service, "introductions are backing up: clients must solve a puzzle");
+        } else if effort_before > 0 && effort == 0 {
+            tracing::info!(service, "the backlog of introductions is gone: no puzzle is needed");
         }
     }
 
@@ -144,11 +163,39 @@ impl FloodControl {
             if settings.single_onion.is_some() { serving } else { serving.min(guard_set_count()) };
         pow.queue.with(|queue| {
             let rate = if pow.is_rate_auto.load(Relaxed) {
-                rate::next_auto_rate(queue.rate(), path_count as u32, completions)
+                rate::next_auto_rate(queue.untightened_rate(), path_count as u32, completions)
             } else {
                 settings.pow.queue_rate
             };
             queue.set_rate(rate, now);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Tightening;
+    use super::{Duration, FloodControl, PowDefence, QueueLoad, Relaxed, StoredEffort};
+    use crate::config::PowSettings;
+
+    #[test]
+    fn the_backlog_of_a_tightening_is_no_harm_and_its_effort_ends_with_it() {
+        let settings = PowSettings { enabled: true, ..PowSettings::default() };
+        let pow = PowDefence::new(settings).expect("proof of work is enabled");
+        let now = rustbalance_types::clock::now();
+        let mut control = FloodControl::resume(&pow, StoredEffort::default(), now);
+        let stuck = QueueLoad { stuck_effort_max: Some(0), ..QueueLoad::default() };
+        pow.tighten(
+            Tightening { rate: 1, effort: 5000, until: now + Duration::from_secs(60) },
+            now,
+        );
+        control.update_effort("main", &pow, stuck, now);
+        assert!(pow.own_effort.load(Relaxed) > 0);
+        assert_eq!((pow.effort_of_harm(), control.to_stored(&pow, 0).effort), (0, 0));
+        pow.end_tightening(now);
+        control.update_effort("main", &pow, stuck, now);
+        assert_eq!(pow.suggested_effort(), 0);
+        control.update_effort("main", &pow, stuck, now);
+        assert!(pow.effort_of_harm() > 0, "a flood that goes on counts");
     }
 }

@@ -109,6 +109,8 @@ pub(super) struct EffortQueue<T> {
     serial: u64,
     rate: u32,
     burst: u32,
+    /// The upper bound of `rate` and `burst` during a tightening.
+    rate_max: Option<u32>,
     /// The rate limit of all clients.
     turns: TokenBucket,
     /// The rate of unpaid clients while there is no flood: the initial value of `rate`.
@@ -137,6 +139,7 @@ impl<T> EffortQueue<T> {
             serial: 0,
             rate,
             burst,
+            rate_max: None,
             turns: TokenBucket::new(TokenRate::per_second(rate, burst), now),
             unpaid_rate: rate,
             unpaid_turns: TokenBucket::new(TokenRate::per_second(rate, burst), now),
@@ -233,17 +236,30 @@ impl<T> EffortQueue<T> {
             let paid_effort = effort.filter(|_| priority.is_paid());
             load.stuck_paid_effort_max = load.stuck_paid_effort_max.max(paid_effort);
         }
-        QueueLoad { lasted, allowed_by_rate: turns(self.rate), ..load }
+        QueueLoad { lasted, allowed_by_rate: turns(self.rate()), ..load }
     }
 
     pub(super) fn rate(&self) -> u32 {
+        self.tightened(self.rate)
+    }
+
+    pub(super) fn untightened_rate(&self) -> u32 {
         self.rate
+    }
+
+    pub(super) fn set_rate_max(&mut self, rate_max: Option<u32>, now: Instant) {
+        self.rate_max = rate_max;
+        self.set_rate(self.rate, now);
+    }
+
+    fn tightened(&self, clients: u32) -> u32 {
+        self.rate_max.map_or(clients, |max| max.min(clients))
     }
 
     /// Changes the overall rate. The rate of unpaid clients stays as it is.
     pub(super) fn set_rate(&mut self, rate: u32, now: Instant) {
         self.rate = rate;
-        self.turns.set_pace(TokenRate::per_second(rate, self.burst), now);
+        self.turns.set_pace(TokenRate::per_second(self.rate(), self.tightened(self.burst)), now);
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -267,7 +283,7 @@ impl<T> EffortQueue<T> {
     /// Returns the most clients that the queue holds: as many as the rate lets leave within the
     /// longest wait. A longer queue would only add work under the lock.
     fn capacity(&self) -> usize {
-        let turns = u64::from(self.rate) * POW_WAIT_MS_MAX / 1000;
+        let turns = u64::from(self.rate()) * POW_WAIT_MS_MAX / 1000;
         usize::try_from(turns).unwrap_or(usize::MAX).clamp(POW_QUEUE_MIN, POW_QUEUE_MAX)
     }
 

@@ -40,6 +40,9 @@ use crate::serving::http::site::Site;
         super::order_backend,
         super::judge_circuit,
         super::close_circuit,
+        super::traffic::list_circuits,
+        super::traffic::tighten_admission,
+        super::traffic::reset_admission,
         super::keys::command_clients,
         super::keys::order_vault,
         super::keys::order_cluster,
@@ -68,6 +71,9 @@ pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
         .route("/api/v1/backends/order", post(super::order_backend))
         .route("/api/v1/circuits/verdict", post(super::judge_circuit))
         .route("/api/v1/circuits/close", post(super::close_circuit))
+        .route("/api/v1/circuits", get(super::traffic::list_circuits))
+        .route("/api/v1/admission/tighten", post(super::traffic::tighten_admission))
+        .route("/api/v1/admission/reset", post(super::traffic::reset_admission))
         .route("/api/v1/clients/order", post(super::keys::command_clients))
         .route("/api/v1/vault/order", post(super::keys::order_vault))
         .route("/api/v1/cluster/order", post(super::keys::order_cluster))

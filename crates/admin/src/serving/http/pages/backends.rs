@@ -6,8 +6,8 @@ use maud::{Markup, html};
 use rustbalance_types::histogram::Percentiles;
 
 use super::parts::{csrf_field, table_head};
-use super::words::{Tone, UNKNOWN, ago, bytes, count, count_or_unknown, state_label, truncate};
-use crate::status::questions::{FullBackend, ShownBackendState, backends_of, variant_name};
+use super::words::{UNKNOWN, ago, bytes, count, count_or_unknown, label, truncate};
+use crate::status::view::{FullBackend, ShownBackendState, addresses_text, backends_of};
 use crate::status::{BackendState, BackendStatus, ServiceStatus, ServiceStatusExtension};
 
 /// Renders the table: a row for each backend, with its command buttons.
@@ -71,22 +71,16 @@ fn row(service: &ServiceStatus, full: FullBackend<'_>, csrf: &str, now: SystemTi
 fn state(full: FullBackend<'_>, now: SystemTime) -> Markup {
     let (backend, extension) = full;
     let shown = ShownBackendState::of(full);
-    let tone = match shown {
-        ShownBackendState::Up => Tone::Good,
-        ShownBackendState::Untried => Tone::Pending,
-        ShownBackendState::Silent => Tone::Warn,
-        ShownBackendState::Down => Tone::Bad,
-        ShownBackendState::Draining | ShownBackendState::Maintenance => Tone::Inactive,
-    };
     let is_silent = shown == ShownBackendState::Silent;
     // `last_error` also covers failed health checks. The status of an earlier release lacks that
     // field, so fall back on the result of the last check.
     let failed_check = backend.check.as_deref().filter(|check| *check != "ok");
     let error = extension.last_error.as_deref().or(failed_check);
     html! {
-        (state_label(tone, &variant_name(shown)))
+        (label(shown.label()))
         @if let Some(age) = shown.age(extension, now) { " " span .age { "for " (age) } }
         @if is_silent { span .why { "accepts connections and does not answer" } }
+        @if let Some(text) = addresses_text(extension) { span .why { (text) } }
         @if let Some(error) = error {
             span .why {
                 @if let Some(at) = &extension.last_error_at { (ago(at, now)) ": " }

@@ -32,7 +32,7 @@ pub(super) fn charts_and_table(series: &Series) -> Markup {
             (traffic_chart(series))
             (count_chart(series, "Introductions", SeriesKind::Introductions))
             (count_chart(series, "Rendezvous", SeriesKind::Rendezvous))
-            (count_chart(series, "Failures", SeriesKind::Failures))
+            (count_chart(series, "Not served", SeriesKind::Failures))
         }
         details .numbers {
             summary { "The charts as a table" }
@@ -124,7 +124,7 @@ fn table(series: &Series) -> Markup {
             table {
                 (table_head(
                     &["Minutes ago"],
-                    &["To clients", "From clients", "Introductions", "Rendezvous", "Failures"],
+                    &["To clients", "From clients", "Introductions", "Rendezvous", "Not served"],
                 ))
                 tbody {
                     @for (row, chunk) in minutes.chunks(ROW_MINUTES).enumerate() {

@@ -10,10 +10,11 @@ use maud::{Markup, html};
 
 use super::parts::{csrf_field, table_head};
 use super::service::swap_summary;
-use super::words::{Tone, UNKNOWN, byte_rate, count, duration, state_label, time_until, truncate};
+use super::words::{UNKNOWN, byte_rate, count, duration, label, time_until, truncate};
+use crate::status::view::{node_flood_label, node_label};
 use crate::status::{
-    HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, RouletteLevel,
-    RouletteState, RouletteStatus,
+    ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus,
+    RouletteLevel, RouletteState, RouletteStatus,
 };
 
 /// Renders the cluster section; empty if this process is not a cluster node.
@@ -56,7 +57,7 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
                         &["Node", "State"],
                         &["Points", "To clients", "From clients", "Last heard"],
                     ))
-                    tbody { @for node in &cluster.members { (node_row(node)) } }
+                    tbody { @for node in &cluster.members { (node_row(cluster, node)) } }
                     tfoot {
                         tr {
                             th scope="row" colspan="3" { "All nodes" }
@@ -79,15 +80,7 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
 
 /// Renders a line on the flood that Hydra has detected at the nodes; empty if there is none.
 fn flood_state(hydra: &NodesHydraStatus) -> Markup {
-    let (tone, word) = match hydra.state {
-        HydraState::Calm => return html! {},
-        HydraState::Attack => (Tone::Bad, "flooded: replace the node"),
-        HydraState::Swapping => (Tone::Pending, "a node is being replaced"),
-        HydraState::NoStandby => (Tone::Bad, "flooded, and no healthy standby node is ready"),
-        HydraState::All => (Tone::Bad, "all published nodes are flooded"),
-        HydraState::Exhausted => (Tone::Bad, "flooded, after too many swaps"),
-    };
-    html! { p { (state_label(tone, word)) } }
+    html! { @if hydra.state != HydraState::Calm { p .flood { (label(node_flood_label(hydra))) } } }
 }
 
 /// Renders Roulette's state, and the buttons that set its level: how often it draws.
@@ -126,14 +119,7 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
 }
 
 /// Renders a row of the table of nodes.
-fn node_row(node: &NodeStatus) -> Markup {
-    let (tone, word) = match node.state {
-        NodeState::Joining => (Tone::Pending, node.word()),
-        NodeState::Serving if node.reason.is_some() => (Tone::Warn, node.word()),
-        NodeState::Serving => (Tone::Good, node.word()),
-        NodeState::Suspect => (Tone::Bad, "not heard"),
-        NodeState::Leaving => (Tone::Inactive, "leaving"),
-    };
+fn node_row(cluster: &ClusterStatus, node: &NodeStatus) -> Markup {
     let last_heard = match node.heard_ms {
         Some(ms @ 10_000..) => format!("{} ago", duration(Duration::from_millis(ms))),
         Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
@@ -144,7 +130,7 @@ fn node_row(node: &NodeStatus) -> Markup {
         tr {
             th scope="row" { (truncate(&node.node)) }
             td {
-                (state_label(tone, word))
+                (label(node_label(cluster, node)))
                 // `named` means published.
                 @if !node.named { span .why { "standby" } }
                 @if node.flooded { span .why { "flooded" } }

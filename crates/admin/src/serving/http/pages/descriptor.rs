@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 
 use super::view::PageView;
-use super::words::{Tone, UNKNOWN, ago, bytes, count, state_label, time_until, truncate};
+use super::words::{StateGrade, UNKNOWN, ago, bytes, count, state_label, time_until, truncate};
 use crate::status::{
     DescriptorStatus, PublishedDescriptor, ServiceStatus, Share, UploadState, UploadStatus,
     VerificationStatus,
@@ -34,7 +34,7 @@ pub(super) fn section(view: &PageView<'_>, service: &ServiceStatus, now: SystemT
         } @else if descriptors.is_empty() {
             p .quiet { "Nothing is published yet." }
         } @else {
-            div .scroll { (table(descriptors, now)) }
+            div .scroll { (table(service, descriptors, now)) }
             @for published in descriptors.iter().filter(|published| !published.hsdirs.is_empty()) {
                 (uploads(published, now))
             }
@@ -44,7 +44,7 @@ pub(super) fn section(view: &PageView<'_>, service: &ServiceStatus, now: SystemT
 }
 
 /// Renders the descriptors side by side, a column for each time period.
-fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
+fn table(service: &ServiceStatus, descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
     let row = |title: &str, cell: &dyn Fn(&PublishedDescriptor) -> Markup| {
         html! {
             tr {
@@ -71,7 +71,7 @@ fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
                 }))
                 (row("Size", &|column| html! { (bytes(column.descriptor.size_bytes)) }))
                 (row("Points", &|column| html! { (column.descriptor.intro_points) }))
-                (row("by instance", &points_by_instance))
+                (row("of which", &|column| points_by_instance(service, column)))
             }
         }
     }
@@ -81,24 +81,29 @@ fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
 fn hsdir_count(descriptor: &DescriptorStatus) -> Markup {
     let ok = descriptor.hsdirs_ok;
     let total = descriptor.hsdirs_total;
-    let tone = if ok == total { Tone::Good } else { Tone::Warn };
-    state_label(tone, &format!("{ok}/{total} have it"))
+    let grade = if ok == total { StateGrade::Good } else { StateGrade::Warn };
+    state_label(grade, &format!("{ok}/{total} have it"))
 }
 
 /// Renders each instance's number of introduction points in the descriptor. A descriptor can have
 /// several variants, which are different documents with the same revision counter. Then the
 /// instance's largest number in any variant is shown.
-fn points_by_instance(published: &PublishedDescriptor) -> Markup {
+fn points_by_instance(service: &ServiceStatus, published: &PublishedDescriptor) -> Markup {
     let mut shares = std::collections::BTreeMap::<usize, usize>::new();
     let variants = published.documents.iter();
     for Share { instance, points } in variants.flat_map(|variant| &variant.points) {
         let points_max = shares.entry(*instance).or_default();
         *points_max = (*points_max).max(*points);
     }
+    let owner = |id: usize| {
+        let instance = service.instances.iter().find(|instance| usize::from(instance.id) == id);
+        let name = instance.and_then(|instance| instance.name.as_deref());
+        name.map_or_else(|| format!("instance {id}"), truncate)
+    };
     html! {
         @if shares.is_empty() { (UNKNOWN) }
         @for (instance, points) in &shares {
-            span .share { span .quiet { (instance) ":" } (points) } " "
+            span .share { (points) span .quiet { " of " (owner(*instance)) } } " "
         }
     }
 }
@@ -127,11 +132,11 @@ fn uploads(published: &PublishedDescriptor, now: SystemTime) -> Markup {
 
 fn upload_row(upload: &UploadStatus, now: SystemTime) -> Markup {
     let relay: String = upload.hsdir.relay.chars().take(RELAY_CHARS).collect();
-    let (tone, word) = match upload.state {
-        UploadState::Waiting => (Tone::Pending, "waiting"),
-        UploadState::Running => (Tone::Pending, "uploading"),
-        UploadState::Ok => (Tone::Good, "accepted"),
-        UploadState::Failed => (Tone::Bad, "failed"),
+    let (grade, word) = match upload.state {
+        UploadState::Waiting => (StateGrade::Pending, "waiting"),
+        UploadState::Running => (StateGrade::Pending, "uploading"),
+        UploadState::Ok => (StateGrade::Good, "accepted"),
+        UploadState::Failed => (StateGrade::Bad, "failed"),
     };
     html! {
         tr {
@@ -139,7 +144,7 @@ fn upload_row(upload: &UploadStatus, now: SystemTime) -> Markup {
             td .n { (upload.hsdir.replica) }
             td .n { (upload.hsdir.position) }
             td {
-                (state_label(tone, word))
+                (state_label(grade, word))
                 @if let Some(at) = &upload.uploaded_at { " " (ago(at, now)) }
                 @if upload.attempts > 1 { ", attempt " (upload.attempts) }
                 @if let Some(error) = &upload.error { span .why { (truncate(error)) } }

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use crate::limits;
-use crate::status::questions::services_of;
 use crate::status::recent::{instance_failures, service_failures};
+use crate::status::view::services_of;
 use crate::status::{CoreStatus, InstanceStatus, ProcessStatus, ServiceStatus, StatusExtension};
 
 /// The quantities that the history counts.

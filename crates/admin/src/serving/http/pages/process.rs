@@ -10,10 +10,11 @@ use super::history::{Series, SeriesKind};
 use super::parts::table_head;
 use super::view::PageView;
 use super::words::{
-    Tone, UNKNOWN, byte_rate, bytes, count, count_or_unknown, plural, state_label, time_until,
-    truncate,
+    StateGrade, UNKNOWN, byte_rate, bytes, count, count_or_unknown, label, plural, state_label,
+    time_until, truncate,
 };
 use crate::limits;
+use crate::status::view::{StateLabel, service_label};
 use crate::status::{ClusterStatus, EventStatus, LinkStatusExtension, ProcessStatus, ServiceState};
 
 /// Introductions count as a flood above this multiple of their usual number.
@@ -35,18 +36,13 @@ pub(super) fn health(status: &ProcessStatus, is_down: bool) -> Markup {
     let unready = status.services.iter().filter(|service| service.state != ServiceState::Ready);
     // The first degraded service, or else the first service that is not ready.
     let worst = unready.min_by_key(|service| service.state != ServiceState::Degraded);
-    let (tone, word) = match worst.map(|service| service.state) {
-        Some(ServiceState::Degraded) if is_down => (Tone::Bad, "down"),
-        _ if cluster_problem.is_some() => (Tone::Bad, "degraded"),
-        Some(ServiceState::Degraded) => (Tone::Bad, "degraded"),
-        Some(ServiceState::Draining) => (Tone::Inactive, "draining"),
-        Some(_) => (Tone::Pending, "starting"),
-        None if status.services.is_empty() && status.cluster.is_none() => {
-            (Tone::Inactive, "no service")
-        }
-        None if status.services.is_empty() => (Tone::Pending, "starting"),
-        None if is_down => (Tone::Bad, "down"),
-        None => (Tone::Good, "ready"),
+    let state = match worst.map(|service| service.state) {
+        Some(state @ ServiceState::Degraded) => service_label(state, is_down),
+        _ if cluster_problem.is_some() => service_label(ServiceState::Degraded, false),
+        Some(state) => service_label(state, is_down),
+        None if !status.services.is_empty() => service_label(ServiceState::Ready, is_down),
+        None if status.cluster.is_some() => service_label(ServiceState::Starting, is_down),
+        None => StateLabel { word: "no service", grade: StateGrade::Inactive },
     };
     let why = worst
         .filter(|_| !is_down)
@@ -54,7 +50,7 @@ pub(super) fn health(status: &ProcessStatus, is_down: bool) -> Markup {
     html! {
         p #health .health {
             @if let Some(cluster) = &status.cluster { b { (truncate(&cluster.node)) } " " }
-            (state_label(tone, word))
+            (label(state))
             @if let Some(why) = cluster_problem.or(why) { " " (truncate(&why)) }
         }
     }
@@ -133,8 +129,8 @@ pub(super) fn attack_signs(view: &PageView<'_>) -> Markup {
                         th scope="row" { (sign.title) }
                         td .n { (sign.number) }
                         td .n {
-                            @if sign.high { (state_label(Tone::Warn, "high")) }
-                            @else { (state_label(Tone::Plain, "normal")) }
+                            @if sign.high { (state_label(StateGrade::Warn, "high")) }
+                            @else { (state_label(StateGrade::Plain, "normal")) }
                         }
                     }
                 }
@@ -162,7 +158,7 @@ pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) 
     html! {
         @if status.single_onion {
             h2 { "Single onion mode" }
-            p { (state_label(Tone::Warn, "The location of this machine is public.")) }
+            p { (state_label(StateGrade::Warn, "The location of this machine is public.")) }
             p { "Direct links to relays: " (count(status.direct_links)) }
         }
         h2 { "Links to relays" }
@@ -255,15 +251,15 @@ pub(super) fn events(events: &[EventStatus]) -> Markup {
 }
 
 fn event_entry(event: &EventStatus) -> Markup {
-    let (tone, word) = match &*event.level {
-        "error" => (Tone::Bad, "error"),
-        "warn" => (Tone::Warn, "warning"),
-        _ => (Tone::Plain, "info"),
+    let (grade, word) = match &*event.level {
+        "error" => (StateGrade::Bad, "error"),
+        "warn" => (StateGrade::Warn, "warning"),
+        _ => (StateGrade::Plain, "info"),
     };
     let (day, time) = event.at.split_once('T').unwrap_or(("", &event.at));
     html! {
         time datetime=(event.at) title=(day) { (time.trim_end_matches('Z')) }
-        (state_label(tone, word))
+        (state_label(grade, word))
         p {
             @if let Some(service) = &event.service { b { (service) } " " }
             (truncate(&event.text))

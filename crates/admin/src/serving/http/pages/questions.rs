@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
-use super::words::{Tone, state_label, truncate};
-use crate::status::questions::{self, QuestionReply, ReplyGrade};
+use super::words::{state_label, truncate};
+use crate::status::questions::{self, QuestionReply};
 use crate::status::{ProcessStatus, StatusExtension};
 
 /// Renders the three replies side by side; nothing if `extension` lacks their figures.
@@ -32,16 +32,10 @@ pub(super) fn section(
 }
 
 fn column(reply: &QuestionReply) -> Markup {
-    let tone = match reply.grade {
-        ReplyGrade::Good => Tone::Good,
-        ReplyGrade::Plain => Tone::Plain,
-        ReplyGrade::Warn => Tone::Warn,
-        ReplyGrade::Bad => Tone::Bad,
-    };
     html! {
         div {
             h2 { (reply.question) }
-            p .headline { (state_label(tone, &reply.headline)) }
+            p .headline { (state_label(reply.grade, &reply.headline)) }
             dl {
                 @for (label, value) in &reply.facts {
                     div { dt { (truncate(label)) } dd { (truncate(value)) } }

@@ -11,15 +11,17 @@ use maud::{Markup, html};
 use super::parts::{csrf_field, table_head};
 use super::view::PageView;
 use super::words::{
-    Tone, UNKNOWN, ago, byte_rate, count, count_or_unknown, plural, state_label, time_until,
-    truncate, without_green_if,
+    StateGrade, UNKNOWN, ago, byte_rate, count, count_or_unknown, label, plural, state_label,
+    time_until, truncate, without_green_if,
 };
-use super::{backends, charts, descriptor, turbo};
+use super::{backends, charts, descriptor};
 use crate::limits;
-use crate::status::questions::{engine_word, is_down, services_of, variant_name};
+use crate::status::view::{
+    engine_word, flood_label, instance_label, is_down, service_label, services_of, variant_name,
+};
 use crate::status::{
-    AnswersStatus, Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState,
-    InstanceStatus, KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
+    AnswersStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
+    KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
     ServiceStatusExtension, StatusExtension, VaultStatus,
 };
 
@@ -97,19 +99,9 @@ fn heading(
         .iter()
         .map(|instance| view.history.instance_rates(&service.name, instance.id));
     let bytes_out = rates.filter_map(|rate| rate.bytes_out).sum();
-    let (tone, word) = match service.state {
-        ServiceState::Ready | ServiceState::Degraded if is_down(extension.serving.as_ref()) => {
-            (Tone::Bad, "down")
-        }
-        ServiceState::Starting => (Tone::Pending, "starting"),
-        ServiceState::Publishing => (Tone::Pending, "publishing"),
-        ServiceState::Ready => (Tone::Good, "ready"),
-        ServiceState::Degraded => (Tone::Bad, "degraded"),
-        ServiceState::Draining => (Tone::Inactive, "draining"),
-    };
     html! {
         h2 id={ "service-" (index) } { (service.name) }
-        (state_label(tone, word))
+        (label(service_label(service.state, is_down(extension.serving.as_ref()))))
         span .fact { (serving.count()) "/" (plural(service.instances.len() as u64, "instance")) }
         span .fact { (plural(streams, "stream")) }
         span .fact { (byte_rate(Some(bytes_out))) " to clients" }
@@ -120,11 +112,11 @@ fn heading(
 /// Renders the state of the proof-of-work defence: the suggested effort, the queue's length, and
 /// the counts of solutions and of introductions that were not served.
 fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
-    let tone = if pow.suggested_effort == 0 { Tone::Good } else { Tone::Warn };
+    let grade = if pow.suggested_effort == 0 { StateGrade::Good } else { StateGrade::Warn };
     html! {
         h3 { "Proof of work" }
         p {
-            (state_label(tone, &format!("effort {}", pow.suggested_effort))) ", "
+            (state_label(grade, &format!("effort {}", pow.suggested_effort))) ", "
             (plural(pow.queue, "introduction")) " in the queue"
             @if let Some(until) = &pow.seed_until { ". The seed expires " (time_until(until, now)) }
             "."
@@ -143,11 +135,11 @@ fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
 /// Renders the state of the service's keys, and when they expire. The keys are either the master
 /// key or *credentials*, which allow publishing for a limited number of time periods.
 fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
-    let (tone, word) = match vault.state {
-        KeysState::Open => (Tone::Good, "open"),
-        KeysState::Locked => (Tone::Warn, "locked"),
-        KeysState::Expired => (Tone::Bad, "expired"),
-        KeysState::Missing => (Tone::Bad, "missing"),
+    let (grade, word) = match vault.state {
+        KeysState::Open => (StateGrade::Good, "open"),
+        KeysState::Locked => (StateGrade::Warn, "locked"),
+        KeysState::Expired => (StateGrade::Bad, "expired"),
+        KeysState::Missing => (StateGrade::Bad, "missing"),
     };
     let kind = match vault.kind {
         KeysKind::Master => "Master key",
@@ -161,7 +153,7 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
     html! {
         h3 { "Keys" }
         p {
-            (kind) " " (state_label(tone, word))
+            (kind) " " (state_label(grade, word))
             @if let Some(memory) = memory { ", " (memory) }
             @if let Some(until) = &vault.until { ". Publishing ends " (time_until(until, now)) }
             "."
@@ -175,7 +167,7 @@ fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: Syst
     let hydra = &service.hydra;
     html! {
         h3 { "Instances" }
-        (flood_state(hydra))
+        @if hydra.state != HydraState::Calm { p .flood { (label(flood_label(hydra))) } }
         @if shows_hydra(hydra) {
             (swap_summary(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
         }
@@ -221,19 +213,6 @@ pub(super) fn swap_summary(
     }
 }
 
-/// Renders a line on the flood that Hydra has detected at the instances; empty if there is none.
-fn flood_state(hydra: &HydraStatus) -> Markup {
-    let (tone, word) = match hydra.state {
-        HydraState::Calm => return html! {},
-        HydraState::Attack => (Tone::Bad, "flooded: replace the instance"),
-        HydraState::Swapping => (Tone::Pending, "an instance is being replaced"),
-        HydraState::NoStandby => (Tone::Bad, "flooded, and no standby is ready"),
-        HydraState::All => (Tone::Bad, "all instances are flooded"),
-        HydraState::Exhausted => (Tone::Bad, "flooded, after too many swaps"),
-    };
-    html! { p { (state_label(tone, word)) } }
-}
-
 /// Renders an instance's usual rate of introductions, and its role. A published instance has the
 /// role `Named`, which is not shown. If the service has a standby, a published instance gets a
 /// button that starts a swap.
@@ -243,8 +222,6 @@ fn role(service: &ServiceStatus, instance: &InstanceStatus, csrf: &str) -> Marku
             span .why { "baseline " (format!("{usual:.1}")) "\u{a0}introductions/s" }
         }
         @match instance.role {
-            Some(InstanceRole::Standby) => span .why { "standby" },
-            Some(InstanceRole::Out) => span .why { "was replaced" },
             Some(InstanceRole::Grace) => span .why { "old introduction points close soon" },
             Some(InstanceRole::Named) if !service.hydra.standby.is_empty() => {
                 form .commands method="post" action="/actions/swap" {
@@ -266,10 +243,7 @@ fn instance_row(
     csrf: &str,
 ) -> Markup {
     let rates = view.history.instance_rates(&service.name, instance.id);
-    let engine = match instance.engine {
-        Engine::Ctor => "C tor",
-        other => engine_word(view.status, other),
-    };
+    let engine = engine_word(view.status, instance.engine);
     html! {
         tr data-key=(instance.id) {
             th scope="row" {
@@ -281,7 +255,7 @@ fn instance_row(
                 }
             }
             td {
-                (state_label(turbo::instance_tone(instance.state), &variant_name(instance.state)))
+                (label(instance_label(instance.state, instance.role)))
                 @if let Some(reason) = &instance.reason { span .why { (truncate(reason)) } }
                 (role(service, instance, csrf))
             }

@@ -254,8 +254,8 @@ fn charts_show_what_was_noted() {
     let view = PageView { status: &status, published: &[], history: &history, events: &[] };
     let page = live(&view);
     assert!(page.contains("<b>180</b>\u{a0}/min"), "3 instances, 6 notes of 10: {page}");
-    assert!(page.contains("<b>1.50\u{a0}MB/s</b> to clients"), "{page}");
-    assert!(page.contains("<td class=\"n\">500\u{a0}kB/s</td>"), "{page}");
+    assert!(page.contains("<b>1.5\u{a0}MB/s</b> to clients"), "{page}");
+    assert!(page.contains("<td class=\"n\">500.0\u{a0}kB/s</td>"), "{page}");
 }
 
 #[test]

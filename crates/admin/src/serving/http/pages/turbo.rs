@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::parts::csrf_field;
-use super::words::{self, plural};
+use super::words::plural;
 use crate::limits;
+use crate::status::view::instance_label;
 use crate::status::{
     CapacityStatus, ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus,
 };
@@ -144,7 +145,9 @@ fn state_boxes(status: &ProcessStatus) -> Markup {
     html! {
         @if !worst_states.is_empty() && worst_states.len() <= limits::PAGES_STRIP_MAX {
             div .strip aria-hidden="true" {
-                @for state in worst_states.values() { i class=(instance_tone(*state).class()) {} }
+                @for state in worst_states.values() {
+                    i class=(instance_label(*state, None).grade.class()) {}
+                }
             }
         }
     }
@@ -157,16 +160,6 @@ fn severity(state: InstanceState) -> u8 {
         InstanceState::Draining => 1,
         InstanceState::Starting => 2,
         InstanceState::Failed => 3,
-    }
-}
-
-/// Returns the colour in which an instance's state is shown.
-pub(super) fn instance_tone(state: InstanceState) -> words::Tone {
-    match state {
-        InstanceState::Serving => words::Tone::Good,
-        InstanceState::Draining => words::Tone::Inactive,
-        InstanceState::Starting => words::Tone::Pending,
-        InstanceState::Failed => words::Tone::Bad,
     }
 }
 

@@ -7,12 +7,14 @@ use maud::{Markup, PreEscaped, html};
 use rustbalance_types::clock;
 
 use crate::limits;
+pub(super) use crate::status::view::StateGrade;
+use crate::status::view::{StateLabel, format_bytes, format_seconds};
 
 /// The placeholder for an unknown value.
 pub(super) const UNKNOWN: &str = "–";
 
 /// A no-break space, which keeps a number and its unit on one line.
-const NBSP: char = '\u{a0}';
+const NBSP: &str = "\u{a0}";
 
 /// Formats a number with thousands separators: `12,345`.
 pub(super) fn count(number: u64) -> String {
@@ -32,21 +34,9 @@ pub(super) fn count_or_unknown(number: Option<u64>) -> String {
     number.map_or_else(|| UNKNOWN.to_owned(), count)
 }
 
-/// Formats a size with three significant digits: `1.23 MB`.
+/// Formats a number of bytes with its unit.
 pub(super) fn bytes(number: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
-    let mut value = number as f64;
-    let mut unit = 0;
-    while value >= 999.5 && unit + 1 < UNITS.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    let decimals = match (unit, value) {
-        (0, _) | (_, 99.95..) => 0,
-        (_, 9.995..) => 1,
-        _ => 2,
-    };
-    format!("{value:.decimals$}{NBSP}{}", UNITS[unit])
+    format_bytes(number).replace(' ', NBSP)
 }
 
 /// Formats a rate in bytes a second, or returns [`UNKNOWN`] for `None`.
@@ -54,22 +44,9 @@ pub(super) fn byte_rate(number: Option<u64>) -> String {
     number.map_or_else(|| UNKNOWN.to_owned(), |number| format!("{}/s", bytes(number)))
 }
 
-/// Formats a duration with at most two units: `3 h 12 min`.
+/// Formats a duration with its unit.
 pub(super) fn duration(time: Duration) -> String {
-    let seconds = time.as_secs();
-    let minutes = seconds / 60;
-    let hours = minutes / 60;
-    let days = hours / 24;
-    let two_units = |large, large_unit, small, small_unit| match small {
-        0 => format!("{large}{NBSP}{large_unit}"),
-        _ => format!("{large}{NBSP}{large_unit} {small}{NBSP}{small_unit}"),
-    };
-    match (days, hours, minutes) {
-        (0, 0, 0) => format!("{seconds}{NBSP}s"),
-        (0, 0, _) => format!("{minutes}{NBSP}min"),
-        (0, _, _) => two_units(hours, "h", minutes % 60, "min"),
-        _ => two_units(days, "d", hours % 24, "h"),
-    }
+    format_seconds(time.as_secs()).replace(' ', NBSP)
 }
 
 /// Formats the time since the RFC 3339 timestamp `at`: `12 min ago`.
@@ -103,41 +80,28 @@ pub(super) fn truncate(text: &str) -> String {
     }
 }
 
-/// How good or bad a state is. The tone selects the state's colour, and the shape of the small mark
-/// beside the state's word.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tone {
-    /// Works as it should.
-    Good,
-    /// Starting, or in progress.
-    Pending,
-    /// Out of service on the operator's command.
-    Inactive,
-    /// Neither good nor bad; shown without a mark.
-    Plain,
-    /// Needs attention.
-    Warn,
-    /// Does not work.
-    Bad,
+/// Renders a state of the shared view.
+pub(super) fn label(StateLabel { word, grade }: StateLabel) -> Markup {
+    state_label(grade, word)
 }
 
-impl Tone {
-    /// Returns the tone's CSS class.
+impl StateGrade {
+    /// Returns the grade's CSS class.
     pub(super) fn class(self) -> &'static str {
         match self {
-            Tone::Good => "good",
-            Tone::Pending => "soon",
-            Tone::Inactive => "idle",
-            Tone::Plain => "plain",
-            Tone::Warn => "warn",
-            Tone::Bad => "bad",
+            StateGrade::Good => "good",
+            StateGrade::Pending => "soon",
+            StateGrade::Inactive => "idle",
+            StateGrade::Plain => "plain",
+            StateGrade::Warn => "warn",
+            StateGrade::Bad => "bad",
         }
     }
 }
 
-/// Renders `word`, the name of a state, with the colour and the mark of `tone`.
-pub(super) fn state_label(tone: Tone, word: &str) -> Markup {
-    html! { span class={ "state " (tone.class()) } { (word) } }
+/// Renders `word`, the name of a state, with the colour and the mark of `grade`.
+pub(super) fn state_label(grade: StateGrade, word: &str) -> Markup {
+    html! { span class={ "state " (grade.class()) } { (word) } }
 }
 
 /// If `is_down`, shows every good state in `markup` as a plain one. A green mark on a working part
@@ -149,8 +113,8 @@ pub(super) fn without_green_if(is_down: bool, markup: Markup) -> Markup {
     if !is_down {
         return markup;
     }
-    let class = |tone: Tone| format!("class=\"state {}\"", tone.class());
-    PreEscaped(markup.into_string().replace(&class(Tone::Good), &class(Tone::Plain)))
+    let class = |grade: StateGrade| format!("class=\"state {}\"", grade.class());
+    PreEscaped(markup.into_string().replace(&class(StateGrade::Good), &class(StateGrade::Plain)))
 }
 
 #[cfg(test)]
@@ -163,9 +127,9 @@ mod tests {
     #[test]
     fn numbers_have_separators_and_units() {
         assert_eq!([0, 999, 1000, 1_234_567].map(count), ["0", "999", "1,000", "1,234,567"]);
-        let sizes = [0, 999, 1000, 999_499, 999_500, 12_345_678, u64::MAX].map(bytes);
+        let sizes = [0, 999, 1000, 999_949, 999_950, 12_345_678, u64::MAX].map(bytes);
         let plain = sizes.map(|size| size.replace('\u{a0}', " "));
-        let expected = ["0 B", "999 B", "1.00 kB", "999 kB", "1.00 MB", "12.3 MB", "18447 PB"];
+        let expected = ["0 B", "999 B", "1.0 kB", "999.9 kB", "1.0 MB", "12.3 MB", "18446.7 PB"];
         assert_eq!(plain, expected);
         assert_eq!(plural(1, "stream"), "1\u{a0}stream");
         assert_eq!(plural(0, "stream"), "0\u{a0}streams");
@@ -175,11 +139,11 @@ mod tests {
     fn times_are_told_from_now() {
         let lengths = [5, 65, 3600, 7260, 90_000].map(|s| duration(Duration::from_secs(s)));
         let plain = lengths.map(|text| text.replace('\u{a0}', " "));
-        assert_eq!(plain, ["5 s", "1 min", "1 h", "2 h 1 min", "1 d 1 h"]);
+        assert_eq!(plain, ["5 s", "65 s", "60 min", "2 h", "25 h"]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
-        assert_eq!(ago("2001-09-09T01:45:40Z", now), "1\u{a0}min ago");
+        assert_eq!(ago("2001-09-09T01:45:40Z", now), "60\u{a0}s ago");
         assert_eq!(ago("2001-09-09T01:47:40Z", now), "0\u{a0}s ago", "from the future");
-        assert_eq!(time_until("2001-09-09T01:47:40Z", now), "in 1\u{a0}min");
+        assert_eq!(time_until("2001-09-09T01:47:40Z", now), "in 60\u{a0}s");
         assert_eq!(time_until("2001-09-09T01:45:40Z", now), "now");
         assert_eq!(ago("<b>", now), "–");
     }

@@ -131,7 +131,7 @@ fn a_silent_backend_and_an_untried_one_are_not_green() {
     status["services"][0]["backends"][0] = json!({ "virtual": 80, "address": "127.0.0.1:8080",
         "state": "up", "open": 0, "failed_total": 0, "untried": true });
     let untried = page("backend-untried", status);
-    assert_has(&untried, &["state soon\">untried<", "ready, no client yet", "0/1 up"]);
+    assert_has(&untried, &["state plain\">untried<", "ready, no client yet", "1 untried"]);
     for page in [silent, untried] {
         assert!(!page.contains("state good\">up<") && !page.contains("state good\">yes<"));
     }

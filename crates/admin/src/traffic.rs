@@ -1,0 +1,130 @@
+//! The plain data of two commands against a client that takes too much: the list of the busiest
+//! circuits, and the tightening of the admission of new clients.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::limits::{TIGHTENING_EFFORT_MAX, TIGHTENING_RATE_MAX, TIGHTENING_SECONDS_MAX};
+use crate::{CircuitId, Verdict};
+
+/// A client's circuit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+pub struct BusyCircuit {
+    /// The id with which the circuit is banned or closed.
+    pub circuit: String,
+    /// The name of the circuit's service.
+    pub service: String,
+    /// Streams that are open, or wait for a backend.
+    pub streams: u64,
+    /// The payload so far, in both directions; unknown for a listener's circuit.
+    pub bytes: Option<u64>,
+    /// Seconds since the circuit opened; unknown for a listener's circuit.
+    pub age_s: Option<u64>,
+    /// The verdict on the circuit.
+    pub verdict: Verdict,
+}
+
+/// How long a ban lasts, unless the operator gives a time.
+pub const BAN_TIME: Duration = Duration::from_secs(3600);
+
+/// A button of the dashboard, or a key of `top`, for a listed circuit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CircuitAction {
+    /// Ban the circuit for [`BAN_TIME`].
+    Ban,
+    /// Close the circuit.
+    Close,
+}
+
+impl CircuitAction {
+    /// Returns the question that precedes the action.
+    pub fn question(self, circuit: CircuitId) -> String {
+        match self {
+            CircuitAction::Ban => format!("Ban circuit {circuit} for an hour?"),
+            CircuitAction::Close => format!("Close circuit {circuit}, with all its streams?"),
+        }
+    }
+
+    /// Returns the notice that follows the action.
+    pub fn effect(self, circuit: CircuitId) -> String {
+        match self {
+            CircuitAction::Ban => format!("Circuit {circuit} is banned for an hour."),
+            CircuitAction::Close => format!("Circuit {circuit} is closed."),
+        }
+    }
+}
+
+/// Limits on the admission of new clients, for some time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+pub struct AdmissionLimits {
+    /// The most new clients a second on this node.
+    #[cfg_attr(feature = "admin", schema(minimum = 1, maximum = 1_000_000))]
+    pub rate: u32,
+    /// The least effort that descriptors suggest.
+    #[cfg_attr(feature = "admin", schema(minimum = 1, maximum = 10_000))]
+    pub effort: u32,
+    /// How long the limits hold from now.
+    #[cfg_attr(feature = "admin", schema(minimum = 1, maximum = 3600))]
+    pub seconds: u64,
+}
+
+/// A command that tightens or resets the admission.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdmissionRequest {
+    /// The service; `None`: every one that has proof of work.
+    pub service: Option<String>,
+    /// The limits; `None` ends them.
+    pub limits: Option<AdmissionLimits>,
+}
+
+/// The admission of one service after a command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+pub struct ServiceAdmission {
+    /// The service's name.
+    pub service: String,
+    /// The limits that are in force, which may be stricter than those of the command.
+    pub tightened: Option<AdmissionLimits>,
+}
+
+/// Why a command about the admission or a backend was refused; nothing has changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TrafficRefused {
+    /// A value is out of bounds.
+    #[error("the {0} must be from 1 to {1}")]
+    OutOfBounds(&'static str, u64),
+    /// No service has the name.
+    #[error("there is no such service")]
+    UnknownService,
+    /// No backend has this address.
+    #[error("there is no such backend as {0}")]
+    UnknownBackend(String),
+    /// The services have no proof of work.
+    #[error("this needs proof of work: write enabled = true in [service.pow], and reload")]
+    NoPow,
+    /// The new process of an upgrade would not learn of the command.
+    #[error("a new process is taking over; try again in a moment")]
+    HandingOver,
+}
+
+impl AdmissionLimits {
+    /// Checks the bounds of each value.
+    ///
+    /// # Errors
+    /// [`TrafficRefused::OutOfBounds`].
+    pub fn check(self) -> Result<(), TrafficRefused> {
+        for (name, value, max) in [
+            ("rate", self.rate.into(), TIGHTENING_RATE_MAX.into()),
+            ("effort", self.effort.into(), TIGHTENING_EFFORT_MAX.into()),
+            ("seconds", self.seconds, TIGHTENING_SECONDS_MAX),
+        ] {
+            if !(1..=max).contains(&value) {
+                return Err(TrafficRefused::OutOfBounds(name, max));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,56 @@
+//! The commands that the keys of `rustbalance top` send to the service.
+
+use std::path::Path;
+
+use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::view::effect_text;
+use rustbalance_admin::traffic::{BAN_TIME, CircuitAction};
+use rustbalance_admin::{BackendCommand, BackendRequest, CircuitId, Verdict, VerdictRequest};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum TopCommand {
+    Backend(BackendRequest),
+    Circuit(CircuitId, CircuitAction),
+}
+
+impl TopCommand {
+    /// Returns the question that the user confirms.
+    pub(super) fn prompt(&self) -> String {
+        let question = match self {
+            TopCommand::Backend(request) => backend_question(request),
+            TopCommand::Circuit(circuit, action) => action.question(*circuit),
+        };
+        format!("{question} y: yes, any other key: no")
+    }
+
+    /// Sends the command to the admin socket, and describes its effect.
+    pub(super) fn send(self, socket: &Path) -> Result<String, AskError> {
+        match self {
+            TopCommand::Backend(request) => {
+                client::order_backend(socket, &request)?;
+                Ok(format!("{} {}", request.address, effect_text(request.order)))
+            }
+            TopCommand::Circuit(circuit, action @ CircuitAction::Ban) => {
+                let ban = VerdictRequest { circuit, verdict: Verdict::Banned, lifetime: BAN_TIME };
+                client::set_verdict(socket, &ban).map(|()| action.effect(circuit))
+            }
+            TopCommand::Circuit(circuit, action @ CircuitAction::Close) => {
+                client::close_circuit(socket, circuit).map(|()| action.effect(circuit))
+            }
+        }
+    }
+}
+
+fn backend_question(request: &BackendRequest) -> String {
+    let BackendRequest { address, service, port, order } = request;
+    let port = port.map(|port| format!(", port {port}")).unwrap_or_default();
+    let service = service.as_deref().unwrap_or("every service");
+    let (action, effect) = match order {
+        BackendCommand::Drain => ("Drain", "It gets no new stream; open ones go on."),
+        BackendCommand::Maintenance => {
+            ("Maintenance of", "It gets no new stream and is not checked.")
+        }
+        BackendCommand::Ready => ("Put back", "It gets streams again."),
+    };
+    format!("{action} {address} ({service}{port})? {effect}")
+}

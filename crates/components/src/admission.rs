@@ -1,0 +1,67 @@
+//! Tightens and resets the admission of new clients, for the admin socket and for the library.
+//! Every generation of a service gets the command, and a new generation inherits it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustbalance_admin::status::view::tightening_text;
+use rustbalance_admin::traffic::{
+    AdmissionLimits, AdmissionRequest, ServiceAdmission, TrafficRefused,
+};
+use rustbalance_onion::Tightening;
+use rustbalance_types::clock;
+
+use crate::change_lock::ChangeLock;
+use crate::registry::{ServiceRegistry, ServiceShared};
+
+/// Applies `request`, and returns the limits of the services that it has applied to.
+///
+/// # Errors
+/// [`TrafficRefused`]; nothing has changed then.
+pub fn command(
+    registry: &ServiceRegistry,
+    change_lock: &ChangeLock,
+    request: &AdmissionRequest,
+) -> Result<Vec<ServiceAdmission>, TrafficRefused> {
+    request.limits.map_or(Ok(()), AdmissionLimits::check)?;
+    // A generation that a reload is making would miss the command.
+    let _no_reload = change_lock.lock();
+    let is_named =
+        |shared: &ServiceShared| request.service.as_ref().is_none_or(|name| shared.name() == name);
+    let services =
+        registry.one_per_proxy(|shared| is_named(shared) && shared.service.pow.is_some());
+    if services.is_empty() {
+        let is_known = registry.all().iter().any(|shared| is_named(shared));
+        return Err(if is_known { TrafficRefused::NoPow } else { TrafficRefused::UnknownService });
+    }
+    let apply = |shared: &Arc<ServiceShared>| {
+        for generation in registry.generations(&shared.onion) {
+            set_limits(&generation, request.limits);
+        }
+        let service = shared.name();
+        let tightened = limits(shared);
+        match tightened.map(tightening_text) {
+            Some(text) => tracing::warn!(service, "admission is tightened: {text}"),
+            None => tracing::info!(service, "admission is reset"),
+        }
+        ServiceAdmission { service: service.to_owned(), tightened }
+    };
+    Ok(services.iter().map(apply).collect())
+}
+
+/// Tightens the admission of one generation, or resets it if `limits` is `None`.
+pub fn set_limits(shared: &ServiceShared, limits: Option<AdmissionLimits>) {
+    let Some(pow) = &shared.service.pow else { return };
+    let now = clock::now();
+    let Some(AdmissionLimits { rate, effort, seconds }) = limits else {
+        return pow.end_tightening(now);
+    };
+    pow.tighten(Tightening { rate, effort, until: now + Duration::from_secs(seconds) }, now);
+}
+
+/// Returns the limits that are in force, with the seconds that are left, rounded up.
+pub fn limits(shared: &ServiceShared) -> Option<AdmissionLimits> {
+    let now = clock::now();
+    let Tightening { rate, effort, until } = shared.service.pow.as_ref()?.tightening(now)?;
+    Some(AdmissionLimits { rate, effort, seconds: (until - now).as_secs_f64().ceil() as u64 })
+}

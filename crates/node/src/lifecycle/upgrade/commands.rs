@@ -1,0 +1,33 @@
+//! Gives the new process of an upgrade the commands that are in force in the old one: backends that
+//! are taken out, and a tightened admission. The verdicts of health checks come with them.
+//!
+//! The new process reads them from the old process's status twice: before its first client, and
+//! after the old process has released the state directory. From then on the old process refuses
+//! such commands, and the new process forwards its own.
+
+use rustbalance_admin::client;
+use rustbalance_admin::status::view::{backends_of, services_of};
+use rustbalance_components::admission;
+
+use crate::lifecycle::context::ProcessContext;
+
+/// Copies the commands. Call it only while the admin socket is the old process's. Blocks.
+pub(super) fn inherit(process: &ProcessContext) {
+    let Some(socket) = &process.options.admin_socket else { return };
+    let status = match client::status(socket) {
+        Ok(status) => status,
+        Err(error) => {
+            return tracing::warn!("`backend` and `admission` commands may be lost: {error}");
+        }
+    };
+    for (old, extension) in services_of(&status.process, &status.extension) {
+        for shared in process.components.registry.generations(&old.onion) {
+            for (backend, figures) in backends_of(old, extension) {
+                shared.proxy.inherit_backend(backend, figures);
+            }
+            // The operator may have reset the admission since the first copy.
+            admission::set_limits(&shared, None);
+            admission::set_limits(&shared, extension.tightened);
+        }
+    }
+}

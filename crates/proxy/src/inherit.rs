@@ -1,0 +1,38 @@
+//! Gives a backend the state that it has in the old process of an upgrade. The source is that
+//! process's status, so that the state of every earlier release passes too.
+
+use crate::ServiceProxy;
+use crate::check_record::CheckVerdict;
+use crate::endpoint::CheckRule;
+use crate::status::{BackendCommand, BackendState, BackendStatus, BackendStatusExtension};
+
+impl ServiceProxy {
+    /// Takes over the operator's command to a backend, and the verdict of its checks. The addresses
+    /// of a host name are not in the status, and are checked anew.
+    #[doc(hidden)]
+    pub fn inherit_backend(&self, old: &BackendStatus, extension: &BackendStatusExtension) {
+        let ports = self.ports();
+        let Some(port) = ports.iter().find(|port| port.serves(old.virtual_port)) else { return };
+        let mut backends = port.backends.iter().map(|entry| &entry.backend);
+        let Some(backend) = backends.find(|backend| backend.address.to_string() == old.address)
+        else {
+            return;
+        };
+        backend.set_command(match old.state {
+            BackendState::Draining => BackendCommand::Drain,
+            BackendState::Maintenance => BackendCommand::Maintenance,
+            BackendState::Up | BackendState::Down => BackendCommand::Ready,
+        });
+        let Some(result) = old.check.as_deref() else { return };
+        let verdict = match old.state {
+            BackendState::Up => CheckVerdict::Passing,
+            BackendState::Down if extension.last_resort => CheckVerdict::Slow,
+            BackendState::Down if result.starts_with("status ") => CheckVerdict::Failing,
+            // A stream finds any other fault by itself, and goes to another backend.
+            BackendState::Down | BackendState::Draining | BackendState::Maintenance => return,
+        };
+        if port.check_rule != CheckRule::None && !backend.is_host_name() {
+            backend.update_checks(|checks| checks.inherit(verdict, result));
+        }
+    }
+}
