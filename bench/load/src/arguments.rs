@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
-use rustbalance_load::{Circuits, Load, Plan, PlanError, Target, limits};
+use hyper::http::uri::PathAndQuery;
+use rustbalance_load::{Browser, Circuits, Load, Plan, PlanError, Target, limits};
 
 /// Put load on an onion service that you run yourself, and measure how it answers.
 ///
@@ -80,6 +81,36 @@ pub struct Arguments {
     /// Print the report as one JSON object
     #[arg(long)]
     pub json: bool,
+
+    /// Visit as browsers do: a new circuit for each visitor, six kept connections, and pauses.
+    /// --rate, --clients and --requests then count visitors, and the report counts whole pages
+    #[arg(long, conflicts_with_all = ["hold", "circuits"], help_heading = "Browsers")]
+    pub browser: bool,
+
+    /// A path that the page needs; may be repeated
+    #[arg(long, value_name = "PATH", value_parser = path, requires = "browser")]
+    #[arg(help_heading = "Browsers")]
+    pub asset: Vec<PathAndQuery>,
+
+    /// How often each visitor loads the page
+    #[arg(long, value_name = "N", default_value_t = 2, requires = "browser")]
+    #[arg(help_heading = "Browsers")]
+    pub pages: u32,
+
+    /// How long a visitor reads each page
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "10s")]
+    #[arg(requires = "browser", help_heading = "Browsers")]
+    pub pause: Duration,
+
+    /// One visitor in ten keeps a WebSocket to this path
+    #[arg(long, value_name = "PATH", value_parser = path, requires = "browser")]
+    #[arg(help_heading = "Browsers")]
+    pub websocket: Option<PathAndQuery>,
+
+    /// One visitor in ten begins to download this path, and cancels after 100 kB
+    #[arg(long, value_name = "PATH", value_parser = path, requires = "browser")]
+    #[arg(help_heading = "Browsers")]
+    pub download: Option<PathAndQuery>,
 }
 
 /// What `--help` ends with.
@@ -146,6 +177,23 @@ impl Arguments {
         };
         plan.check().map(|()| plan)
     }
+
+    /// The behaviour of the visitors, with `--browser`.
+    pub fn browser(&self) -> Option<Browser> {
+        self.browser.then(|| Browser {
+            assets: self.asset.clone(),
+            pages: self.pages,
+            pause: self.pause,
+            websocket: self.websocket.clone(),
+            download: self.download.clone(),
+        })
+    }
+}
+
+/// Read a path of the service.
+fn path(text: &str) -> Result<PathAndQuery, &'static str> {
+    let path = text.parse().ok().filter(|_| text.starts_with('/'));
+    path.ok_or("write a path that begins with /, and has no space")
 }
 
 /// A time on the command line.

@@ -14,13 +14,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hyper::Response;
-use hyper::body::Incoming;
+use futures::future::OptionFuture;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::exchange::{BodyEnd, Link, OpenCount, receive};
-use crate::failure::{Failure, Phase};
+use crate::browser::{Browser, Visit};
+use crate::circuit::{Circuit, Trace};
+use crate::exchange::{Link, OpenCount};
+use crate::failure::Failure;
 use crate::limits::FAILURE_REST;
 use crate::plan::{Circuits, Load, Plan};
 use crate::report::Sample;
@@ -31,6 +32,10 @@ use crate::socks;
 pub(crate) struct Shared {
     /// What to do.
     pub(crate) plan: Plan,
+    /// Given if each request that is due begins a visit.
+    browser: Option<Browser>,
+    /// Visits that have begun.
+    visitors: AtomicU64,
     /// When the run began.
     pub(crate) start: Instant,
     /// The number of the next request; clients take from it.
@@ -56,23 +61,13 @@ pub(crate) struct Client {
     link: Option<Link>,
 }
 
-/// What is known of a request so far: it outlives one that is cancelled at its deadline.
-struct Trace {
-    phase: Phase,
-    connected: Option<Instant>,
-    first_byte: Option<Instant>,
-    last_byte: Option<Instant>,
-    bytes: u64,
-    connections: u8,
-    new_circuit: bool,
-    resent: bool,
-}
-
 impl Shared {
     /// For a run that begins now.
-    pub(crate) fn new(plan: Plan) -> Shared {
+    pub(crate) fn new(plan: Plan, browser: Option<Browser>) -> Shared {
         Shared {
             plan,
+            browser,
+            visitors: AtomicU64::new(0),
             start: Instant::now(),
             next: AtomicU64::new(0),
             begun: AtomicU64::new(0),
@@ -105,14 +100,19 @@ impl Client {
 
     /// Send requests until the plan has no more.
     pub(crate) async fn work(mut self, samples: Sender<Sample>) {
+        let shared = Arc::clone(&self.shared);
         let mut index = 0_u32;
         while let Some(intended) = self.next_request(index).await {
-            let sample = self.request(intended).await;
-            let failed = sample.outcome.is_err();
-            if samples.send(sample).await.is_err() {
-                return;
-            }
-            if failed && self.shared.plan.load == Load::Closed {
+            let outcome = match &shared.browser {
+                Some(browser) => self.visit(browser, intended, &samples).await,
+                None => {
+                    let sample = self.request(intended, None).await;
+                    let outcome = sample.outcome;
+                    samples.send(sample).await.ok().map(|()| outcome)
+                }
+            };
+            let Some(outcome) = outcome else { return };
+            if outcome.is_err() && shared.plan.load == Load::Closed {
                 sleep_until(Instant::now() + FAILURE_REST).await;
             }
             index = index.saturating_add(1);
@@ -146,28 +146,63 @@ impl Client {
         Some(intended)
     }
 
-    /// Send one request that was meant to begin at `intended`.
-    async fn request(&mut self, intended: Instant) -> Sample {
+    /// Be one visitor, whose first page was meant to begin at `intended`. Returns the end of the
+    /// last page; `None` if the run is over.
+    async fn visit(
+        &mut self,
+        browser: &Browser,
+        mut intended: Instant,
+        samples: &Sender<Sample>,
+    ) -> Option<Result<(), Failure>> {
+        let shared = Arc::clone(&self.shared);
+        let end = shared.start + shared.plan.duration;
+        let mut visit = Visit::new(browser, shared.visitors.fetch_add(1, Ordering::Relaxed));
+        self.take_new_circuit();
+        for page in 1..=browser.pages {
+            let sample = self.request(intended, Some(&mut visit)).await;
+            let outcome = sample.outcome;
+            samples.send(sample).await.ok()?;
+            if outcome.is_err() {
+                return Some(outcome);
+            }
+            intended = Instant::now() + browser.pause;
+            sleep_until(intended.min(end)).await;
+            if intended >= end {
+                break;
+            }
+            shared.begun.fetch_add(u64::from(page < browser.pages), Ordering::Relaxed);
+        }
+        Some(Ok(()))
+    }
+
+    fn take_new_circuit(&mut self) {
+        self.user = socks::fresh_user();
+        self.user_is_new = true;
+        self.link = None;
+    }
+
+    /// Send one request, or load one page of a `visit`, that was meant to begin at `intended`.
+    async fn request(&mut self, intended: Instant, visit: Option<&mut Visit<'_>>) -> Sample {
         let shared = Arc::clone(&self.shared);
         let begun = Instant::now();
-        let mut trace = Trace {
-            phase: Phase::Waiting,
-            connected: None,
-            first_byte: None,
-            last_byte: None,
-            bytes: 0,
-            connections: 0,
-            new_circuit: false,
-            resent: false,
+        if shared.plan.circuits == Circuits::Fresh {
+            self.take_new_circuit();
+        }
+        let circuit =
+            Circuit { plan: &shared.plan, proxy: self.proxy, user: &self.user, open: &shared.open };
+        let mut trace = Trace::default();
+        let exchange = async {
+            match visit {
+                Some(visit) => visit.load_page(circuit, &mut trace).await,
+                None => circuit.fetch(&mut self.link, &mut trace).await,
+            }
         };
         let deadline = intended + shared.plan.timeout;
-        let outcome = match begun < deadline {
-            true => match timeout_at(deadline, self.exchange(&mut trace)).await {
-                Ok(outcome) => outcome,
-                Err(_) => Err(Failure::Timeout(trace.phase)),
-            },
-            false => Err(Failure::Timeout(Phase::Waiting)),
-        };
+        let ended =
+            OptionFuture::from((begun < deadline).then(|| timeout_at(deadline, exchange))).await;
+        let outcome = ended.and_then(Result::ok).unwrap_or(Err(Failure::Timeout(trace.phase)));
+        let new_circuit = self.user_is_new && trace.connected.is_some();
+        self.user_is_new &= !new_circuit;
         let since = |instant: Instant| instant.saturating_duration_since(shared.start);
         Sample {
             client: self.number,
@@ -179,67 +214,9 @@ impl Client {
             ended: since(Instant::now()),
             bytes: trace.bytes,
             connections: trace.connections,
-            new_circuit: trace.new_circuit,
+            new_circuit,
             resent: trace.resent,
             outcome,
-        }
-    }
-
-    /// The request itself.
-    async fn exchange(&mut self, trace: &mut Trace) -> Result<(), Failure> {
-        if self.shared.plan.circuits == Circuits::Fresh {
-            self.user = socks::fresh_user();
-            self.user_is_new = true;
-            self.link = None;
-        }
-        let (link, response) = self.respond(trace).await?;
-        trace.first_byte = Some(Instant::now());
-        trace.phase = Phase::Receiving;
-        let status = response.status();
-        let received = receive(response, &self.shared.plan, &mut trace.bytes).await;
-        // A service that refuses sends another page: its status says more than its hash does.
-        if !status.is_success() {
-            if received == Ok(BodyEnd::Whole) || received == Err(Failure::WrongHash) {
-                self.keep(link);
-            }
-            return Err(Failure::Status(status.as_u16()));
-        }
-        if received != Err(Failure::ShortBody) {
-            trace.last_byte = Some(Instant::now());
-        }
-        if received != Ok(BodyEnd::Enough) {
-            self.keep(link);
-        }
-        received.map(|_| ())
-    }
-
-    /// Get the head of a response, over the kept connection where there is one.
-    ///
-    /// The service may close a kept connection at any time, also just when a request is on its way.
-    /// Then the request is sent once more, over a new one.
-    async fn respond(&mut self, trace: &mut Trace) -> Result<(Link, Response<Incoming>), Failure> {
-        if let Some(mut link) = self.link.take().filter(|link| !link.is_closed()) {
-            trace.phase = Phase::Responding;
-            match link.send(&self.shared.plan).await {
-                Ok(response) => return Ok((link, response)),
-                Err(_) => trace.resent = true,
-            }
-        }
-        trace.phase = Phase::Connecting;
-        let stream = socks::connect(self.proxy, &self.shared.plan.target, &self.user).await?;
-        trace.connected = Some(Instant::now());
-        trace.new_circuit = std::mem::take(&mut self.user_is_new);
-        trace.connections += 1;
-        trace.phase = Phase::Responding;
-        let mut link = Link::open(stream, &self.shared.open).await?;
-        let response = link.send(&self.shared.plan).await?;
-        Ok((link, response))
-    }
-
-    /// Keep a connection for the next request, where circuits are kept.
-    fn keep(&mut self, link: Link) {
-        if self.shared.plan.circuits == Circuits::Kept {
-            self.link = Some(link);
         }
     }
 }

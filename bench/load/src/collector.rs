@@ -14,9 +14,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 use crate::Error;
+use crate::browser::Browser;
 use crate::client::{Client, Shared};
 use crate::limits::{PROBE_TIMEOUT, PROGRESS_INTERVAL, SAMPLE_QUEUE};
-use crate::plan::Plan;
+use crate::plan::{Circuits, Plan};
 use crate::report::{Report, Sample, Tally, per_second};
 
 /// How far a run is.
@@ -85,12 +86,36 @@ pub async fn run_until(
     observer: &mut impl Observer,
     stop: impl Future<Output = ()>,
 ) -> Result<Report, Error> {
+    run_clients(plan, None, observer, stop).await
+}
+
+/// As [`run_until`], but each request of the plan begins the visit of a `browser`, on a new
+/// circuit. The report counts pages.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_browsers(
+    plan: Plan,
+    browser: Browser,
+    observer: &mut impl Observer,
+    stop: impl Future<Output = ()>,
+) -> Result<Report, Error> {
+    browser.check()?;
+    run_clients(Plan { circuits: Circuits::Kept, ..plan }, Some(browser), observer, stop).await
+}
+
+async fn run_clients(
+    plan: Plan,
+    browser: Option<Browser>,
+    observer: &mut impl Observer,
+    stop: impl Future<Output = ()>,
+) -> Result<Report, Error> {
     plan.check()?;
     for proxy in &plan.socks {
         probe(*proxy).await?;
     }
     let (sender, samples) = mpsc::channel(SAMPLE_QUEUE);
-    let shared = Arc::new(Shared::new(plan));
+    let shared = Arc::new(Shared::new(plan, browser));
     let mut clients = JoinSet::new();
     for number in 0..shared.plan.clients {
         clients.spawn(Client::new(Arc::clone(&shared), number).work(sender.clone()));

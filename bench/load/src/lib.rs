@@ -28,6 +28,8 @@
 //! # }
 //! ```
 
+mod browser;
+mod circuit;
 mod client;
 mod collector;
 mod exchange;
@@ -40,7 +42,8 @@ mod schedule;
 mod socks;
 mod target;
 
-pub use collector::{Observer, Progress, run, run_until};
+pub use browser::Browser;
+pub use collector::{Observer, Progress, run, run_browsers, run_until};
 pub use failure::{Failure, Phase, socks_reply_name};
 pub use latency::Latency;
 pub use plan::{Circuits, Load, Plan, PlanError};

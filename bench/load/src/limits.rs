@@ -62,6 +62,18 @@ pub(crate) const SAMPLE_QUEUE: usize = 4_096;
 /// How often an observer hears of the progress.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Connections of a browser to one host, as in Firefox and Tor Browser.
+pub const BROWSER_CONNECTIONS: usize = 6;
+
+/// Most assets of a page.
+pub const ASSETS_MAX: usize = 200;
+
+/// Most pages of one visitor.
+pub const PAGES_MAX: u32 = 100;
+
+/// A visitor cancels its download after so many bytes.
+pub const DOWNLOAD_BYTES: u64 = 100_000;
+
 const _: () = assert!(LATENCY_MAX.as_secs() >= TIMEOUT_MAX.as_secs(), "every latency is told");
 const _: () = assert!(TIMEOUT_MAX.as_secs() >= TIMEOUT_DEFAULT.as_secs());
 const _: () = assert!(DURATION_MAX.as_secs() >= DURATION_DEFAULT.as_secs());

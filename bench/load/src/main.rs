@@ -17,7 +17,9 @@ use clap::Parser as _;
 use clap::error::ErrorKind;
 use csv::Csv;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use rustbalance_load::{Error, Observer, Plan, PlanError, Progress, Report, Sample, run_until};
+use rustbalance_load::{
+    Error, Observer, Plan, PlanError, Progress, Report, Sample, limits, run_browsers, run_until,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Exit codes, after `sysexits.h`.
@@ -64,7 +66,10 @@ fn main() -> ExitCode {
 /// Do it.
 fn load(arguments: &Arguments) -> Result<ExitCode, Refusal> {
     let plan = arguments.plan().map_err(|error| (EX_USAGE, error.into()))?;
-    allow_descriptors(&plan)?;
+    let browser = arguments.browser();
+    // A browser may also have a WebSocket.
+    let connections = if browser.is_some() { limits::BROWSER_CONNECTIONS + 1 } else { 1 };
+    allow_descriptors(&plan, connections)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -77,7 +82,14 @@ fn load(arguments: &Arguments) -> Result<ExitCode, Refusal> {
         None => None,
     };
     let mut watch = Watch::new(csv);
-    let run = async { run_until(plan, &mut watch, interrupted()?).await.map_err(refusal) };
+    let run = async {
+        let stop = interrupted()?;
+        let report = match browser {
+            Some(browser) => run_browsers(plan, browser, &mut watch, stop).await,
+            None => run_until(plan, &mut watch, stop).await,
+        };
+        report.map_err(refusal)
+    };
     let report = runtime.block_on(run);
     watch.clear_line();
     let written = watch.csv.map_or(Ok(()), Csv::finish);
@@ -118,9 +130,10 @@ fn refusal(error: Error) -> Refusal {
     }
 }
 
-/// Let the process have the descriptors that its clients need.
-fn allow_descriptors(plan: &Plan) -> Result<(), Refusal> {
-    let needed = u64::try_from(plan.clients).unwrap_or(u64::MAX) + DESCRIPTORS_BESIDES;
+/// Let the process have the descriptors that its clients need, with so many `connections` each.
+fn allow_descriptors(plan: &Plan, connections: usize) -> Result<(), Refusal> {
+    let needed =
+        u64::try_from(plan.clients * connections).unwrap_or(u64::MAX) + DESCRIPTORS_BESIDES;
     let limits = getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the limit of open files");
     let (soft, hard) = limits.map_err(|error| (EX_SOFTWARE, error))?;
     if soft >= needed {

@@ -192,7 +192,7 @@ impl Plan {
 }
 
 /// Refuse a number outside of its range.
-fn within<T>(what: &'static str, value: T, min: T, max: T) -> Result<(), PlanError>
+pub(crate) fn within<T>(what: &'static str, value: T, min: T, max: T) -> Result<(), PlanError>
 where
     T: PartialOrd + ToString,
 {
@@ -204,7 +204,7 @@ where
 }
 
 /// Refuse a time outside of its range.
-fn within_time(
+pub(crate) fn within_time(
     what: &'static str,
     value: Duration,
     min: Duration,

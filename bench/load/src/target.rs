@@ -44,6 +44,10 @@ impl Target {
         self.path.as_str()
     }
 
+    pub(crate) fn with_path(&self, path: PathAndQuery) -> Target {
+        Target { path, ..self.clone() }
+    }
+
     /// What the `Host` field says.
     pub(crate) fn authority(&self) -> String {
         match self.port {

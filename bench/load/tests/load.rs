@@ -3,6 +3,8 @@
 
 #[path = "load/binary.rs"]
 mod binary;
+#[path = "load/browsers.rs"]
+mod browsers;
 #[path = "load/failures.rs"]
 mod failures;
 #[path = "load/loops.rs"]

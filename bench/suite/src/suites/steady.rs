@@ -11,6 +11,7 @@ mod deployment;
 pub mod figures;
 mod nodes;
 mod plan;
+mod production;
 mod schedule;
 pub mod streams;
 pub mod tally;
@@ -34,7 +35,8 @@ pub const NAME: &str = "steady";
 #[command(next_help_heading = "Options of `steady`; from --seed on, also of `rough`")]
 pub struct Options {
     /// Cases with one event: upgrade, restart, crash. Cases with a schedule: one-node, three-nodes,
-    /// single-onion, each optionally with +pow and +auth [default: all, plain and with both]
+    /// single-onion, each optionally with +pow and +auth. The manual's configuration under
+    /// browsers: production [default: all, plain and with both]
     #[arg(long, value_delimiter = ',', value_name = "CASE,...")]
     cases: Vec<Case>,
     /// The events of a schedule [default: all]
@@ -43,10 +45,10 @@ pub struct Options {
     /// Decides the order of events, their nodes, and the pauses; also the draws of `turbo`
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// The length of the schedule [default: each event once; 40 for `rough`]
+    /// The length of the schedule [default: each event once; 30 for production; 40 for `rough`]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1440))]
     pub minutes: Option<u64>,
-    /// New clients a second [default: 6; 8 for `rough`]
+    /// New clients a second [default: 6; 2 for production; 8 for `rough`]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rate: Option<u32>,
     /// Leave out C tor and OnionBalance
@@ -62,7 +64,7 @@ impl Options {
     fn trials(&self, level: Level) -> Vec<(Case, Program)> {
         let cases = match (self.cases.is_empty(), level) {
             (false, _) => self.cases.clone(),
-            (true, Level::Smoke) => vec![Case::Scheduled(Default::default())],
+            (true, Level::Smoke) => vec![Case::Scheduled(Default::default()), Case::Production],
             (true, _) => Case::all(),
         };
         let programs = |case: Case| {
@@ -86,7 +88,8 @@ pub fn lab() -> Result<Lab> {
     Lab::start(LabOptions { size: Size::Full, netns: true, ..LabOptions::default() })
 }
 
-/// Measures one program at a time. `rounds` is the number of events in a case with one event.
+/// Measures one program at a time, except in `production`. `rounds` is the number of events in a
+/// case with one event.
 ///
 /// # Errors
 /// When no lab starts, or results cannot be written.
@@ -102,18 +105,16 @@ pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Resul
     for (case, program) in options.trials(bench.level) {
         let plan = Plan { case, program, options, rounds, is_smoke, binary: &binary };
         bench.say(&format!("{NAME}, {case}, {}, seed {}", program.name(), options.seed));
-        let periods = match trial::run(&lab.handle()?, &plan) {
-            Ok(periods) => periods,
-            Err(error) => vec![(tally::NO_EVENT.to_owned(), Err(error))],
+        let measured = match case {
+            Case::Production => production::run(&lab.handle()?, &plan),
+            _ => trial::run(&lab.handle()?, &plan).map(|periods| vec![(program, periods)]),
         };
-        for (round, (event, measured)) in periods.into_iter().enumerate() {
-            bench.record_result(
-                NAME,
-                &format!("{case}: {event}"),
-                program.name(),
-                round,
-                measured,
-            )?;
+        let void = |error| vec![(program, vec![(tally::NO_EVENT.to_owned(), Err(error))])];
+        for (program, periods) in measured.unwrap_or_else(void) {
+            for (round, (event, values)) in periods.into_iter().enumerate() {
+                let case = format!("{case}: {event}");
+                bench.record_result(NAME, &case, program.name(), round, values)?;
+            }
         }
         bench.step(&format!("{NAME}, {case}, {}", program.name()));
     }

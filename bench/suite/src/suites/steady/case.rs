@@ -61,6 +61,8 @@ pub enum Case {
     Crash,
     /// A seeded schedule of events.
     Scheduled(Variant),
+    /// The manual's configuration under browsers, at the same time as C tor.
+    Production,
 }
 
 impl Case {
@@ -73,18 +75,18 @@ impl Case {
     pub fn variant(self) -> Variant {
         match self {
             Case::Scheduled(variant) => variant,
-            Case::Upgrade | Case::Restart | Case::Crash => Variant::default(),
+            Case::Upgrade | Case::Restart | Case::Crash | Case::Production => Variant::default(),
         }
     }
 
-    /// Returns the program that is measured beside RustBalance. Peers run without protections.
+    /// Returns the program that is measured after RustBalance. Peers run without protections.
     pub fn peer(self) -> Option<Program> {
         let Variant { topology, pow, auth } = self.variant();
         let peer = match topology {
             Topology::OneNode | Topology::SingleOnion => Program::CTor,
             Topology::ThreeNodes => Program::OnionBalance,
         };
-        (self != Case::Upgrade && !pow && !auth).then_some(peer)
+        (!matches!(self, Case::Upgrade | Case::Production) && !pow && !auth).then_some(peer)
     }
 
     /// Returns every case that has a name.
@@ -94,7 +96,7 @@ impl Case {
             protections.map(|(pow, auth)| Case::Scheduled(Variant { topology, pow, auth }))
         };
         let topologies = [Topology::OneNode, Topology::ThreeNodes, Topology::SingleOnion];
-        let single = [Case::Upgrade, Case::Restart, Case::Crash];
+        let single = [Case::Upgrade, Case::Restart, Case::Crash, Case::Production];
         single.into_iter().chain(topologies.into_iter().flat_map(scheduled))
     }
 }
@@ -106,6 +108,7 @@ impl fmt::Display for Case {
             (Case::Upgrade, _) => "upgrade",
             (Case::Restart, _) => "restart",
             (Case::Crash, _) => "crash",
+            (Case::Production, _) => "production",
             (_, Topology::OneNode) => "one-node",
             (_, Topology::ThreeNodes) => "three-nodes",
             (_, Topology::SingleOnion) => "single-onion",

@@ -28,8 +28,19 @@ pub struct Settings<'a> {
 impl Settings<'_> {
     /// Starts a client, with the private line `key` if the service is private.
     pub fn start(&self, lab: &Lab, name: &str, key: Option<&str>) -> Result<Client> {
+        self.start_with(lab, name, key, "")
+    }
+
+    /// As [`Settings::start`], with `extra` lines in its torrc.
+    pub fn start_with(
+        &self,
+        lab: &Lab,
+        name: &str,
+        key: Option<&str>,
+        extra: &str,
+    ) -> Result<Client> {
         // With the default of 32, the users of one process would wait for each other.
-        let mut torrc = format!("{IMPATIENT}MaxClientCircuitsPending 1024\n");
+        let mut torrc = format!("{IMPATIENT}MaxClientCircuitsPending 1024\n{extra}");
         if let Some(logs) = self.logs {
             torrc += &format!("Log [rend]info notice file {}/client-{name}.log\n", logs.display());
         }

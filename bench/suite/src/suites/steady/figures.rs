@@ -36,6 +36,11 @@ pub const NEXT_PAGE: &str = "seconds_to_next_page";
 /// 1 if that client was not served with the descriptor that it held, else 0.
 pub const REFETCHED: &str = "descriptor_failed";
 
+/// New visitors in a period of `production`, where the other figures count pages.
+pub const VISITORS: &str = "new_visitors";
+/// The event of `production` in which one circuit opens a thousand streams.
+pub const GREEDY_EVENT: &str = "greedy circuit";
+
 /// Some periods of one program.
 struct Selection<'a>(Vec<&'a Sample>);
 
@@ -86,7 +91,7 @@ impl<'a> Selection<'a> {
 }
 
 /// Returns each bound's name and value; `None` where the run had no case for the bound.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 9] {
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 10] {
     let ours = Program::RustBalance;
     let events = |program, wanted| {
         Selection::of(samples, program, |case| case == wanted, |event| event != NO_EVENT)
@@ -105,10 +110,30 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 9] {
         ("steady.crash", next_pages.map(|(ours, theirs)| ours / theirs)),
         ("steady.crash-descriptor", crash.sum(REFETCHED)),
         ("steady.lost", scheduled.share(&[LOST], 1000.0)),
+        ("steady.production", production_excess(samples)),
         ("steady.wrong", all.sum(WRONG)),
         ("steady.guards", all.sum(GUARDS_ADDED)),
         ("steady.removed", all.sum(REMOVED_SERVED)),
     ]
+}
+
+/// Returns the visitors that RustBalance has lost beyond C tor's in the worst event of
+/// `production`, as a multiple of the margin: two visitors, or 2 % of the event's new ones. The
+/// greedy circuit may cost only the margin, whatever it costs C tor.
+fn production_excess(samples: &[Sample]) -> Option<f64> {
+    let is_production = |case| case == Case::Production;
+    let ours = Selection::of(samples, Program::RustBalance, is_production, |_| true);
+    if ours.sum(LOST)?.is_nan() {
+        return Some(f64::NAN);
+    }
+    let excess = |sample: &&Sample| {
+        let (_, event) = case_and_event(sample);
+        let theirs = Selection::of(samples, Program::CTor, is_production, |other| other == event);
+        let allowed = if event == GREEDY_EVENT { 0.0 } else { theirs.sum(LOST)? };
+        let margin = f64::max(2.0, 0.02 * sample.values.get(VISITORS)?);
+        Some((sample.values.get(LOST)? - allowed) / margin)
+    };
+    ours.0.iter().map(excess).try_fold(0.0, |worst: f64, excess| Some(worst.max(excess?)))
 }
 
 /// Returns the suite's part of the report, and draws its picture into `dir`.
@@ -132,12 +157,13 @@ pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
         let Sample { case, subject, .. } = group[0];
         let times = group.len();
         let group = Selection(group.to_vec());
-        let [served, late, lost, cut] =
-            [SERVED, LATE, LOST, DOWNLOADS_CUT].map(|figure| group.sum(figure).unwrap_or_default());
-        let gap = group.most(GAP).unwrap_or_default();
+        let [served, late, lost] =
+            [SERVED, LATE, LOST].map(|figure| group.sum(figure).unwrap_or_default());
+        let cut = group.sum(DOWNLOADS_CUT).map_or(String::new(), |cut| cut.to_string());
+        let gap = group.most(GAP).map_or(String::new(), |gap| format!("{gap:.1}"));
         writeln!(
             text,
-            "| {case} | {subject} | {times} | {served} | {late} | {lost} | {cut} | {gap:.1} |"
+            "| {case} | {subject} | {times} | {served} | {late} | {lost} | {cut} | {gap} |"
         )?;
         rows.push((format!("{case}, {subject}"), [served, late, lost]));
     }

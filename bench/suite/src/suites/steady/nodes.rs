@@ -30,6 +30,8 @@ const RELOADED_SETTING: &str = "streams_per_circuit_max = 1000\n";
 const RELOADED: &str = "as the configuration says now";
 /// The line of a process that has published.
 const READY: &str = "\nready\n";
+/// The small lab of a smoke run has too few relays for full vanguards.
+pub(super) const SMOKE_VANGUARDS: &str = "[arti.vanguards]\nmode = \"lite\"\n";
 /// The cluster's port on the first node.
 const CLUSTER_PORT: u16 = 7400;
 
@@ -42,7 +44,7 @@ pub struct Nodes<'a> {
 }
 
 /// RustBalance on one machine.
-struct Node<'a> {
+pub(super) struct Node<'a> {
     /// The machine.
     machine: &'a Machine,
     /// The program.
@@ -77,10 +79,7 @@ impl<'a> Nodes<'a> {
                     other.far.reach_in(&machine.far, address)?;
                 }
             }
-            let config = machine.lab.dir().join("rustbalance.toml");
-            let log = logs.join(format!("node-{number}.log"));
-            File::create(&log)?;
-            let mut node = Node { machine, binary: plan.binary, config, log, pid: 0 };
+            let mut node = Node::new(machine, plan, logs.join(format!("node-{number}.log")))?;
             std::fs::write(&node.config, format!("drain_serves_new = true\n{text}"))?;
             if node
                 .command(&["check"])
@@ -100,9 +99,7 @@ impl<'a> Nodes<'a> {
             }
         }
         nodes.iter().try_for_each(|node| node.wait_for(READY, 0))?;
-        let status = nodes[0].status()?;
-        let onion = status["services"][0]["onion"].as_str().context("the status has no address")?;
-        Ok(Nodes { onion: onion.to_owned(), nodes })
+        Ok(Nodes { onion: nodes[0].onion()?, nodes })
     }
 
     /// Authorizes a client, and returns its private line.
@@ -134,7 +131,27 @@ impl Deployment for Nodes<'_> {
     }
 }
 
-impl Node<'_> {
+impl<'a> Node<'a> {
+    /// Prepares a node that has neither configuration nor process yet.
+    pub(super) fn new(machine: &'a Machine, plan: &Plan<'a>, log: PathBuf) -> Result<Node<'a>> {
+        File::create(&log)?;
+        let config = machine.lab.dir().join("rustbalance.toml");
+        Ok(Node { machine, binary: plan.binary, config, log, pid: 0 })
+    }
+
+    /// Starts the process with this configuration, and waits until it is ready.
+    pub(super) fn start_with(&mut self, configuration: &str) -> Result<()> {
+        std::fs::write(&self.config, configuration)?;
+        self.spawn()?;
+        self.wait_for(READY, 0)
+    }
+
+    /// Returns the service's address.
+    pub(super) fn onion(&self) -> Result<String> {
+        let status = self.status()?;
+        Ok(status["services"][0]["onion"].as_str().context("the status has no address")?.to_owned())
+    }
+
     /// Starts the process.
     fn spawn(&mut self) -> Result<()> {
         let log = File::options().append(true).open(&self.log)?;
@@ -168,7 +185,12 @@ impl Node<'_> {
             true => text.replace(RELOADED_SETTING, ""),
             false => text.replace("[[service]]\n", &format!("[[service]]\n{RELOADED_SETTING}")),
         };
-        std::fs::write(&self.config, changed)?;
+        self.reload_with(&changed)
+    }
+
+    /// Replaces the configuration, and reloads.
+    pub(super) fn reload_with(&self, configuration: &str) -> Result<()> {
+        std::fs::write(&self.config, configuration)?;
         let before = self.count(RELOADED);
         signal(self.pid, Signal::SIGHUP)?;
         self.wait_for(RELOADED, before)
@@ -202,7 +224,7 @@ impl Node<'_> {
     }
 
     /// Runs a command with this node's configuration, and returns its output.
-    fn command(&self, arguments: &[&str]) -> Result<String> {
+    pub(super) fn command(&self, arguments: &[&str]) -> Result<String> {
         output(Command::new(self.binary).args(arguments).arg("--config").arg(&self.config))
     }
 
@@ -241,8 +263,7 @@ fn configuration(plan: &Plan<'_>, key: &Path, backend: &str) -> String {
         (is_single_onion, SINGLE_ONION),
         (plan.case == Case::Crash, "[turbo]\ninstances = 8\n"),
         (plan.events().contains(&Event::Swap), "[turbo]\ninstances = 3\n[hydra]\nstandby = 1\n"),
-        // The small lab of a smoke run has too few relays for full vanguards.
-        (plan.is_smoke && !is_single_onion, "[arti.vanguards]\nmode = \"lite\"\n"),
+        (plan.is_smoke && !is_single_onion, SMOKE_VANGUARDS),
     ];
     tables.iter().filter(|(is_needed, _)| *is_needed).fold(service, |text, (_, table)| text + table)
 }

@@ -48,6 +48,7 @@ impl Plan<'_> {
             Case::Upgrade => &[Event::Upgrade],
             Case::Restart => &[Event::Restart],
             Case::Crash => &[Event::Kill],
+            Case::Production => &[],
             Case::Scheduled(_) if !self.options.events.is_empty() => &self.options.events,
             Case::Scheduled(_) if self.is_smoke => &[Event::Reload],
             Case::Scheduled(_) => Event::value_variants(),
@@ -72,6 +73,7 @@ impl Plan<'_> {
         match self.case {
             Case::Upgrade | Case::Restart => vec![fixed(events[0]); self.rounds.unwrap_or(1)],
             Case::Crash => vec![fixed(events[0]); self.rounds.unwrap_or(CRASHES)],
+            Case::Production => Vec::new(),
             Case::Scheduled(variant) => {
                 let count = self.duration().map_or(events.len(), schedule::steps_to_fill);
                 let drawn = schedule::seeded(self.options.seed, &events, self.nodes(), count);

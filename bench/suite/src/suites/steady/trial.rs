@@ -35,6 +35,9 @@ const STALL: Duration = Duration::from_secs(10);
 /// The time within which `client remove` promises to shut a client out.
 const REMOVAL: Duration = Duration::from_secs(20);
 
+/// The name and the figures of each period.
+pub type PeriodFigures = Vec<(String, Result<Values>)>;
+
 /// A trial under way.
 struct Trial<'a> {
     /// The plan.
@@ -56,7 +59,7 @@ struct Trial<'a> {
 }
 
 /// Returns the name and the figures of each period. The error of an event that failed comes last.
-pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(String, Result<Values>)>> {
+pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
     let logs = log_directory(plan)?;
     let machines = (0..plan.nodes()).map(|_| Machine::new(lab)).collect::<Result<Vec<_>>>()?;
     let mut key = None;
@@ -197,7 +200,7 @@ impl Trial<'_> {
 }
 
 /// Makes the trial's directory below that of `--logs`.
-fn log_directory(plan: &Plan<'_>) -> Result<Option<PathBuf>> {
+pub(super) fn log_directory(plan: &Plan<'_>) -> Result<Option<PathBuf>> {
     let Some(logs) = &plan.options.logs else { return Ok(None) };
     let dir = logs.join(format!("{}-{:?}", plan.case, plan.program));
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;

@@ -1,0 +1,273 @@
+//! The case `production`: RustBalance with the configuration of `docs/production.md`, beside a C
+//! tor that has one `HiddenServicePort` for each backend. Each has its own machine, web site and
+//! visitors, and each event happens to both at once.
+//!
+//! The schedule has fifteen equal slots. An event lasts for half of its slot, and counts
+//! the pages of the whole slot. Five slots without a visitor precede the last one.
+
+mod site;
+mod visitors;
+
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use nix::sys::signal::Signal;
+use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, repository};
+
+use self::site::{BACKENDS, Mode, WebSite};
+use self::visitors::{PageLoad, Visitors};
+use super::case::Program;
+use super::clients::Settings;
+use super::deployment::{Machine, signal};
+use super::figures::{GREEDY_EVENT, LATE, LOST, SERVED, VISITORS};
+use super::nodes::{Node, SMOKE_VANGUARDS};
+use super::plan::Plan;
+use super::tally::NO_EVENT;
+use super::trial::{PeriodFigures, log_directory};
+use crate::sample::Values;
+
+/// New visitors a second, unless `--rate` is given. A visit lasts three quarters of a slot, so 180
+/// browsers keep their connections.
+const RATE: u32 = 2;
+const MINUTES: u64 = 30;
+const QUIET_SLOTS: u32 = 5;
+const SMOKE_SLOT: Duration = Duration::from_secs(1);
+/// A page that takes longer is late.
+const LATE_AFTER: Duration = Duration::from_secs(5);
+
+/// Something that happens to a site.
+#[derive(Clone, Copy)]
+enum SiteEvent {
+    /// So many application servers answer in this way.
+    Answers(usize, Mode),
+    /// All application servers stop, and are started after a tenth of the slot.
+    Restart,
+    /// A reload adds a third backend, and another removes it.
+    Scale,
+    Greedy,
+    /// RustBalance is upgraded. Nothing happens to C tor.
+    Upgrade,
+}
+
+const FAILING: Mode = Mode { status: 503, ..Mode::USUAL };
+const SLOW: Mode = Mode { page_seconds: 2.5, check_seconds: 2.5, ..Mode::USUAL };
+/// The workers manage half of the pages that are asked for. A check waits in the same queue.
+const SATURATED: Mode = Mode { page_seconds: 8.0, ..Mode::USUAL };
+
+/// The slots before the quiet ones.
+const SCHEDULE: [(&str, SiteEvent); 9] = [
+    (NO_EVENT, SiteEvent::Answers(2, Mode::USUAL)),
+    ("slow", SiteEvent::Answers(2, SLOW)),
+    (GREEDY_EVENT, SiteEvent::Greedy),
+    ("saturated", SiteEvent::Answers(2, SATURATED)),
+    ("scale", SiteEvent::Scale),
+    ("application restarts", SiteEvent::Restart),
+    ("503 from one", SiteEvent::Answers(1, FAILING)),
+    ("503 from both", SiteEvent::Answers(2, FAILING)),
+    ("upgrade", SiteEvent::Upgrade),
+];
+
+/// The program in front of a site.
+enum Front<'a> {
+    /// The process, and its configuration.
+    RustBalance(Node<'a>, String),
+    CTor(OnionService),
+}
+
+/// The times that both subjects share.
+#[derive(Clone, Copy)]
+struct Timetable {
+    start: Instant,
+    slot: Duration,
+    rate: u32,
+}
+
+/// One program with its site and its visitors.
+struct Subject<'a> {
+    front: Front<'a>,
+    site: WebSite<'a>,
+    visitors: Visitors,
+}
+
+/// Runs the schedule, and returns each program's figures.
+pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> {
+    // Each connection of a browser is a descriptor here, in its tor, and in the subject.
+    crate::plane::load::allow_pairs();
+    let has_peer = !plan.options.no_peers;
+    let programs =
+        Vec::from_iter([Program::RustBalance].into_iter().chain(has_peer.then_some(Program::CTor)));
+    let machines = programs.iter().map(|_| Machine::new(lab)).collect::<Result<Vec<_>>>()?;
+    let mut subjects = Vec::new();
+    for (program, machine) in programs.iter().zip(&machines) {
+        subjects.push(Subject::start(lab, machine, &Plan { program: *program, ..*plan })?);
+    }
+    let length = Duration::from_secs(60 * plan.options.minutes.unwrap_or(MINUTES));
+    let slot =
+        if plan.is_smoke { SMOKE_SLOT } else { length / (SCHEDULE.len() as u32 + QUIET_SLOTS + 1) };
+    let times = Timetable { start: Instant::now(), slot, rate: plan.options.rate.unwrap_or(RATE) };
+    let pages: Result<Vec<_>> = scope(|scope| {
+        let threads = subjects.iter_mut().map(|subject| scope.spawn(move || subject.run(times)));
+        Vec::from_iter(threads).into_iter().map(|thread| thread.join().expect("no panic")).collect()
+    });
+    let mut figures = Vec::new();
+    for (program, [busy, last]) in programs.into_iter().zip(pages?) {
+        if let Some(logs) = log_directory(&Plan { program, ..*plan })? {
+            std::fs::write(logs.join("pages.log"), times.list(busy.iter().chain(&last)))?;
+        }
+        let mut periods = PeriodFigures::new();
+        for (number, (name, _)) in (0..).zip(SCHEDULE) {
+            let span = times.at(number)..times.at(number + 1);
+            let pages = busy.iter().filter(|page| span.contains(&page.begun));
+            periods.push((name.to_owned(), Ok(times.count(pages))));
+        }
+        periods.push(("after the quiet".to_owned(), Ok(times.count(last.iter()))));
+        figures.push((program, periods));
+    }
+    Ok(figures)
+}
+
+/// Returns the first block of this language on the manual's page.
+fn recipe(language: &str) -> Result<String> {
+    let page = std::fs::read_to_string(repository().join("docs/production.md"))?;
+    let block =
+        page.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```"));
+    Ok(block.with_context(|| format!("production.md has no {language} block"))?.0.to_owned())
+}
+
+fn sleep_until(time: Instant) {
+    sleep(time.saturating_duration_since(Instant::now()));
+}
+
+impl<'a> Subject<'a> {
+    fn start(lab: &Lab, machine: &'a Machine, plan: &Plan<'a>) -> Result<Subject<'a>> {
+        let logs = log_directory(plan)?;
+        let site = WebSite::start(&machine.lab, &recipe("nginx")?)?;
+        let (onion, front) = if plan.program == Program::RustBalance {
+            let vanguards = if plan.is_smoke { SMOKE_VANGUARDS } else { "" };
+            let text =
+                format!("state_dir = \"state\"\n{}{vanguards}{}", recipe("toml")?, lab.arti_toml());
+            let log = logs.as_deref().unwrap_or(lab.dir()).join("node.log");
+            let mut node = Node::new(machine, plan, log)?;
+            node.start_with(&text)?;
+            (node.onion()?, Front::RustBalance(node, text))
+        } else {
+            let ports = BACKENDS[..2].iter().map(|backend| (80, (*backend).to_owned())).collect();
+            let spec = OnionServiceSpec { ports, vanguards_lite: true, extra: String::new() };
+            let daemon = machine.lab.onion_service(&spec)?;
+            (daemon.hostname.clone(), Front::CTor(daemon))
+        };
+        let settings = Settings { logs: logs.as_deref() };
+        let visitors = Visitors::start(lab, &settings, &format!("{:?}", plan.program), onion)?;
+        Ok(Subject { front, site, visitors })
+    }
+
+    /// Goes through the schedule. Returns the pages before the quiet slots, and those after them.
+    fn run(&mut self, times: Timetable) -> Result<[Vec<PageLoad>; 2]> {
+        let Subject { front, site, visitors } = self;
+        let browse = |slots| visitors.browse(times.rate, times.slot * 3 / 8, times.slot * slots);
+        let busy_slots = SCHEDULE.len() as u32;
+        let busy = scope(|scope| {
+            let load = scope.spawn(|| browse(busy_slots));
+            for (number, (name, event)) in (0..).zip(SCHEDULE) {
+                // By then the pages of the slot before have arrived.
+                sleep_until(times.at(number) + times.slot / 20);
+                event.play(front, site, visitors, times.slot).context(name)?;
+            }
+            load.join().expect("no panic")
+        })?;
+        sleep_until(times.at(busy_slots + QUIET_SLOTS));
+        Ok([busy, browse(1)?])
+    }
+}
+
+impl SiteEvent {
+    /// Begins the event, and ends it after half a `slot`.
+    fn play(
+        self,
+        front: &Front<'_>,
+        site: &mut WebSite<'_>,
+        visitors: &Visitors,
+        slot: Duration,
+    ) -> Result<()> {
+        let end = Instant::now() + slot / 2;
+        match (self, front) {
+            (SiteEvent::Answers(count, mode), _) => {
+                site.set_mode(count, mode)?;
+                sleep_until(end);
+                site.set_mode(count, Mode::USUAL)
+            }
+            (SiteEvent::Restart, _) => {
+                site.stop_applications()?;
+                sleep(slot / 10);
+                site.start_applications()
+            }
+            (SiteEvent::Scale, _) => {
+                front.set_third_backend(true)?;
+                sleep_until(end);
+                front.set_third_backend(false)
+            }
+            (SiteEvent::Greedy, _) => {
+                let streams = visitors.open_greedy_circuit()?;
+                ensure!(!streams.is_empty(), "the greedy circuit got no stream");
+                sleep_until(end);
+                Ok(())
+            }
+            (SiteEvent::Upgrade, Front::RustBalance(node, _)) => {
+                node.command(&["upgrade"]).map(drop)
+            }
+            (SiteEvent::Upgrade, Front::CTor(_)) => Ok(()),
+        }
+    }
+}
+
+impl Front<'_> {
+    /// Reloads with or without the third backend.
+    fn set_third_backend(&self, is_wanted: bool) -> Result<()> {
+        let [first, _, third] = BACKENDS;
+        match self {
+            Front::RustBalance(node, text) => {
+                let scaled = text.replacen("backends = [", &format!("backends = [{third:?}, "), 1);
+                ensure!(scaled != *text, "the recipe has no list of backends");
+                node.reload_with(if is_wanted { &scaled } else { text })
+            }
+            Front::CTor(daemon) => {
+                let torrc = daemon.hs_dir.with_file_name("torrc");
+                let line = |backend| format!("HiddenServicePort 80 {backend}\n");
+                let text = std::fs::read_to_string(&torrc)?.replace(&line(third), "");
+                let scaled = text.replace(&line(first), &(line(third) + &line(first)));
+                ensure!(scaled != text, "the torrc has no line for {first}");
+                std::fs::write(torrc, if is_wanted { scaled } else { text })?;
+                signal(daemon.pid, Signal::SIGHUP)
+            }
+        }
+    }
+}
+
+impl Timetable {
+    /// Returns when slot `number` begins.
+    fn at(self, number: u32) -> Instant {
+        self.start + self.slot * number
+    }
+
+    /// Returns the figures of the pages of one slot.
+    fn count<'a>(self, pages: impl Iterator<Item = &'a PageLoad>) -> Values {
+        let visitors = f64::from(self.rate) * self.slot.as_secs_f64();
+        let mut values =
+            Values::from([(SERVED, 0.0), (LATE, 0.0), (LOST, 0.0), (VISITORS, visitors)]);
+        for page in pages {
+            let figure =
+                page.outcome.map_or(LOST, |took| if took > LATE_AFTER { LATE } else { SERVED });
+            *values.entry(figure).or_default() += 1.0;
+        }
+        values
+    }
+
+    /// Returns a line for each page: its second in the schedule, and its outcome.
+    fn list<'a>(self, pages: impl Iterator<Item = &'a PageLoad>) -> String {
+        let line = |page: &PageLoad| {
+            format!("{:.1} {:.2?}\n", (page.begun - self.start).as_secs_f64(), page.outcome)
+        };
+        pages.map(line).collect()
+    }
+}
