@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use rustbalance_load::{Browser, Failure, Observer, Plan, Report, limits, run_browsers};
+use rustbalance_load::{Browser, Failure, Plan, Report, limits, run_browsers};
 
+use crate::loops::Unobserved;
 use crate::server::{HELLO, Server, plan};
-
-struct Unobserved;
-
-impl Observer for Unobserved {}
 
 /// Three pages with twenty assets each.
 fn browser() -> Browser {

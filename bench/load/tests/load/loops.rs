@@ -9,9 +9,9 @@ use rustbalance_load::{
 use crate::server::{BIG, HELLO, Server, plan};
 
 /// An observer of nothing.
-struct Nobody;
+pub struct Unobserved;
 
-impl Observer for Nobody {}
+impl Observer for Unobserved {}
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -215,7 +215,7 @@ async fn stopping_ends_a_run_with_its_report() {
     let server = Server::start().await;
     let plan = Plan { clients: 3, ..plan(&[&server], 80, "/hang") };
     let stop = server.wait_for_requests(3);
-    let report = run_until(plan, &mut Nobody, stop).await.expect("the run begins");
+    let report = run_until(plan, &mut Unobserved, stop).await.expect("the run begins");
     assert!(report.interrupted);
     assert_eq!((report.requests, report.unfinished, report.failed), (0, 3, 0));
 }

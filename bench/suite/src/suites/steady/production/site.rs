@@ -56,7 +56,6 @@ impl<'a> WebSite<'a> {
         site.spawn("python3", &["application.py", "ws"])?;
         site.set_mode(BACKENDS.len(), Mode::USUAL)?;
         site.start_applications()?;
-        site.wait_for_applications()?;
         Ok(site)
     }
 
@@ -85,7 +84,7 @@ impl<'a> WebSite<'a> {
             let arguments = [&bind, &mode, "--preload", "--workers", WORKERS, "application:page"];
             self.applications.push(self.spawn("gunicorn", &arguments)?);
         }
-        Ok(())
+        self.wait_for_applications()
     }
 
     fn wait_for_applications(&self) -> Result<()> {

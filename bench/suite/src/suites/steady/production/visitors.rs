@@ -97,7 +97,8 @@ impl Visitors {
     /// Asks for a thousand silent streams on one circuit, and returns those that have opened.
     pub fn open_greedy_circuit(&self) -> Result<Vec<Stream>> {
         let user = fresh_user();
-        self.client.fetch(&self.onion, 80, "/static/asset", &user)?;
+        let asset = || self.client.fetch(&self.onion, 80, "/static/asset", &user).ok();
+        wait_until("the greedy circuit", WAIT_SECONDS_MAX, asset)?;
         let open = || {
             let attempts =
                 (0..GREEDY_STREAMS_EACH).map(|_| self.client.stream(&self.onion, 80, &user));
