@@ -10,8 +10,7 @@ use rustbalance_lab::{Lab, free_port, wait_until};
 use serde_json::{Value, json};
 
 use crate::backends::{haproxy_that_says, rustbalance};
-use crate::pow::revisions;
-use crate::service::{Service, Spec, echo, echoes};
+use crate::service::{Service, Spec, echo, echoes, reaches};
 use crate::upgrading::serving;
 
 /// Runs a command that has to succeed, and returns its output.
@@ -134,7 +133,6 @@ fn a_tightening_and_a_maintenance_outlive_a_reload_and_an_upgrade() {
         ..Spec::default()
     };
     let service = Service::start(lab, &spec(100));
-    let before = revisions(&service);
     run(&service, &format!("backend maintenance {first}"));
     run(&service, "admission tighten --rate 20 --effort 12 --for 3000");
     let said = run(&service, "admission tighten --rate 50 --effort 9 --for 10");
@@ -142,21 +140,21 @@ fn a_tightening_and_a_maintenance_outlive_a_reload_and_an_upgrade() {
     let holds = |rate: u32| {
         move |status: &Value| {
             status["pow_queue_rate"] == rate
-                && status["pow"]["suggested_effort"] == 12
+                && status["tightened"]["effort"] == 12
+                && status["pow"]["suggested_effort"].as_u64() >= Some(12)
                 && status["backends"][0]["state"] == "maintenance"
         }
     };
     wait_for(&service, "the commands hold", holds(20));
-    wait_for(&service, "new descriptors", |_| {
-        revisions(&service)
-            .iter()
-            .all(|(revision, is_held)| *is_held && !before.contains_key(revision))
+    // A C tor client solves the puzzle only if its descriptor has the effort.
+    wait_for(&service, "a solution", |_| {
+        let lab = lab.handle().expect("the lab runs");
+        reaches(&lab.client("tightened").expect("a client starts"), &service.onion)
+            && service.service_status()["pow"]["verified_total"].as_u64() > Some(0)
     });
-    // A C tor client solves the puzzle only if the descriptor has the effort.
     let user = fresh_user();
     let open = || client.stream(&service.onion, 80, &user);
-    let mut kept = wait_until("a stream", 60, || open().ok()).expect("the service serves");
-    wait_for(&service, "a solution", |status| status["pow"]["verified_total"].as_u64() > Some(0));
+    let mut kept = open().expect("the service serves");
 
     service.configure(lab, &spec(10));
     service.signal(Signal::SIGHUP);

@@ -38,7 +38,7 @@ pub fn wait_for(service: &Service, field: &str, is_so: impl Fn(u64) -> bool) {
 }
 
 /// The revision counter of each of its descriptors, and whether all its HSDirs have it.
-pub fn revisions(service: &Service) -> BTreeMap<u64, bool> {
+fn revisions(service: &Service) -> BTreeMap<u64, bool> {
     let status = service.service_status();
     let all = status["descriptors"].as_array().expect("a list").iter();
     let revision = |one: &Value| one["revision"].as_u64().expect("a number");

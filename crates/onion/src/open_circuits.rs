@@ -40,6 +40,8 @@ pub(crate) fn now_ms() -> u64 {
 pub(crate) struct Flow {
     /// Bytes transferred, in both directions.
     bytes_total: AtomicU64,
+    /// Whether this stands for a wait for delivery, whose `bytes_total` only marks progress.
+    is_delivery: bool,
     /// Whether writing to the client is blocked.
     is_outward_blocked: AtomicBool,
     /// Whether bytes from the client wait, because they are not being read.
@@ -73,6 +75,10 @@ impl Flow {
     /// bytes, the reader has stopped, and this direction counts as blocked.
     pub(crate) fn note_inward(&self, received: Option<usize>) {
         self.note(received, &self.is_inward_blocked, received.is_some_and(|bytes| bytes > 0));
+    }
+
+    fn payload_bytes(&self) -> u64 {
+        if self.is_delivery { 0 } else { self.bytes_total.load(Ordering::Relaxed) }
     }
 
     /// Adds `bytes` to the count, and stores whether this direction is blocked.
@@ -200,7 +206,11 @@ impl OpenCircuit {
 
     /// Registers a stream, which counts as open until the returned value is dropped.
     pub(crate) fn open_flow(&self) -> Arc<Flow> {
-        let flow = Arc::new(Flow::default());
+        self.add_flow(Flow::default())
+    }
+
+    fn add_flow(&self, flow: Flow) -> Arc<Flow> {
+        let flow = Arc::new(flow);
         let mut flows = self.flows.lock();
         // Remove ended streams only when the vector would otherwise grow.
         if flows.len() == flows.capacity() {
@@ -212,14 +222,14 @@ impl OpenCircuit {
 
     fn remove_ended(&self, flows: &mut Vec<Arc<Flow>>) {
         let ended = flows.extract_if(.., |flow| Arc::strong_count(flow) == 1);
-        let bytes = ended.map(|flow| flow.bytes_total.load(Ordering::Relaxed)).sum();
+        let bytes = ended.map(|flow| flow.payload_bytes()).sum();
         self.ended_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Returns the bytes of all streams so far, in both directions.
     fn bytes(&self) -> u64 {
         let flows = self.flows.lock();
-        let listed: u64 = flows.iter().map(|flow| flow.bytes_total.load(Ordering::Relaxed)).sum();
+        let listed: u64 = flows.iter().map(|flow| flow.payload_bytes()).sum();
         listed + self.ended_bytes.load(Ordering::Relaxed)
     }
 
@@ -244,7 +254,7 @@ impl OpenCircuit {
         let _delivering = Delivering(&self.delivering_since_ms);
         // To eviction, the wait looks like a blocked stream. That stream counts as transferring
         // whenever the counts of cells change.
-        let flow = self.open_flow();
+        let flow = self.add_flow(Flow { is_delivery: true, ..Flow::default() });
         let mut wait_began_ms = now_ms();
         while self.has_stream_ended.swap(false, Ordering::Relaxed) {
             self.delivering_since_ms.store(wait_began_ms, Ordering::Relaxed);
@@ -260,8 +270,6 @@ impl OpenCircuit {
                 flow.note_outward(Some(usize::from(before != current)));
             }
         }
-        // The wait has carried no byte.
-        flow.bytes_total.store(0, Ordering::Relaxed);
         self.note_used(now_ms());
     }
 
@@ -360,7 +368,7 @@ impl OpenCircuit {
 /// The list of the client circuits of one core.
 #[derive(Debug, Default)]
 pub(crate) struct OpenCircuits {
-    /// The circuits by serial number, so the oldest is first.
+    /// The circuits by serial number.
     by_serial: Mutex<BTreeMap<u32, Arc<OpenCircuit>>>,
     /// Whether [`Self::end`] was called. A circuit that opens afterwards is closed at once.
     has_ended: AtomicBool,

@@ -29,11 +29,6 @@ impl BackendSet {
         self.0[index / 64] |= 1 << (index % 64);
     }
 
-    #[cfg(test)]
-    fn remove(&mut self, index: usize) {
-        self.0[index / 64] &= !(1 << (index % 64));
-    }
-
     pub(crate) fn contains(&self, index: usize) -> bool {
         self.0[index / 64] & (1 << (index % 64)) != 0
     }
@@ -216,16 +211,14 @@ mod tests {
         let selector =
             Selector::new(Balance::RoundRobin, (0..).zip(std::iter::repeat_n(1, last + 1)));
         assert_eq!(selector.pick(&set, circuit(0), |_| 0), Some(last));
-        set.remove(last);
-        assert_eq!(selector.pick(&set, circuit(0), |_| 0), None);
+        assert_eq!(selector.pick(&BackendSet::default(), circuit(0), |_| 0), None);
     }
 
     #[test]
     fn round_robin_gives_each_its_weight_and_skips_who_is_out() {
         let selector = Selector::new(Balance::RoundRobin, (0..).zip([3, 1, 2]));
         assert_eq!(picked(&selector, &all(3), 3, 600), [300, 100, 200]);
-        let mut two = all(3);
-        two.remove(0);
+        let two = BackendSet::matching(3, |index| index != 0);
         let shares = picked(&selector, &two, 3, 600);
         assert!(shares[0] == 0 && shares[1] > 0 && shares[2] > shares[1], "{shares:?}");
     }

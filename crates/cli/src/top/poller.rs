@@ -97,7 +97,7 @@ impl StatusPoller {
     }
 }
 
-/// Starts the polling thread, and returns the sender for backend commands. The thread ends once
+/// Starts the polling thread, and returns the sender for commands. The thread ends once
 /// that sender or the receiver of `events` is dropped.
 ///
 /// # Errors

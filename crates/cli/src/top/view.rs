@@ -17,7 +17,7 @@ use crate::limits;
 pub(super) enum TopEvent {
     /// The result of polling the service: a status sample, or an error message.
     Polled(Result<Box<StatusSample>, String>),
-    /// The service has carried out or refused a backend command. Both cases have a message to show.
+    /// The service has carried out or refused a command. Both cases have a message to show.
     CommandResult(Result<String, String>),
     Key(KeyEvent),
     End,
@@ -29,7 +29,7 @@ pub(super) enum LoopAction {
     Nothing,
     /// Clear and redraw the screen (Ctrl-L), in case another program has written to the terminal.
     Redraw,
-    /// Send this backend command to the service.
+    /// Send this command to the service.
     Send(TopCommand),
     End,
 }
@@ -44,7 +44,7 @@ pub(super) enum InputMode {
     Filter,
     /// Read the list of key bindings.
     Help,
-    /// Confirm or cancel this backend command.
+    /// Confirm or cancel this command.
     Confirm(TopCommand),
 }
 

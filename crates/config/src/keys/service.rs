@@ -100,7 +100,7 @@ table! {
             "INTRODUCE2 cells", Reload,
             |service| Shown::if_some(service.settings.intro_dos.map(|dos| dos.burst));
 
-        /// Streams that one client circuit may have open, 1 to 65535. A browser needs some dozens;
+        /// Streams that one client circuit may have open, 1 to 65535. A browser needs six or more;
         /// the limit bounds what one client can hold.
         streams_per_circuit_max: Number = number(STREAMS_PER_CIRCUIT_DEFAULT as u64), Reload,
             |service| service.settings.streams_per_circuit_max;

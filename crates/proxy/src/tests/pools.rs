@@ -66,6 +66,13 @@ fn checked(backends: Vec<BackendConfig>) -> PortConfig {
     PortConfig { check: Some(check(request)), ..port_of(backends) }
 }
 
+/// As [`checked`], with a timeout that no check reaches.
+fn checked_patiently(backends: Vec<BackendConfig>) -> PortConfig {
+    let mut port = checked(backends);
+    port.check.as_mut().expect("the port is checked").timeout = Duration::from_secs(60);
+    port
+}
+
 fn entries(servers: &[&Server]) -> Vec<BackendConfig> {
     servers.iter().map(|server| server.address.clone().into()).collect()
 }
@@ -103,7 +110,8 @@ async fn a_slow_backend_comes_after_a_backup_and_never_after_a_wrong_status() {
     backends[1].backup = true;
     let port = checked(backends);
     let proxy = watched(port.clone());
-    once(&proxy, |_| proxy.status_extensions()[0].last_resort).await;
+    let is_backup_up = || proxy.status()[1].state == BackendState::Up;
+    once(&proxy, |_| proxy.status_extensions()[0].last_resort && is_backup_up()).await;
     assert_eq!(visit(&proxy, 0..3).await, "bbb");
     backup.answer.send_replace((503, 0));
     until_port_is(&proxy, BackendAvailability::Slow).await;
@@ -136,7 +144,7 @@ async fn a_port_whose_checks_hang_is_down_unless_visitors_get_answers() {
 async fn a_new_process_inherits_commands_and_verdicts_and_spares_an_unchecked_backend() {
     let (good, out) = (server(b'g', HEALTHY).await, server(b'o', HEALTHY).await);
     let (bad, added) = (server(b'b', (503, 0)).await, server(b'a', HEALTHY).await);
-    let old = watched(checked(entries(&[&bad, &good, &out])));
+    let old = watched(checked_patiently(entries(&[&bad, &good, &out])));
     old.set_order(&out.address.to_string(), None, BackendCommand::Maintenance);
     once(&old, |bad| bad.state == BackendState::Down && old.status()[1].check.is_some()).await;
     let new = ServiceProxy::new(vec![checked(entries(&[&added, &bad, &good, &out]))]);
@@ -164,7 +172,7 @@ fn resolve(proxy: &ServiceProxy, addresses: &[&BackendAddress]) {
 async fn each_address_of_a_name_is_balanced_and_checked_within_the_names_weight() {
     let (first, second) = (server(b'1', HEALTHY).await, server(b'2', HEALTHY).await);
     let (failing, other) = (server(b'f', (503, 0)).await, server(b'o', HEALTHY).await);
-    let proxy = watched(checked(vec![name(), other.address.clone().into()]));
+    let proxy = watched(checked_patiently(vec![name(), other.address.clone().into()]));
     resolve(&proxy, &[&failing.address, &first.address, &second.address]);
     let ports = proxy.ports();
     let is_checked = |entry: &crate::port::PortBackend| {
