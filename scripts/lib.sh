@@ -234,6 +234,7 @@ without_warnings() {
 has_programs_of() {
     local program=$1 module=${1#python3-}
     case $1 in
+        apache2-bin) program=apache2 ;;
         build-essential) program=cc ;;
         binutils) program=readelf ;;
         e2fsprogs) program=mke2fs ;;
