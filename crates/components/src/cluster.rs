@@ -61,6 +61,7 @@ mod referrals;
 mod report;
 mod selection;
 mod status;
+mod stored_level;
 
 /// This process's cluster node. Holds `None` if `[cluster]` is not enabled.
 pub struct Cluster(Option<Arc<LocalNode>>);
@@ -100,6 +101,7 @@ impl Cluster {
     /// A message that says why this machine cannot be a node.
     pub fn new(
         config: &Config,
+        is_draw_auto: bool,
         receiving: Vec<ReceivingService>,
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
@@ -127,7 +129,7 @@ impl Cluster {
             island: config.island_after,
             evict: config.evict_after,
             refound: config.refound_after,
-            naming: selection::rules(config),
+            naming: selection::rules(config, is_draw_auto),
         };
         let keys = Arc::new(KeyTransfer::new(registry, change_lock, listeners, vault, receiving));
 
@@ -155,6 +157,7 @@ impl Cluster {
             follows_process: AtomicBool::new(false),
             listen_error: watch::Sender::default(),
             has_warned_alone: AtomicBool::new(false),
+            configured_level: waits.naming.level,
             hydra_mode: config.hydra.mode,
             grace: Grace::new(waits.naming, config.roulette.reuse_points, config.roulette.grace),
         }))))
@@ -333,6 +336,7 @@ async fn run_membership(
                 biased;
                 () = local_node.vault.run(follows_process) => {}
                 () = membership => {}
+                () = local_node.keep_level() => {}
             }
         };
         tokio::select! {

@@ -35,6 +35,7 @@ impl Cluster {
     /// Ignores its arguments, and always succeeds.
     pub fn new(
         _: &Config,
+        _: bool,
         _: Vec<ReceivingService>,
         _: &Arc<ServiceRegistry>,
         _: &Arc<ChangeLock>,

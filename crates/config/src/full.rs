@@ -51,6 +51,8 @@ pub struct ConfigExtension {
     pub control: ControlKeys,
     /// The file with a further token for `/metrics`, which several processes can share.
     pub metrics_token_file: Option<PathBuf>,
+    /// Whether `[cluster.roulette] draw` is `"auto"`. If so, `Roulette` has the default number.
+    pub is_draw_auto: bool,
     /// `[turbo] bandwidth_mbit`; see [`crate::capacity`].
     pub(crate) bandwidth: Option<WantedBandwidth>,
     /// The ID of the group that may share the state and the keys.

@@ -87,6 +87,8 @@ pub const HYDRA_FRESH_POINTS_SECONDS_MAX: u64 = 30;
 /// request succeeds in between (`REND_HID_SERV_ACCESS_PERIOD`, `hs_common.h`). The client can ask
 /// six HSDirs. With epochs of this length, it needs at most three of the six in 15 minutes.
 pub const ROULETTE_EPOCH_SECONDS_MIN: u64 = 300;
+/// With `draw = "auto"`, half of the nodes are published at a time, but at most this many.
+pub(crate) const ROULETTE_AUTO_DRAW_MAX: usize = 3;
 /// The longest epoch.
 pub const ROULETTE_EPOCH_SECONDS_MAX: u64 = 86_400;
 /// The next epoch's nodes should have their introduction points when this percentage of the current

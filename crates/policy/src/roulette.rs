@@ -30,7 +30,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{
     CLUSTER_MEMBERS_MAX, CLUSTER_RETURN_SECONDS, HYDRA_SWAP_SECONDS, HYDRA_SWAPS_BURST,
-    ROULETTE_PANIC_SECONDS, ROULETTE_POSTPONE_PERCENT_MAX, ROULETTE_READY_PERCENT,
+    ROULETTE_AUTO_DRAW_MAX, ROULETTE_PANIC_SECONDS, ROULETTE_POSTPONE_PERCENT_MAX,
+    ROULETTE_READY_PERCENT,
 };
 
 /// How often new machines are drawn.
@@ -158,7 +159,7 @@ pub const MEMBERS_MIN: usize = 3;
 pub struct Rules {
     /// The level that applies until the operator sets another by command.
     pub level: Level,
-    /// The number of machines that are published in each epoch.
+    /// The number of machines that are published in each epoch; 0 stands for `draw = "auto"`.
     pub draw: usize,
     /// The length of an epoch at the level `Calm`.
     pub epoch: Duration,
@@ -171,6 +172,20 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// The value of [`Self::draw`] that follows the cluster's size. The released field has to stay
+    /// a number.
+    #[doc(hidden)]
+    pub const DRAW_AUTO: usize = 0;
+
+    /// Returns the number of machines that are published in each epoch, of so many `members`.
+    #[doc(hidden)]
+    pub fn draw_among(&self, members: usize) -> usize {
+        match self.draw {
+            Self::DRAW_AUTO => (members / 2).clamp(1, ROULETTE_AUTO_DRAW_MAX),
+            draw => draw,
+        }
+    }
+
     /// Returns the current level, and the length of its epochs; the level `Off` has no epochs.
     pub fn level(&self, selection: &Selection) -> (Level, Option<Duration>) {
         let level = selection.level.unwrap_or(self.level);
@@ -332,7 +347,7 @@ impl Scheduler {
             return standbys::balance(self.rules.standby, selection, pool, rng);
         };
         // The cluster is too small to rotate, so publish all machines.
-        if members.len() < MEMBERS_MIN.max(2 * self.rules.draw) {
+        if members.len() < MEMBERS_MIN.max(2 * self.rules.draw_among(members.len())) {
             let all = Selection { named: Vec::new(), next: Vec::new(), ..selection.clone() };
             return (all != *selection).then_some(all);
         }
@@ -362,11 +377,11 @@ impl Scheduler {
         let is_late = |id: &Name32| self.unready_at.get(id).is_some_and(|at| now < *at + lead_time);
         let on_time = healthy.iter().filter(|id| !is_late(id)).copied().collect();
         // Avoid late and flooded machines, unless too few others remain. Two consecutive draws have
-        // no machine in common, so twice `rules.draw` machines are needed.
-        let drawable =
-            [&on_time, &healthy].into_iter().find(|set| set.len() >= 2 * self.rules.draw);
+        // no machine in common, so twice the wanted number is needed.
+        let wanted = self.rules.draw_among(members.len());
+        let drawable = [&on_time, &healthy].into_iter().find(|set| set.len() >= 2 * wanted);
         let drawable = drawable.unwrap_or(able);
-        let draw = self.rules.draw.min(drawable.len() / 2);
+        let draw = wanted.min(drawable.len() / 2);
         let end = start + length.mul_f64(self.epoch_timing.map_or(1.0, |timing| timing.factor));
         // Wait a limited time for late machines of the next epoch, if the current ones are healthy.
         let is_postponed = now < end + length * ROULETTE_POSTPONE_PERCENT_MAX / 100

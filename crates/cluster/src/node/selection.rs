@@ -231,8 +231,9 @@ impl Node {
 
     /// Returns the total number of members that Roulette needs, or `None` if there are enough.
     pub fn members_needed(&self) -> Option<usize> {
-        let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw);
-        (self.member.current().members().len() < needed).then_some(needed)
+        let members = self.member.current().members().len();
+        let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw_among(members));
+        (members < needed).then_some(needed)
     }
 
     /// Set Roulette's level.

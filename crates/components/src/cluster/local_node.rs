@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustbalance_cluster::keys::vault::ClusterVault;
 use rustbalance_cluster::membership::Membership;
 use rustbalance_config::HydraMode;
+use rustbalance_policy::roulette::Level;
 use rustbalance_policy::roulette::grace::Grace;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -45,6 +46,8 @@ pub(super) struct LocalNode {
     pub(super) listen_error: watch::Sender<Option<String>>,
     /// Whether this node has warned that no other node serves one of its onion addresses.
     pub(super) has_warned_alone: AtomicBool,
+    /// `level` in `[cluster.roulette]`.
+    pub(super) configured_level: Level,
     /// Whether a flooded node is replaced with a standby node: never, on command, or automatically.
     pub(super) hydra_mode: HydraMode,
     /// Decides how long this node's introduction points stay open once the cluster no longer

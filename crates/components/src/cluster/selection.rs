@@ -34,7 +34,7 @@ pub(super) fn is_selected(state: &State, id: MemberId) -> bool {
 }
 
 /// The selection rules from `[cluster.roulette]` and `[cluster.hydra]`.
-pub(super) fn rules(config: &Config) -> Rules {
+pub(super) fn rules(config: &Config, is_draw_auto: bool) -> Rules {
     #[cfg(feature = "fault-injection")]
     let epoch = crate::fault::epoch().unwrap_or(config.roulette.epoch);
     #[cfg(not(feature = "fault-injection"))]
@@ -45,7 +45,7 @@ pub(super) fn rules(config: &Config) -> Rules {
             ConfiguredLevel::Calm => Level::Calm,
             ConfiguredLevel::Panic => Level::Panic,
         },
-        draw: usize::from(config.roulette.draw),
+        draw: if is_draw_auto { Rules::DRAW_AUTO } else { usize::from(config.roulette.draw) },
         epoch,
         standby: match config.hydra.mode {
             HydraMode::Off => 0,

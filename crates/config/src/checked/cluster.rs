@@ -9,10 +9,11 @@ use std::time::Duration;
 use super::checker::Checker;
 use super::hydra::{check_mode, check_swaps};
 use crate::keys::{RawCluster, RawRoulette};
+use crate::kinds::Scalar;
 use crate::limits::{
     CLUSTER_MEMBERS_MAX, CLUSTER_ROTATION_SECONDS_MAX, CLUSTER_ROTATION_SECONDS_MIN,
-    CLUSTER_WAIT_SECONDS_MAX, CLUSTER_WEIGHT_MAX, ROULETTE_DRAW_MAX, ROULETTE_EPOCH_SECONDS_MAX,
-    ROULETTE_EPOCH_SECONDS_MIN,
+    CLUSTER_WAIT_SECONDS_MAX, CLUSTER_WEIGHT_MAX, ROULETTE_DRAW_DEFAULT, ROULETTE_DRAW_MAX,
+    ROULETTE_EPOCH_SECONDS_MAX, ROULETTE_EPOCH_SECONDS_MIN,
 };
 use crate::reader::At;
 use crate::settings::{Cluster, ClusterHydra, PROFILES, Roulette, RouletteLevel};
@@ -64,12 +65,28 @@ fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
     let level = level.unwrap_or(RouletteLevel::Off);
     let epoch_range = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
     let epoch = checker.within(raw.epoch_s(), epoch_range);
-    let draw = checker.within(raw.draw(), 1..=ROULETTE_DRAW_MAX);
+    let draw = check_draw(&raw.draw().at, checker);
     let reuse_points = raw.reuse_points().value();
     let grace = raw.grace_s.as_ref().map(|entry| {
         Duration::from_secs(checker.number(Some(entry), 1..=ROULETTE_EPOCH_SECONDS_MAX, epoch))
     });
     Roulette { level, draw, epoch: Duration::from_secs(epoch), reuse_points, grace }
+}
+
+/// Checks `draw`. For `"auto"`, sets the extension key and returns the default.
+fn check_draw(entry: &At<Scalar>, checker: &mut Checker<'_>) -> u16 {
+    match &entry.value {
+        Scalar::Integer(draw) => {
+            let range = 1..=ROULETTE_DRAW_MAX;
+            return checker.number(Some(&entry.with(*draw)), range, ROULETTE_DRAW_DEFAULT);
+        }
+        Scalar::Text(text) if text == "auto" => checker.extension.is_draw_auto = true,
+        Scalar::Text(text) => {
+            let fix = format!("write \"auto\" or a number from 1 to {ROULETTE_DRAW_MAX}");
+            checker.problems.push(entry.problem(format!("{text:?} is not a number"), fix));
+        }
+    }
+    ROULETTE_DRAW_DEFAULT
 }
 
 fn check_name(entry: &At<String>, checker: &mut Checker<'_>) -> String {

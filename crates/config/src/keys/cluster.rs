@@ -14,7 +14,7 @@ use rustbalance_policy::hydra::HydraMode;
 
 use crate::declaration::table;
 use crate::full::FullConfig;
-use crate::kinds::{Number, Switch, Text};
+use crate::kinds::{Number, NumberOrAuto, Switch, Text};
 use crate::limits::{
     CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_REFOUND_SECONDS_DEFAULT,
     CLUSTER_ROTATION_SECONDS_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT, ROULETTE_DRAW_DEFAULT,
@@ -134,16 +134,20 @@ table! {
     /// Roulette: the descriptors list different nodes every few minutes. The same on all nodes.
     RawRoulette "[cluster.roulette]", Uncommented, of FullConfig {
         /// `"off"`; `"calm"`: a new selection of nodes after each epoch; `"panic"`: every five
-        /// minutes. `rustbalance cluster roulette` overrides this key.
+        /// minutes. `rustbalance cluster roulette` overrides this key, until you change the key.
         ///
         /// See [Roulette](docs/defences.md#roulette).
         level: Text = text("off"), Restart,
             |config| word(&RouletteLevel::ALL, &config.cluster.roulette.level);
 
         /// Nodes that are published at a time, 1 to 32. With fewer than twice as many nodes, all
-        /// are published.
-        draw: Number = number(ROULETTE_DRAW_DEFAULT as u64), Restart,
-            |config| config.cluster.roulette.draw;
+        /// are published. `"auto"`: half of the nodes, but at most three.
+        draw: NumberOrAuto = number(ROULETTE_DRAW_DEFAULT as u64), Restart,
+            |config| if config.extension.is_draw_auto {
+                Shown::from("auto")
+            } else {
+                Shown::from(config.cluster.roulette.draw)
+            };
 
         /// Seconds that a selection lasts at the level `calm`, 300 to 86400, plus up to a tenth at
         /// random. Clients could not follow faster changes.

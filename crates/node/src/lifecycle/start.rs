@@ -266,7 +266,15 @@ fn make_components(
     // `waiting` lists the services that get their keys from another node.
     let (config, waiting) = &options.cluster;
     let waiting = waiting.iter().map(|service| service.clone().resolve(&extension)).collect();
-    let cluster = Cluster::new(config, waiting, &registry, &change_lock, &listeners, &vault);
+    let cluster = Cluster::new(
+        config,
+        extension.is_draw_auto,
+        waiting,
+        &registry,
+        &change_lock,
+        &listeners,
+        &vault,
+    );
     Ok(Components {
         vault,
         cluster: Arc::new(cluster.map_err(StartError::Cluster)?),

@@ -60,7 +60,8 @@ impl Grace {
         // Estimate the time until the next turn; `rules.draw` nodes are published in each epoch
         // (the time between two rotations). Points are reused only if they can live until the next
         // turn.
-        let next_turn_seconds = epoch_length.as_secs() * (members / self.rules.draw.max(1)) as u64;
+        let next_turn_seconds =
+            epoch_length.as_secs() * (members / self.rules.draw_among(members)) as u64;
         let is_reused =
             self.reuses_points && next_turn_seconds < limits::POINT_LIFETIME_SECONDS_MAX;
         if is_reused || visibility != Visibility::Left || !std::mem::take(&mut self.was_published) {

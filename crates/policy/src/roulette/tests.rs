@@ -509,3 +509,15 @@ fn a_machine_counts_as_replaced_until_it_is_published_again_or_has_left() {
     let others = first.named.iter().copied().collect();
     assert!(first.among(&others).replaced.is_empty());
 }
+
+#[test]
+fn an_automatic_draw_publishes_half_of_the_machines_and_three_at_most() {
+    let mut table = Table::new(rules(Rules::DRAW_AUTO), 1);
+    for (members, published) in [(2, 0), (3, 1), (4, 2), (5, 2), (6, 3), (20, 3), (3, 1)] {
+        let all = machines(members);
+        for _ in 0..1200 {
+            table.pass(&all, &all);
+        }
+        assert_eq!(table.selection.named.len(), published, "of {members}");
+    }
+}

@@ -16,6 +16,13 @@ use crate::protocol::vault::HeldKeys;
 const UNLOCK: &str = "run `rustbalance vault unlock` on a node that has the sealed key";
 
 impl ClusterVault {
+    /// Whether a machine has a valid grant for the keys of some service.
+    pub fn holds_any_grant(&self, machine: Name32) -> bool {
+        let record = &self.state().record;
+        let mut grants = record.grants.iter().map(|grant| &grant.says);
+        grants.any(|grant| grant.machine == machine.0 && !record.is_void(grant))
+    }
+
     /// Whether this process has just started, and another node may be about to send it keys for a
     /// locked service. That node should not be restarted meanwhile, because it may have the only
     /// decrypted copy of the keys. `now` is the time of [`rustbalance_types::clock::boot_time`].
