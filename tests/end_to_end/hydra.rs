@@ -65,8 +65,8 @@ fn a_standby_takes_the_place_of_an_instance_at_an_order_and_in_a_flood() {
         swap_at_an_order(&service);
         swap_in_a_flood(&service, lab, client);
     });
-    let refused = swap(&service, &with_role(&service, "named").first().expect("one").to_string());
-    assert_eq!(refused.status.code(), Some(1), "no standby is left: {refused:?}");
+    let refused = swap(&service, &with_role(&service, "standby").first().expect("one").to_string());
+    assert_eq!(refused.status.code(), Some(1), "a standby is not published: {refused:?}");
     assert_eq!(swap(&service, "9").status.code(), Some(64));
 }
 
@@ -141,6 +141,7 @@ fn stream_at_one_of(service: &Service, wanted: &BTreeSet<u64>) -> (u64, Vec<Stre
 
 /// One of its introduction points is flooded, and its instance is replaced.
 fn swap_in_a_flood(service: &Service, lab: &Lab, client: &Client) {
+    let before = with_role(service, "named");
     let flood = Introducer::start(lab, client, &service.onion, Meeting::Nonsense, Duration::ZERO);
     let first = wait_until("the flood begins", 60, || (flood.sent() > 0).then(clock::now));
     let first = first.unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
@@ -154,8 +155,10 @@ fn swap_in_a_flood(service: &Service, lab: &Lab, client: &Client) {
     });
     let (seconds, sent) = (clock::since(first).as_secs_f64(), flood.sent());
     println!("replaced {seconds:.1} s after the first of {sent} introductions");
-    let out = with_role(service, "out");
-    assert_eq!(out.len(), 1, "{:#}", service.status());
+    // The flood goes on, but cannot reach the fresh points.
+    wait_for_standby(service);
+    let out = with_role(service, "standby");
+    assert!(out.len() == 1 && out.is_subset(&before), "{:#}", service.status());
     let held = held(service);
     assert!(!held.is_empty() && held.is_disjoint(&out), "{:#}", service.status());
 }

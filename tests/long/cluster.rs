@@ -1,6 +1,7 @@
 //! Clusters whose nodes die again and again, one or several at a time, or are upgraded one after
 //! another, while clients come.
 
+mod defences;
 mod lost_tor;
 mod partition;
 
@@ -173,8 +174,7 @@ fn the_publisher_dies_while_a_flooded_node_is_replaced() {
     println!("{:?} from the publisher's death to an upload", published(&nodes));
     if let Some(node) = nodes.iter().find(|node| node.service.pid() == flooded) {
         agreed(&nodes, "the flooded points close", || {
-            let points = node.service.service_status()["instances"][0]["intro_points"].clone();
-            (points == 0).then_some(())
+            node.service.log().contains("the flood is over").then_some(())
         });
     }
     drop(flood);

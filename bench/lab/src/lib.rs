@@ -33,6 +33,7 @@ mod path;
 pub mod pattern;
 pub mod peers;
 mod ports;
+pub mod quota;
 pub mod rough;
 pub mod service;
 mod socks;

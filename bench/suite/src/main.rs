@@ -13,7 +13,6 @@ mod far_end;
 mod inside;
 mod plane;
 mod plot;
-mod quota;
 mod report;
 mod sample;
 mod site;

@@ -17,15 +17,14 @@ use crate::protocol::{Report, Served, Unable};
 use crate::state::State;
 
 /// Divides the members that have reported into those that could publish, and those that have to
-/// give the permit up. A member that is not reachable would not learn that it has become the
-/// publisher, so it is never in the first set.
+/// give the permit up. A member that is not reachable gets neither the log nor the other members'
+/// points, so it is in the second set, even if it can still renew its permit.
 pub(crate) fn publishers(
     reports: &BTreeMap<MemberId, Report>,
     is_reachable: impl Fn(&MemberId) -> bool,
 ) -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
     let (mut able, mut unable): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
-        reports.keys().partition(|id| reports[id].cannot_publish.is_none());
-    able.retain(&is_reachable);
+        reports.keys().partition(|id| reports[id].cannot_publish.is_none() && is_reachable(id));
     if able.is_empty() {
         // Fall back to the members whose only problem is a slow clock.
         let is_behind = |id: &MemberId| reports[id].cannot_publish == Some(Unable::Behind);
@@ -134,10 +133,10 @@ pub(crate) mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
 
-    use super::{MachineSets, prefer_serving};
+    use super::{MachineSets, prefer_serving, publishers};
     use crate::command::MemberId;
     use crate::member::Serves;
-    use crate::protocol::Served;
+    use crate::protocol::{Report, Served};
     use crate::state::State;
     use crate::state::tests::{admit, apply};
 
@@ -171,6 +170,12 @@ pub(crate) mod tests {
         };
         assert_eq!(candidates([[100, 50], [100, 0], [0, 0]]), [1]);
         assert_eq!(candidates([[0, 0]; 3]), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_member_that_reports_but_cannot_be_reached_gives_the_permit_up() {
+        let reports = (1..=3).map(|id| (id, Report::default())).collect();
+        assert_eq!(publishers(&reports, |id| *id != 2), ([1, 3].into(), [2].into()));
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! | the publisher | renews its lease by committing [`Command::Renew`] |
 //! | the publisher | records descriptors with [`Command::Publish`] before it uploads them |
 
+mod leader;
 mod protections;
 mod selection;
 
@@ -31,11 +32,10 @@ use crate::command::{Command, DocumentName, FencingToken, MemberId, Name32, Reje
 use crate::limits::{
     CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_LEAVE_SECONDS_MAX,
     CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT, CLUSTER_ROTATION_SECONDS_DEFAULT,
-    CLUSTER_VOTER_SILENCE_SECONDS,
 };
 use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
 use crate::protocol::{Report, Served, Unable};
-use crate::rotation::{HeldLease, Rotation, Times};
+use crate::rotation::{HeldLease, Times};
 use crate::state::State;
 
 const POLL: Duration = Duration::from_millis(CLUSTER_POLL_MS);
@@ -373,96 +373,6 @@ impl Node {
                 },
             }
         }
-    }
-
-    /// Do the leader's work whenever this member leads: replace silent voters, assign the publish
-    /// permit, and select the nodes whose introduction points are published.
-    async fn lead(&self) {
-        let mut rotation = Rotation::new(self.times);
-        let me = self.member.id();
-        let mut silent = BTreeMap::new();
-        let mut reporting_before = BTreeSet::new();
-        loop {
-            tokio::time::sleep(crate::ticks::until_next(POLL)).await;
-            self.note_epoch_start();
-            self.member.log_silence(&mut reporting_before);
-            if !self.member.log().is_leader() {
-                rotation = Rotation::new(self.times);
-                silent.clear();
-                self.report_selection_delays(None, false);
-                self.poll_failure_timers(&self.member.current());
-                continue;
-            }
-            let mut reports = self.member.fresh_reports();
-            reports.insert(me, self.report.borrow().clone());
-            self.update_voters(&reports).await;
-            self.remove_silent(&mut silent).await;
-            let state = self.member.current();
-            if let Some(command) = self.permit_command(&mut rotation, &state, &reports) {
-                match self.member.propose(&command).await {
-                    Ok(_) => tracing::debug!("another member publishes: {command:?}"),
-                    Err(error) => tracing::debug!("no member was given the right: {error}"),
-                }
-            }
-            self.update_selection(&state).await;
-        }
-    }
-
-    /// Remove a member after [`Waits::evict`] of silence. `silent` has the time at which this
-    /// leader first found each member silent, so that the leader's own pause does not count.
-    async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
-        let now = clock::boot_time();
-        let me = self.member.id();
-        let reports = self.member.fresh_reports();
-        let state = self.member.current();
-        silent.retain(|id, _| state.members().contains_key(id) && !reports.contains_key(id));
-        let missing = state.members().keys().filter(|id| **id != me && !reports.contains_key(id));
-        for id in missing {
-            silent.entry(*id).or_insert(now);
-        }
-        let is_overdue = |since: &Duration| now.saturating_sub(*since) >= self.waits.evict;
-        if let Some((id, _)) = silent.iter().find(|(_, since)| is_overdue(since)) {
-            // If this fails, the next call tries again.
-            let _ = self.member.propose(&Command::Remove { member: *id }).await;
-        }
-    }
-
-    /// Make reachable members voters, if necessary in place of voters that have long been silent.
-    async fn update_voters(&self, reports: &BTreeMap<MemberId, Report>) {
-        let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
-        let alive = self.member.recent_reports(silence);
-        let is_silent = |id: &MemberId| !alive.contains_key(id) && !reports.contains_key(id);
-        let state = self.member.current();
-        let silent = state.members().keys().copied().filter(is_silent).collect();
-        // A member whose reports arrive, but which does not answer requests, gets no vote.
-        let reached = reports.keys().copied().filter(|id| self.member.can_reach(*id)).collect();
-        self.member.log().settle_voters(&reached, &silent).await;
-    }
-
-    /// Returns the command that assigns the publish permit anew, if a change is due.
-    fn permit_command(
-        &self,
-        rotation: &mut Rotation,
-        state: &State,
-        reports: &BTreeMap<MemberId, Report>,
-    ) -> Option<Command> {
-        // A cluster that was founded anew gets no publisher until it has enough voters.
-        if self.member.log().voters().len() < state.members_min() {
-            return None;
-        }
-        let now = clock::boot_time();
-        let me = self.member.id();
-        let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
-        let (mut able, mut unable) = candidates::publishers(reports, is_reachable);
-        unable.extend(self.extract_lacking_protections(&mut able, state));
-        // Prefer members that accept clients, but only if all members have the same protections.
-        // Otherwise a member may refuse clients merely because it lacks a protection, which does
-        // not make it a worse publisher.
-        if self.have_all_same_protections(state) {
-            candidates::prefer_serving(&mut able, &self.services_by_member());
-        }
-        unable.extend(self.member.ended_members());
-        rotation.decide(now, state, (&able, &unable), me, &mut rand::rng())
     }
 
     /// Renew the publish permit three times per lease, while this member holds it.

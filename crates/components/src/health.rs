@@ -252,6 +252,13 @@ fn check_instances(
         local.set_lacks_guards(refused);
         // Also count the introductions that went to another node because all cores here were full.
         let dropped = local.counters.queue_full_total() + local.counters.handed_for_room_total();
+        // An instance that has left the descriptors has no share to give up, and is to stand by as
+        // soon as its flood has ended.
+        let has_left = matches!(local.role(), Role::Replaced | Role::Closed)
+            || !service.service.is_selected_here();
+        if has_left && !refused {
+            *watched = WatchedInstance { dropped_total: dropped, ..WatchedInstance::new() };
+        }
         watched.note(dropped, refused, now)
     };
     let overloaded: Vec<_> = watched.iter_mut().map(check).collect();

@@ -227,6 +227,18 @@ impl Hydra {
         })
     }
 
+    /// Raises the baseline of a service's instances to that of the process before an upgrade.
+    pub fn inherit_baseline(&self, service: &Arc<ServiceShared>, baseline: f64) {
+        self.with_watch(service, |watch| {
+            sync_instances(
+                &mut watch.detectors,
+                &service.service.point_holders(),
+                Detector::default,
+            );
+            watch.detectors.iter_mut().for_each(|(_, detector)| detector.raise_baseline(baseline));
+        });
+    }
+
     /// An instance's baseline: its usual number of introductions a second.
     pub fn baseline(
         &self,
@@ -343,10 +355,10 @@ impl ServiceWatch {
                 failed,
                 dropped: counters.queue_full_total(),
                 waiting: counters.introductions_waiting() + local.rendezvous_waiting() as u64,
-                pow_effort: service.service.pow.as_ref().map_or(0, |pow| pow.effort_of_harm()),
                 busy: handle.and_then(|handle| handle.cpu_time()).unwrap_or_default(),
             };
             let before = detector.is_flooded();
+            detector.note_role(local.role(), service.peer_state.standing());
             detector.poll(counts, now, rules);
             let name = service.name();
             let number = local.number();

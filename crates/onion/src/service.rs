@@ -33,6 +33,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_vault::client_keys::{ClientEntries, ClientKey};
 
@@ -173,13 +174,17 @@ impl Service {
     /// Serves a client on this node after all, because no other node has accepted the referral.
     /// `text` is an encoded request from [`Self::next_referrals`].
     pub fn take_back(&self, text: &str) {
+        if let Some(pow) = &self.pow {
+            pow.note_referral_refused(clock::now());
+        }
         self.dispatcher.take_back(text);
     }
 
     /// Serves a client that another node has referred, if there is room. `text` is the encoded
     /// request.
     pub fn take_referral(&self, text: &str) -> Taken {
-        self.dispatcher.take_referral(text)
+        let take_turn = |now| self.pow.as_ref().is_none_or(|pow| pow.take_spare_turn(now));
+        self.dispatcher.take_referral(text, take_turn)
     }
 
     /// Whether this node requires client authorization for the onion address. The newest

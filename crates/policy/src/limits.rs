@@ -60,6 +60,11 @@ pub const HYDRA_RECOVERY_SECONDS: u64 = 300;
 
 /// The minimum average time between two swaps of one service.
 pub const HYDRA_SWAP_SECONDS: u64 = 60;
+/// A swapped node keeps its points for this long, in case the flood follows the descriptors. That
+/// shows at the successor after an upload, a fetch and the hold time.
+pub(crate) const HYDRA_FOLLOW_SECONDS: u64 = 15;
+/// A flood of a cluster is over when no published node has been flooded for this long.
+pub(crate) const HYDRA_FLOOD_PAUSE_SECONDS: u64 = 60;
 /// The number of swaps that may follow each other without a pause.
 pub const HYDRA_SWAPS_BURST: u32 = 2;
 /// Swaps of one service in an hour, unless configured.

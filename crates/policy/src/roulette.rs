@@ -16,6 +16,7 @@
 //! `standbys` which standby. Such a replacement may be a machine of the last epoch.
 
 pub mod failures;
+mod flood;
 pub mod grace;
 mod standbys;
 
@@ -28,6 +29,7 @@ use rustbalance_types::allowance::Allowance;
 use rustbalance_types::name32::Name32;
 use serde::{Deserialize, Serialize};
 
+use self::flood::PublishedFlood;
 use crate::limits::{
     CLUSTER_MEMBERS_MAX, CLUSTER_RETURN_SECONDS, HYDRA_SWAP_SECONDS, HYDRA_SWAPS_BURST,
     ROULETTE_AUTO_DRAW_MAX, ROULETTE_PANIC_SECONDS, ROULETTE_POSTPONE_PERCENT_MAX,
@@ -73,7 +75,7 @@ pub struct Selection {
     /// How often a standby has replaced a machine.
     #[serde(default)]
     pub swaps: u64,
-    /// Machines that were replaced and not selected since. They close their published points.
+    /// Machines that were replaced by command and not selected since. They close their points.
     #[serde(default)]
     pub replaced: Vec<Name32>,
 }
@@ -220,7 +222,7 @@ pub struct Pool<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kept {
-    /// All published machines are flooded.
+    /// All machines are flooded, or the flood follows the descriptors to every published one.
     All,
     /// No healthy standby has as many introduction points.
     NoStandby,
@@ -257,6 +259,7 @@ pub struct Scheduler {
     allowance: Allowance,
     /// [`Selection::swaps`] at the last poll.
     swaps: Option<u64>,
+    flood: Option<PublishedFlood>,
     /// Why a flooded machine was not replaced at the last poll.
     kept: Option<Kept>,
     /// Whether the next epoch is overdue, because its machines are not ready or too few machines
@@ -269,7 +272,11 @@ impl Scheduler {
     /// follower that becomes the leader continues the current epoch.
     pub fn new(rules: Rules) -> Scheduler {
         let swap_interval = Duration::from_secs(HYDRA_SWAP_SECONDS);
-        let allowance = Allowance::new(HYDRA_SWAPS_BURST, swap_interval);
+        // A flood of one descriptor needs a swap for each machine of a draw. If one were left,
+        // all returning visitors would stay with that one.
+        let draw = u32::try_from(rules.draw_among(CLUSTER_MEMBERS_MAX)).unwrap_or(u32::MAX);
+        let burst = HYDRA_SWAPS_BURST.max(draw);
+        let allowance = Allowance::new(burst, swap_interval);
         Scheduler {
             rules,
             epoch_timing: None,
@@ -277,6 +284,7 @@ impl Scheduler {
             unready_at: BTreeMap::new(),
             allowance,
             swaps: None,
+            flood: None,
             kept: None,
             is_put_off: false,
         }
@@ -295,6 +303,23 @@ impl Scheduler {
     /// Whether the rate limit allows another swap at `now`.
     pub fn may_replace(&mut self, now: Duration) -> bool {
         self.allowance.may(self.rules.swaps_per_hour, now)
+    }
+
+    /// Records which machines are `flooded`. Raft followers call this too.
+    #[doc(hidden)]
+    pub fn note_floods(
+        &mut self,
+        now: Duration,
+        selection: &Selection,
+        flooded: &BTreeSet<Name32>,
+    ) {
+        self.flood = PublishedFlood::poll(self.flood.take(), now, selection, flooded);
+    }
+
+    /// Whether the published machines have a flood that is not known to stay on old descriptors.
+    #[doc(hidden)]
+    pub fn may_flood_follow(&self, now: Duration) -> bool {
+        self.flood.as_ref().is_some_and(|flood| !flood.stays(now))
     }
 
     /// Records the current members, any new swaps, and the start of a new epoch. Decides nothing.
@@ -337,6 +362,7 @@ impl Scheduler {
         rng: &mut dyn CryptoRng,
     ) -> Option<Selection> {
         let start = self.look(now, (selection, pool.members), rng);
+        self.note_floods(now, selection, pool.flooded);
         self.is_put_off = false;
         let members = &self.note_ready(now, pool.ready);
         let pool = Pool { members, ..pool };
@@ -467,13 +493,17 @@ impl Scheduler {
         }
         let mut targets = selection.named.iter().filter(|id| flooded.contains(id)).peekable();
         targets.peek()?;
-        let are_all_flooded = selection.named.iter().all(|id| flooded.contains(id));
+        let follows = self.flood.as_ref().is_some_and(|flood| flood.follows);
         let replaced = targets.find_map(|id| selection.without(*id, (&healthy, points), rng));
         self.kept = match replaced {
-            _ if are_all_flooded && selection.named.len() > 1 => Some(Kept::All),
+            _ if follows || pool.members.is_subset(flooded) => Some(Kept::All),
             None => Some(Kept::NoStandby),
             Some(_) if !self.may_replace(now) => Some(Kept::Exhausted),
-            Some(_) => return replaced,
+            // The machine does not count as replaced, which would close its points at once. Like
+            // any standby, it closes them if the flood stays.
+            Some(swapped) => {
+                return Some(Selection { replaced: selection.replaced.clone(), ..swapped });
+            }
         };
         None
     }

@@ -15,12 +15,13 @@ mod loads;
 use std::path::Path;
 
 use anyhow::Result;
+use rustbalance_lab::quota;
 
 use self::loads::Loads;
 use super::builds;
 use crate::bench::{Bench, Level};
 use crate::far_end::{FarEnd, Mode, Setup};
-use crate::{quota, turns};
+use crate::turns;
 
 /// The suite's name.
 pub const NAME: &str = "scale";

@@ -14,6 +14,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use rustbalance_lab::limited::LimitedNetwork;
+use rustbalance_lab::quota;
 
 use self::draw::{Draw, Population};
 use self::search::Search;
@@ -21,7 +22,7 @@ use self::subjects::Contender;
 use crate::bench::Level;
 use crate::sample::{Sample, Values};
 use crate::site::Site;
-use crate::{quota, turns};
+use crate::turns;
 
 /// The suite's name.
 pub const NAME: &str = "turbo";

@@ -78,11 +78,23 @@ impl Node {
 
     /// As [`Self::machine_sets`], but a published machine that cannot serve still counts as able
     /// during a grace period, in which it may recover.
-    pub(super) fn poll_failure_timers(&self, state: &State) -> MachineSets {
+    fn poll_failure_timers(&self, state: &State) -> MachineSets {
         let sets = self.machine_sets(state);
         let mut timers = self.failure_timers.lock();
         let able = timers.poll(clock::boot_time(), state.selection(), sets.pool());
         MachineSets { able, ..sets }
+    }
+
+    /// As a follower, keeps the timers that this member would need as the next leader.
+    pub(super) fn follow_selection(&self, state: &State) {
+        let flooded = self.poll_failure_timers(state).flooded;
+        self.scheduler.lock().note_floods(clock::boot_time(), state.selection(), &flooded);
+    }
+
+    /// Whether the published members have a flood that is not known to stay on old descriptors.
+    #[doc(hidden)]
+    pub fn may_flood_follow(&self) -> bool {
+        self.scheduler.lock().may_flood_follow(clock::boot_time())
     }
 
     /// If a new epoch has begun, record its start in the scheduler and in [`SeenSelection`].
@@ -186,7 +198,7 @@ impl Node {
         self.report_selection_delays(why_kept, is_postponed);
         if let Some(why) = why_kept.filter(|why| Some(*why) != why_kept_before) {
             let why = match why {
-                Kept::All => "all published nodes are flooded",
+                Kept::All => "the flood reaches every node that gets published",
                 Kept::NoStandby => "no healthy standby has as many introduction points",
                 Kept::Exhausted => "the limit of swaps is reached for now",
                 Kept::Other => "for another reason",
@@ -267,18 +279,16 @@ impl Node {
     }
 
     /// Whether a standby for the published member `id` may soon exist. That is so if another
-    /// machine was replaced a short time ago, and is no longer flooded.
+    /// machine was replaced a short time ago.
     fn expects_standby(&self, id: MemberId) -> bool {
         let state = self.member.current();
         let selection = state.selection();
         let members = state.members();
         let wait_max = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
-        let mut replaced =
-            members.iter().filter(|(_, member)| selection.replaced.contains(&member.machine));
         let change = self.observe_selection(&state).change;
         change.is_some_and(|(_, at)| clock::boot_time() < at + wait_max)
             && members.get(&id).is_some_and(|member| selection.names(member.machine))
-            && replaced.any(|(replaced_id, _)| !self.report(*replaced_id).flooded)
+            && members.values().any(|member| selection.replaced.contains(&member.machine))
     }
 
     /// Like [`Self::replace`], but fails at once if there is no standby.
@@ -286,6 +296,13 @@ impl Node {
         let state = self.member.current();
         let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
         let MachineSets { mut able, flooded, points, .. } = self.machine_sets(&state);
+        // A flood may stay on a machine of an earlier draw. That machine needs no successor, and
+        // only closes its points.
+        if flooded.contains(&machine) && !state.selection().names(machine) {
+            let mut selection = state.selection().clone();
+            selection.replaced.push(machine);
+            return self.commit_selection(&state, selection).await;
+        }
         // A flooded machine is no standby. One that was just replaced may still be flooded.
         able.retain(|id| !flooded.contains(id));
         let selection = state.selection().without(machine, (&able, &points), &mut rand::rng());

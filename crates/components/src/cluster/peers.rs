@@ -52,6 +52,21 @@ fn follow_accepted_points(
     service.service.set_accepted_points_of_peers(lists.into_iter().flatten().flatten().collect());
 }
 
+/// Passes the other nodes' efforts of proof of work to the service, and returns the highest. A
+/// node without points counts too: a swap closes them in the middle of a flood.
+fn follow_efforts(service: &ServiceShared, peers: &BTreeMap<MemberId, Serves>) -> u32 {
+    let effort_of = |(id, report): (&MemberId, &Serves)| {
+        let served = report.iter().find(|served| served.onion == service.onion)?;
+        Some((*id, served.pow_effort.unwrap_or(0)))
+    };
+    let efforts: BTreeMap<MemberId, u32> = peers.iter().filter_map(effort_of).collect();
+    let highest = efforts.values().copied().max().unwrap_or(0);
+    if let Some(pow) = &service.service.pow {
+        pow.set_peer_efforts(efforts);
+    }
+    highest
+}
+
 impl LocalNode {
     /// Update a service from the other nodes' reports: its external instances, and the protections
     /// that its descriptors need. Returns a message if the nodes differ in their protections.
@@ -83,10 +98,7 @@ impl LocalNode {
             .iter()
             .filter_map(|(id, report)| Some((*id, (report, report.iter().find(has_points)?))))
             .collect();
-        let effort = offers.values().filter_map(|(_, served)| served.pow_effort).max().unwrap_or(0);
-        if let Some(pow) = &service.service.pow {
-            pow.set_others_effort(effort);
-        }
+        let effort = follow_efforts(service, &peers);
         follow_accepted_points(service, node, &peers);
         let comparison = self.compare_protections(service, node, &peers);
         let terms = protections::descriptor_terms(&service.service, &comparison, effort);

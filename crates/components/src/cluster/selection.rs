@@ -88,6 +88,7 @@ pub(super) fn standing(cluster: Option<(&Node, &State)>, mode: HydraMode) -> Nod
         Some(machine) if selection.replaced.contains(&machine) => {
             NodeStanding::Replaced { is_auto }
         }
+        Some(_) if node.may_flood_follow() => NodeStanding::StandbyInFlood,
         Some(_) => NodeStanding::Standby { is_auto },
     }
 }
@@ -170,7 +171,11 @@ impl LocalNode {
         let timeout = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
         let deadline = tokio::time::Instant::from_std(clock::now() + timeout);
         let index = self.membership.replace(name).await?;
+        let mut states = node.member().state();
         let accepted = async {
+            // The swap of a node that is not published changes no descriptor.
+            let state = states.wait_for(|state| state.last() >= index).await;
+            let index = state.map_or(index, |state| index.min(state.selection().named_since));
             while !self.has_announced_after(&node, index, |onion| node.is_accepted(onion, index)) {
                 tokio::time::sleep(POLL).await;
             }
@@ -208,21 +213,31 @@ impl LocalNode {
             clock::wall().duration_since(swap.at).is_ok_and(|since| since < timeout)
                 && !self.has_announced_after(node, swap.index, |_| true)
         };
-        let names_where = |predicate: fn(&&NodeStatus) -> bool| -> Vec<String> {
+        let names_where = |predicate: &dyn Fn(&&NodeStatus) -> bool| -> Vec<String> {
             members.iter().filter(predicate).map(|member| member.node.clone()).collect()
         };
         let is_ready_standby = |member: &&NodeStatus| {
             !member.named && !member.flooded && member.state == NodeState::Serving
         };
-        let standby = names_where(is_ready_standby);
+        let standby = names_where(&is_ready_standby);
+        let awaits_points = |member: &NodeStatus| {
+            let record = replicated.members().get(&member.member);
+            member.state == NodeState::Joining
+                && record
+                    .is_some_and(|each| replicated.selection().replaced.contains(&each.machine))
+        };
         // `kept` is the reason why the leader has not replaced a flooded node.
         let state = match node.kept() {
             _ if swap.as_ref().is_some_and(is_under_way) => HydraState::Swapping,
             Some(Kept::All) => HydraState::All,
             Some(Kept::NoStandby) => HydraState::NoStandby,
             Some(Kept::Exhausted) => HydraState::Exhausted,
-            _ if !members.iter().any(|member| member.named && member.flooded) => HydraState::Calm,
-            _ if standby.is_empty() => HydraState::NoStandby,
+            _ if !members.iter().any(|member| member.flooded) => HydraState::Calm,
+            _ if standby.is_empty()
+                && members.iter().any(|member| member.named && member.flooded) =>
+            {
+                HydraState::NoStandby
+            }
             _ => HydraState::Attack,
         };
         NodesHydraStatus {
@@ -230,7 +245,7 @@ impl LocalNode {
             state,
             swaps_total: replicated.selection().swaps,
             last_swap_at: swap.map(|seen| rfc3339(seen.at)),
-            out: names_where(|member| !member.named && member.flooded),
+            out: names_where(&|member| !member.named && (member.flooded || awaits_points(member))),
             standby,
         }
     }

@@ -229,9 +229,8 @@ fn make_components(
     let cores = Arc::new(make_cores(options, core_count, stack_count));
     let instance_count = if options.in_process { core_count_u16 } else { 0 };
     // Leave room for the data cores that `Turbo` starts when it adds instances at run time.
-    let cores_max = core_count.max(usize::from(limits::INSTANCES_MAX));
-    let instances =
-        Arc::new(Instances::new(instance_count, u16::try_from(cores_max).unwrap_or(u16::MAX)));
+    let cores_max = core_count_u16.max(limits::INSTANCES_MAX);
+    let instances = Arc::new(Instances::new(instance_count, cores_max));
     let change_lock = Arc::new(lifecycle.new_change_lock());
     // `Hydra` (flood detection) keeps some instances unpublished, as replacements. It is created
     // before the services, so that they never publish those instances.
@@ -239,7 +238,7 @@ fn make_components(
     let registry = make_registry(state_dir, options, &extension, &instances)?;
     let memory = Arc::new(Memory::new(options.memory, &registry.common().overload));
     let daemons = Arc::new(Daemons::new(options.daemons.clone(), &registry));
-    let listeners = Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons);
+    let listeners = Listeners::new(cores_max.into(), options.sockets.clone(), &registry, &daemons);
     let listeners = Arc::new(listeners);
     let stacks = Arc::new(Stacks::new(GuardPlan::new(stack_count, source_count), &options.arti));
     let template = DataCore {
@@ -266,18 +265,11 @@ fn make_components(
     // `waiting` lists the services that get their keys from another node.
     let (config, waiting) = &options.cluster;
     let waiting = waiting.iter().map(|service| service.clone().resolve(&extension)).collect();
-    let cluster = Cluster::new(
-        config,
-        extension.is_draw_auto,
-        waiting,
-        &registry,
-        &change_lock,
-        &listeners,
-        &vault,
-    );
+    let is_auto = extension.is_draw_auto;
+    let node = Cluster::new(config, is_auto, waiting, &registry, &change_lock, &listeners, &vault);
     Ok(Components {
         vault,
-        cluster: Arc::new(cluster.map_err(StartError::Cluster)?),
+        cluster: Arc::new(node.map_err(StartError::Cluster)?),
         cores,
         data_cores,
         turbo: Arc::new(turbo),

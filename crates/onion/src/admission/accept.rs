@@ -35,7 +35,7 @@ use crate::instance_table::LocalInstance;
 use crate::intro_point::Introduction;
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::replay::{MessageMac, TagWrite};
-use crate::rendezvous::dispatch::Dispatcher;
+use crate::rendezvous::dispatch::{Destination, Dispatcher};
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::handshake::ClientHandshake;
 use crate::rendezvous_request::point::RendezvousPoint;
@@ -140,18 +140,17 @@ fn admit(
         let request = read_request(&payload, handshake, *arrived)?;
         Ok(DecryptedClient { instance, request, keys: Arc::clone(keys), mac })
     };
-    match pow {
-        Some(pow) => {
-            if let Some(place) = pow.admit(&payload)? {
-                pow.enqueue(decrypted_client()?, place);
-            }
-            Ok(())
+    if let Some(pow) = pow {
+        if let Some(place) = pow.admit(&payload)? {
+            pow.enqueue(decrypted_client()?, place);
         }
-        None if decrypted_client()?.begin_rendezvous(dispatcher, point_check, now)? => Ok(()),
-        // No core or node took the request. If memory is short, `refuses` counts the refusal.
-        None if dispatcher.overload.refuses() => Err(E::NoMemory),
-        None => Err(E::Overloaded),
+        return Ok(());
     }
+    if decrypted_client()?.begin_rendezvous(dispatcher, Destination::ThisNode, point_check, now)? {
+        return Ok(());
+    }
+    // No core or node took the request. If memory is short, `refuses` counts the refusal.
+    Err(if dispatcher.overload.refuses() { E::NoMemory } else { E::Overloaded })
 }
 
 /// Parse a decrypted INTRODUCE2. Bytes may be left over: the payload is padded.

@@ -11,7 +11,7 @@ use rustbalance_types::repeats::Repeats;
 
 use crate::intro_point::PointKeys;
 use crate::intro_point::replay::{MessageMac, TagRefusal};
-use crate::rendezvous::dispatch::Dispatcher;
+use crate::rendezvous::dispatch::{Destination, Dispatcher};
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::point::RendezvousPoint;
 
@@ -115,6 +115,7 @@ impl DecryptedClient {
     pub(crate) fn begin_rendezvous(
         self,
         dispatcher: &Dispatcher,
+        destination: Destination,
         point_check: PointCheck<'_>,
         now: Instant,
     ) -> Result<bool, IntroductionError> {
@@ -133,7 +134,7 @@ impl DecryptedClient {
         })?;
         keys.count_introduction();
         let has_memory = !dispatcher.overload.is_short();
-        let is_taken = dispatcher.place(instance, request, has_memory);
+        let is_taken = dispatcher.place(instance, request, destination, has_memory);
         if !is_taken {
             dispatcher.cookies.forget(&cookie);
         }

@@ -24,6 +24,7 @@ mod control;
 mod effort;
 mod flood;
 mod nonces;
+mod peer_efforts;
 mod queue;
 mod rate;
 mod renewal;
@@ -31,6 +32,7 @@ mod seeds;
 mod stored_effort;
 mod tightening;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -45,6 +47,7 @@ use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 
 pub(crate) use self::control::PowControl;
 use self::nonces::NonceKey;
+use self::peer_efforts::PeerEfforts;
 use self::queue::{Priority, SharedEffortQueue};
 use self::seeds::LiveSeed;
 pub use self::tightening::Tightening;
@@ -57,7 +60,7 @@ use crate::limits::{
 };
 use crate::puzzle::v1;
 use crate::puzzle::v1::ClaimedProof;
-use crate::rendezvous::dispatch::Dispatcher;
+use crate::rendezvous::dispatch::{Destination, Dispatcher};
 use crate::status::PowStatus;
 
 /// A client's unverified solution, with the seed that it refers to.
@@ -98,6 +101,8 @@ pub struct PowDefence {
     effort_of_harm: AtomicU32,
     /// The highest effort that any other node of the cluster needs.
     others_effort: AtomicU32,
+    /// The source of `others_effort`. Only the control core uses it.
+    peer_efforts: Mutex<PeerEfforts>,
     /// The earliest expiry of a published seed, in seconds since the epoch; 0 for none.
     seed_expiry_seconds: AtomicU64,
     /// Solutions that were correct and new.
@@ -134,6 +139,7 @@ impl PowDefence {
             effort_min: AtomicU32::new(0),
             effort_of_harm: AtomicU32::new(0),
             others_effort: AtomicU32::new(0),
+            peer_efforts: Mutex::default(),
             seed_expiry_seconds: AtomicU64::new(0),
             verified_total: AtomicU64::new(0),
             invalid_total: AtomicU64::new(0),
@@ -219,8 +225,8 @@ impl PowDefence {
     }
 
     /// Hands queued clients to the cores: as many as the queue's rate and the cores' capacity
-    /// allow, and at most `clients_max`. The rest stay in the queue, where they remain ordered by
-    /// effort. Returns when to call again, or `None` if no client waits.
+    /// allow, and at most `clients_max`. Then refers clients to other nodes. The rest stay in the
+    /// queue, ordered by effort. Returns when to call again, or `None` if no client waits.
     pub(crate) fn dispatch_queued(
         &self,
         dispatcher: &Dispatcher,
@@ -228,20 +234,35 @@ impl PowDefence {
         clients_max: usize,
         now: Instant,
     ) -> Option<Instant> {
+        let begin = |queued: QueuedClient, priority, destination| {
+            let local = dispatcher.table.local_instance(queued.client.instance);
+            let counters = local.map(|local| Arc::clone(&local.counters)).unwrap_or_default();
+            let begin = || {
+                self.begin_rendezvous(dispatcher, point_check, queued, priority, destination, now)
+            };
+            if let Err(error) = catch_panic(begin) {
+                count_error(&error, &counters);
+            }
+        };
         for _ in 0..clients_max.min(POW_QUEUE_TURNS_MAX) {
             if !has_capacity(dispatcher) {
                 break;
             }
             let Some((queued, priority)) = self.queue.with(|queue| queue.pop(now)) else { break };
-            let local = dispatcher.table.local_instance(queued.client.instance);
-            let counters = local.map(|local| Arc::clone(&local.counters)).unwrap_or_default();
-            let begin = || self.begin_rendezvous(dispatcher, point_check, queued, priority, now);
-            if let Err(error) = catch_panic(begin) {
-                count_error(&error, &counters);
-            }
+            begin(queued, priority, Destination::ThisNode);
         }
-        let soonest = now + Duration::from_millis(POW_RETRY_MS);
-        self.queue.with(|queue| queue.next_turn(now)).map(|turn| turn.max(soonest))
+        let referrals = &dispatcher.referrals;
+        for pending in (referrals.waiting()..).take_while(|_| referrals.is_open()) {
+            let next = self.queue.with(|queue| queue.pop_referral(pending, now));
+            let Some((queued, priority)) = next else { break };
+            begin(queued, priority, Destination::OtherNode);
+        }
+        let next = self.queue.with(|queue| {
+            let turn = queue.next_turn(now)?;
+            let referral = queue.next_referral().filter(|_| referrals.is_open());
+            Some(referral.map_or(turn, |referral| referral.min(turn)))
+        });
+        next.map(|next| next.max(now + Duration::from_millis(POW_RETRY_MS)))
     }
 
     /// Whether the introduction points are being replaced because of a flood, so that the old
@@ -276,6 +297,23 @@ impl PowDefence {
     /// Sets the highest effort that any other node of the cluster needs.
     pub fn set_others_effort(&self, effort: u32) {
         self.others_effort.store(effort.min(POW_EFFORT_MAX), Relaxed);
+    }
+
+    /// Sets the efforts that the other nodes need, by member number. This process takes over the
+    /// effort of a node that is no longer among them.
+    #[doc(hidden)]
+    pub fn set_peer_efforts(&self, efforts: BTreeMap<u64, u32>) {
+        self.set_others_effort(self.peer_efforts.lock().update(efforts));
+    }
+
+    /// Takes a turn for a client that another node refers, if this node can spare one.
+    pub(crate) fn take_spare_turn(&self, now: Instant) -> bool {
+        self.queue.with(|queue| queue.take_spare_turn(now))
+    }
+
+    /// Records that no node has taken a client of this one.
+    pub(crate) fn note_referral_refused(&self, now: Instant) {
+        self.queue.with(|queue| queue.note_referral_refused(now));
     }
 
     /// Returns the number of clients in the queue.
@@ -338,6 +376,7 @@ impl PowDefence {
         point_check: PointCheck<'_>,
         QueuedClient { client, unverified }: QueuedClient,
         priority: Priority,
+        destination: Destination,
         now: Instant,
     ) -> Result<(), IntroductionError> {
         if !priority.is_paid() {
@@ -347,7 +386,7 @@ impl PowDefence {
         }
         // Drop the client if its authorization may have been revoked while it waited.
         let may_be_revoked = dispatcher.may_be_revoked(client.request.received, now);
-        if may_be_revoked || !client.begin_rendezvous(dispatcher, point_check, now)? {
+        if may_be_revoked || !client.begin_rendezvous(dispatcher, destination, point_check, now)? {
             self.dropped_total.fetch_add(1, Relaxed);
         }
         Ok(())
@@ -362,8 +401,11 @@ fn has_capacity(dispatcher: &Dispatcher) -> bool {
     };
     let locals = dispatcher.table.local_instances();
     let referrals = &dispatcher.referrals;
-    let would_refer = referrals.is_open() && !locals.iter().any(|local| local.has_room());
-    referrals.waiting() < POW_CORE_QUEUE_MAX && (would_refer || locals.iter().any(is_free))
+    let is_unable = referrals.prefers_others()
+        || dispatcher.overload.is_short()
+        || !locals.iter().any(|local| local.has_room());
+    let would_refer = referrals.is_open() && is_unable;
+    if would_refer { referrals.waiting() < POW_CORE_QUEUE_MAX } else { locals.iter().any(is_free) }
 }
 
 #[cfg(all(test, feature = "pow"))]

@@ -47,6 +47,14 @@ pub(crate) const POW_CONGESTED_MS: u64 = 1_000;
 /// rendezvous queue, which is not ordered by effort.
 pub(crate) const POW_CORE_QUEUE_MAX: usize = 16;
 
+/// The clients that wait to be sent to another node are limited to the queue's rate divided by this
+/// number. As many again are on their way.
+pub(crate) const POW_REFERRAL_DIVISOR: u32 = 8;
+
+/// After the other nodes have refused a client, the queue refers none for this long. Their bursts
+/// keep the turns of that time.
+pub(crate) const POW_REFERRAL_PAUSE_MS: u64 = 1_000;
+
 /// How soon the queue is polled again when every core is at [`POW_CORE_QUEUE_MAX`].
 pub(crate) const POW_RETRY_MS: u64 = 5;
 

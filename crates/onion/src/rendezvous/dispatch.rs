@@ -49,6 +49,14 @@ pub(crate) struct Dispatcher {
     disconnected_until: Mutex<Option<Instant>>,
 }
 
+/// The node that is tried first for a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Destination {
+    /// This node, unless it cannot serve.
+    ThisNode,
+    OtherNode,
+}
+
 /// Why no instance can take a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoInstance {
@@ -116,9 +124,11 @@ impl Dispatcher {
         &self,
         source: usize,
         mut request: RendezvousRequest,
+        destination: Destination,
         has_memory: bool,
     ) -> bool {
-        let prefers_others = self.referrals.prefers_others();
+        let prefers_others =
+            destination == Destination::OtherNode || self.referrals.prefers_others();
         let tries_here = has_memory && !prefers_others;
         if tries_here {
             match self.dispatch(source, request) {
@@ -262,8 +272,12 @@ impl Dispatcher {
     }
 
     /// Serves a client that another node has referred. This node's own clients have priority, so a
-    /// referral is accepted only while an instance's queue is short.
-    pub(crate) fn take_referral(&self, text: &str) -> Taken {
+    /// referral is accepted only while an instance's queue is short, and if `take_turn` succeeds.
+    pub(crate) fn take_referral(
+        &self,
+        text: &str,
+        take_turn: impl FnOnce(Instant) -> bool,
+    ) -> Taken {
         let now = clock::now();
         let has_short_queue = |local: &Arc<LocalInstance>| {
             local.has_room()
@@ -278,7 +292,7 @@ impl Dispatcher {
         if !self.cookies.insert(cookie, now) {
             return Taken::Seen;
         }
-        if self.dispatch(NO_SOURCE, request).is_err() {
+        if !take_turn(now) || self.dispatch(NO_SOURCE, request).is_err() {
             self.cookies.forget(&cookie);
             return Taken::Unable;
         }

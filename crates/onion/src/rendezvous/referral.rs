@@ -1,5 +1,5 @@
 //! *Refers* clients: passes them to another node of the cluster, when this node has decrypted their
-//! INTRODUCE2 but has no guard, backend, memory or free core for them.
+//! INTRODUCE2 but has no guard, backend, memory, free core or turn of proof of work for them.
 //!
 //! A client waits in [`Referrals`] until the cluster sends its request to another node, where
 //! `Dispatcher::take_referral` accepts it. If no node takes the client, this node serves it. A
@@ -153,6 +153,7 @@ mod tests {
 
     use super::{Taken, decode, encode};
     use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE};
+    use crate::rendezvous::dispatch::Destination::ThisNode;
     use crate::service::tests::{Clients, service};
 
     #[test]
@@ -161,15 +162,21 @@ mod tests {
         let next = || here.next_referrals(9).now_or_never();
         here.referrals.prefer(true);
         assert!(
-            here.dispatcher.place(0, clients.next(), true),
+            here.dispatcher.place(0, clients.next(), ThisNode, true),
             "no other node serves, so this one does"
         );
         assert_eq!((here.local_instances()[0].rendezvous_waiting(), next()), (1, None));
         here.referrals.open(true);
         (0..2).for_each(|_| {
-            assert!(here.dispatcher.place(0, clients.next(), true), "there is another node")
+            assert!(
+                here.dispatcher.place(0, clients.next(), ThisNode, true),
+                "there is another node"
+            )
         });
-        assert!(here.dispatcher.place(0, clients.next(), false), "nor does it take memory");
+        assert!(
+            here.dispatcher.place(0, clients.next(), ThisNode, false),
+            "nor does it take memory"
+        );
         assert_eq!(here.local_instances()[0].counters.handed_to_nodes_total(), 3);
         let referred = next().expect("three referrals wait");
         assert_eq!(referred.len(), 3);
@@ -193,9 +200,9 @@ mod tests {
         let long_ago = Duration::from_millis(REFERRAL_AGE_MS_MAX + 1);
         let mut old = clients.next();
         old.received = clock::now().checked_sub(long_ago).expect("the machine runs for longer");
-        assert!(here.dispatcher.place(0, old, true), "there is another node");
+        assert!(here.dispatcher.place(0, old, ThisNode, true), "there is another node");
         assert_eq!(next(), Some(Vec::new()));
-        assert!(here.dispatcher.place(0, clients.next(), true), "there is another node");
+        assert!(here.dispatcher.place(0, clients.next(), ThisNode, true), "there is another node");
         here.end_referrals();
         assert_eq!(here.local_instances()[0].rendezvous_waiting(), 4);
     }

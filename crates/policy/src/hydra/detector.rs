@@ -1,14 +1,17 @@
 //! Detects a flood: an instance (a set of introduction points on one core) gets far more
 //! introductions than usual, *and* they do harm. The usual rate is called the *baseline*. *Harm*
-//! means invalid or dropped introductions, failing rendezvous, a proof-of-work effort above zero,
-//! or an overloaded core with growing queues.
+//! means invalid or dropped introductions, failing rendezvous, or an overloaded core with growing
+//! queues. The queue of proof of work does not count: a puzzle that works needs no second defence.
 //!
 //! Many clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
 //! handles. `components::hydra` polls one [`Detector`] for each instance.
 
 use std::time::{Duration, Instant};
 
+use rustbalance_types::role::Role;
+
 use crate::hydra::Hydra;
+use crate::hydra::peers::NodeStanding;
 use crate::limits;
 
 /// An instance's cumulative counters for one service.
@@ -28,9 +31,6 @@ pub struct Counts {
     pub waiting: u64,
     /// CPU time of the instance's core.
     pub busy: Duration,
-    /// The proof-of-work effort that this process asks of clients. An effort above zero counts as
-    /// harm, because proof of work keeps the other queues short even in a flood.
-    pub pow_effort: u32,
 }
 
 /// The counters at one poll.
@@ -93,6 +93,15 @@ impl Detector {
     /// Resets everything but the baseline. Call it when polling resumes after an interruption.
     pub fn reset(&mut self) {
         *self = Detector::new(self.baseline);
+    }
+
+    /// Ends a flood early, so that the instance can stand by: if its points have closed, or if the
+    /// rate is usual again on a node that is not published.
+    pub fn note_role(&mut self, role: Role, standing: NodeStanding) {
+        let has_moved_on = !standing.may_be_published() && self.high_for.is_zero();
+        if self.flooded && (role == Role::Closed || has_moved_on) {
+            self.reset();
+        }
     }
 
     /// Updates the baseline and [`Self::is_flooded`] from the instance's current counters.
@@ -187,11 +196,9 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     let are_rendezvous_failing =
         tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
     let is_dropping = delta(|counts| counts.dropped) > 0;
-    let asks_for_pow = introductions >= introductions_min && to.pow_effort > 0;
     are_many_useless
         || (introductions >= introductions_min && are_rendezvous_failing)
         || is_dropping
-        || asks_for_pow
         || (is_overloaded && is_queue_growing)
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_types::sync::Mutex;
 
+use crate::hydra::HydraMode;
 use crate::limits::{
     HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_PEER_BASELINE_SECONDS, HYDRA_RATE_FLOOR_MAX,
 };
@@ -33,6 +34,9 @@ pub enum NodeStanding {
         /// Whether `[cluster.hydra]` responds to floods automatically.
         is_auto: bool,
     },
+    /// As `Standby`, during a flood that may follow the descriptors. The node keeps even flooded
+    /// points, because their visitors would find no better ones.
+    StandbyInFlood,
     /// A swap has replaced the node.
     Replaced {
         /// Whether `[cluster.hydra]` responds to floods automatically.
@@ -51,10 +55,15 @@ impl NodeStanding {
         matches!(self, NodeStanding::Replaced { .. })
     }
 
-    /// Whether the node is unpublished, and `[cluster.hydra]` closes its flooded points
-    /// automatically.
-    pub(crate) fn closes_flooded_points(self) -> bool {
-        matches!(self, Self::Standby { is_auto: true } | Self::Replaced { is_auto: true })
+    /// Whether the node is unpublished, and closes its flooded points automatically. `mode` is that
+    /// of `[hydra]`.
+    pub(crate) fn closes_flooded_points(self, mode: HydraMode) -> bool {
+        match self {
+            Self::Standby { is_auto } | Self::Replaced { is_auto } => {
+                is_auto || mode == HydraMode::Auto
+            }
+            Self::Independent | Self::Selected | Self::StandbyInFlood => false,
+        }
     }
 }
 

@@ -169,7 +169,14 @@ impl Swaps {
         now: Instant,
     ) -> (RoleChanges, HydraState) {
         let is_node_published = standing.may_be_published();
-        self.was_published |= standing == NodeStanding::Selected;
+        self.was_published |= match standing {
+            NodeStanding::Selected => true,
+            // An earlier process may have published the points.
+            NodeStanding::Standby { .. } | NodeStanding::StandbyInFlood => {
+                locals.iter().any(|local| local.flooded)
+            }
+            NodeStanding::Independent | NodeStanding::Replaced { .. } => false,
+        };
         let mut changes = self.advance(locals, standing, now);
         if changes.is_empty() {
             changes = publish_more(locals, is_node_published, rules);
@@ -181,13 +188,13 @@ impl Swaps {
             changes = self.publish_fewer(locals, rules, now);
         }
         if !is_node_published && changes.is_empty() {
-            return (self.close_unpublished(locals, standing, rules, now), HydraState::Calm);
+            changes = self.close_unpublished(locals, standing, rules, now);
         }
         let flooded = locals.iter().find(|local| local.role == Role::Named && local.flooded);
         let Some(flooded) = flooded.filter(|_| changes.is_empty()) else {
             return (changes, HydraState::Calm);
         };
-        if rules.mode != HydraMode::Auto {
+        if rules.mode != HydraMode::Auto || !is_node_published {
             return (changes, HydraState::Attack);
         }
         if are_all_flooded(locals) {
@@ -268,7 +275,7 @@ impl Swaps {
         now: Instant,
     ) -> RoleChanges {
         let closes_all = standing.is_replaced() && std::mem::take(&mut self.was_published);
-        let is_auto = rules.mode == HydraMode::Auto || standing.closes_flooded_points();
+        let is_auto = standing.closes_flooded_points(rules.mode);
         let closes = |local: &&LocalSnapshot| {
             local.role == Role::Named && (closes_all || (is_auto && local.flooded))
         };
@@ -324,7 +331,7 @@ impl Swaps {
                 Role::Replaced if updated >= required => {
                     changes.push((withdrawn.number, Role::Closed));
                 }
-                Role::Closed if !local.keeps_points && !local.flooded => {
+                Role::Closed if !local.keeps_points => {
                     changes.push((withdrawn.number, Role::Standby));
                 }
                 _ => {}

@@ -366,14 +366,14 @@ fn a_flooded_machine_is_replaced_while_another_one_stands_by_and_not_too_often()
     table.flooded = BTreeSet::from([flooded]);
     assert!(table.pass(&all, &all) && !table.selection.names(flooded));
     assert!(!table.pass(&all, &all));
-    // The attacker follows to a second one; the first has not recovered.
+    // The flood reaches a second machine of the old descriptor; the first has not recovered.
     table.flooded.insert(table.selection.named[1]);
     assert!((0..3600).all(|_| !table.pass(&all, &all)), "none that is well stands by");
     assert_eq!(table.scheduler.kept(), Some(Kept::NoStandby));
-    // It follows at once, and each recovers at once.
+    // A new flood comes every two minutes, and each machine recovers at once.
     let mut swaps = 0;
-    for _ in 0..3600 {
-        table.flooded = BTreeSet::from([table.selection.named[2]]);
+    for second in 1..=3600 {
+        table.flooded = BTreeSet::from_iter((second % 120 == 0).then(|| table.selection.named[2]));
         swaps += u32::from(table.pass(&all, &all));
     }
     assert_eq!((swaps, table.scheduler.kept()), (12, Some(Kept::Exhausted)));
@@ -383,6 +383,26 @@ fn a_flooded_machine_is_replaced_while_another_one_stands_by_and_not_too_often()
     table.flooded.clear();
     assert!(!table.pass(&all, &all) && table.scheduler.kept().is_none());
     assert_eq!(table.selection.swaps, 1 + u64::from(swaps));
+}
+
+#[test]
+fn a_flood_that_follows_gets_one_swap_and_one_that_stays_lets_the_old_points_close() {
+    let all = machines(3);
+    for follows in [false, true] {
+        let rules = Rules { standby: 2, replaces: true, swaps_per_hour: 12, ..Rules::default() };
+        let mut table = Table::new(rules, 1);
+        table.pass(&all, &all);
+        for second in 0..600 {
+            if follows || second == 0 {
+                table.flooded = BTreeSet::from([table.selection.named[0]]);
+            }
+            table.pass(&all, &all);
+            let keeps_points = follows || second <= crate::limits::HYDRA_FOLLOW_SECONDS;
+            assert_eq!(table.scheduler.may_flood_follow(table.now), keeps_points, "{second}");
+        }
+        assert_eq!((table.selection.swaps, table.selection.replaced.len()), (1, 0));
+        assert_eq!(table.scheduler.kept(), follows.then_some(Kept::All));
+    }
 }
 
 #[test]

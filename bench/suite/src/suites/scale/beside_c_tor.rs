@@ -3,10 +3,10 @@
 
 use anyhow::Result;
 use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::quota::Quotas;
 
 use super::{Load, NAME};
 use crate::bench::{Bench, Level, cost_of};
-use crate::quota::Quotas;
 use crate::sample::Values;
 use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};

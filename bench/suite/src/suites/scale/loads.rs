@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustbalance_lab::measure::thread_cpu_seconds;
+use rustbalance_lab::quota::Quotas;
 use serde_json::{Value, json};
 
 use super::{CORES_IN_USE, Load};
 use crate::bench::{Level, cost_of};
 use crate::far_end::{FarEnd, Setup};
-use crate::quota::Quotas;
 use crate::sample::Values;
 use crate::site::Site;
 use crate::subject::Subject;

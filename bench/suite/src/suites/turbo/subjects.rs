@@ -5,10 +5,10 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use rustbalance_lab::free_port;
 use rustbalance_lab::limited::LimitedNetwork;
+use rustbalance_lab::quota::Quotas;
 
 use super::draw::{Draw, RelayLimits, RelayUse};
 use super::{ROWS, Row};
-use crate::quota::Quotas;
 use crate::site::{Site, WEB};
 use crate::subject::{self, OTHER, Subject};
 

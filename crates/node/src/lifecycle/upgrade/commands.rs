@@ -1,5 +1,6 @@
 //! Gives the new process of an upgrade the commands that are in force in the old one: backends that
-//! are taken out, and a tightened admission. The verdicts of health checks come with them.
+//! are taken out, and a tightened admission. The verdicts of health checks and Hydra's baseline
+//! come with them.
 //!
 //! The new process reads them from the old process's status twice: before its first client, and
 //! after the old process has released the state directory. From then on the old process refuses
@@ -25,6 +26,8 @@ pub(super) fn inherit(process: &ProcessContext) {
             for (backend, figures) in backends_of(old, extension) {
                 shared.proxy.inherit_backend(backend, figures);
             }
+            let baselines = old.instances.iter().filter_map(|each| each.baseline_per_second);
+            process.components.hydra.inherit_baseline(&shared, baselines.fold(0.0, f64::max));
             // The operator may have reset the admission since the first copy.
             admission::set_limits(&shared, None);
             admission::set_limits(&shared, extension.tightened);

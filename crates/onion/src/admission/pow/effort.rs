@@ -45,7 +45,8 @@ pub(super) struct QueueLoad {
     pub(super) paid_effort_sum: u64,
     /// Clients that left the queue to be served.
     pub(super) served: u64,
-    /// The number of clients that the rate would have let leave the queue.
+    /// The number of clients that the rate would have let leave the queue, and those that other
+    /// nodes have taken.
     pub(super) allowed_by_rate: u64,
     /// The lowest effort that an unpaid client proved when it left the queue.
     pub(super) unpaid_effort_min: Option<u32>,
@@ -83,6 +84,13 @@ impl EffortControl {
             fell_at: None,
             peak_percent: 0,
             peak_since: now,
+        }
+    }
+
+    /// Raises the effort to that of a node which has left, as if the load had needed it now.
+    pub(super) fn adopt(&mut self, effort: u32, now: Instant) {
+        if effort > self.effort {
+            *self = EffortControl { hold_time: self.hold_time, ..EffortControl::new(effort, now) };
         }
     }
 

@@ -9,6 +9,9 @@
 //! A client has *paid* if its solution has at least the effort that descriptors suggest. All other
 //! clients are *unpaid*. They are subject to a second rate limit, which is lowered during a flood.
 //!
+//! In a cluster, clients that wait beyond the rate are *referred* to other nodes, and count against
+//! the rate of the node that takes them. Once descriptors suggest an effort, only paid clients are.
+//!
 //! A *turn* is one token of a rate limit: it lets one client leave. A full queue stores its lowest
 //! priority in an atomic, so cores refuse a flood without taking the lock.
 
@@ -23,7 +26,8 @@ use rustbalance_types::token_bucket::{TokenBucket, TokenRate};
 use super::effort::QueueLoad;
 use crate::limits::{
     INTRODUCTIONS_IN_ORDER_MS, POW_CONGESTED_MS, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_QUEUE_MAX,
-    POW_QUEUE_MIN, POW_UNPAID_RATE_DIVISOR, POW_WAIT_MS_MAX,
+    POW_QUEUE_MIN, POW_REFERRAL_DIVISOR, POW_REFERRAL_PAUSE_MS, POW_UNPAID_RATE_DIVISOR,
+    POW_WAIT_MS_MAX, REFERRALS_AT_ONCE,
 };
 
 /// A client's rank in the queue. A paid solution is verified on arrival. An unpaid one is verified
@@ -119,6 +123,8 @@ pub(super) struct EffortQueue<T> {
     unpaid_turns: TokenBucket,
     /// Whether descriptors suggested an effort above 0 at the last [`Self::take_load`].
     is_effort_suggested: bool,
+    /// No client is referred before this time, because the other nodes have refused one.
+    refers_from: Instant,
     /// Counts of arrived and served clients since the last [`Self::take_load`].
     load: QueueLoad,
     /// The time of the last [`Self::take_load`], and the number of arrivals until then.
@@ -144,6 +150,7 @@ impl<T> EffortQueue<T> {
             unpaid_rate: rate,
             unpaid_turns: TokenBucket::new(TokenRate::per_second(rate, burst), now),
             is_effort_suggested: false,
+            refers_from: now,
             load: QueueLoad::default(),
             load_since: (now, 0),
             refused_total: 0,
@@ -179,6 +186,53 @@ impl<T> EffortQueue<T> {
         if self.next_turn(now)? > now {
             return None;
         }
+        let (client, priority) = self.remove_best(now)?;
+        self.turns.reserve(now);
+        if !priority.is_paid() {
+            self.unpaid_turns.reserve(now);
+        }
+        Some((client, priority))
+    }
+
+    /// Returns when the next client may be referred; `None` if no such client waits. A tightening
+    /// protects the application, so it lets no client go to another node.
+    pub(super) fn next_referral(&self) -> Option<Instant> {
+        let ((highest, _), _) = self.by_priority.last_key_value()?;
+        let is_worth_a_turn = highest.is_paid() || !self.is_effort_suggested;
+        (is_worth_a_turn && self.rate_max.is_none()).then_some(self.refers_from)
+    }
+
+    /// Returns the next client for another node, while so many are `pending` already. Refused
+    /// clients return and use up this node's turns, so few are on their way at a time.
+    pub(super) fn pop_referral(&mut self, pending: usize, now: Instant) -> Option<(T, Priority)> {
+        let pending_max = REFERRALS_AT_ONCE.min(self.rate.div_ceil(POW_REFERRAL_DIVISOR) as usize);
+        self.next_turn(now)?;
+        if pending >= pending_max || self.next_referral()? > now {
+            return None;
+        }
+        self.load.allowed_by_rate += 1;
+        self.remove_best(now)
+    }
+
+    /// Records that no node has taken a referred client, so that this node serves it.
+    pub(super) fn note_referral_refused(&mut self, now: Instant) {
+        self.turns.reserve(now);
+        self.load.allowed_by_rate = self.load.allowed_by_rate.saturating_sub(1);
+        self.refers_from = now + Duration::from_millis(POW_REFERRAL_PAUSE_MS);
+    }
+
+    /// Takes a turn for a client of another node, unless there is none or a paid client waits here.
+    pub(super) fn take_spare_turn(&mut self, now: Instant) -> bool {
+        let is_needed = self.by_priority.last_key_value().is_some_and(|(key, _)| key.0.is_paid());
+        if is_needed || self.turns.next_token_at(now) > now {
+            return false;
+        }
+        self.turns.reserve(now);
+        self.load.served += 1;
+        true
+    }
+
+    fn remove_best(&mut self, now: Instant) -> Option<(T, Priority)> {
         let (&newest, _) = self.by_priority.last_key_value()?;
         let (&oldest, (_, arrived)) = self.by_priority.range((newest.0, 0)..).next()?;
         // `newest` and `oldest` both have the highest priority. If the oldest client is about to
@@ -187,10 +241,6 @@ impl<T> EffortQueue<T> {
         let (priority, serial) = if is_behind { newest } else { oldest };
         let (client, arrived) = self.by_priority.remove(&(priority, serial))?;
         self.by_age.remove(&(arrived, serial));
-        self.turns.reserve(now);
-        if !priority.is_paid() {
-            self.unpaid_turns.reserve(now);
-        }
         self.load.served += 1;
         Some((client, priority))
     }
@@ -236,7 +286,7 @@ impl<T> EffortQueue<T> {
             let paid_effort = effort.filter(|_| priority.is_paid());
             load.stuck_paid_effort_max = load.stuck_paid_effort_max.max(paid_effort);
         }
-        QueueLoad { lasted, allowed_by_rate: turns(self.rate()), ..load }
+        QueueLoad { lasted, allowed_by_rate: load.allowed_by_rate + turns(self.rate()), ..load }
     }
 
     pub(super) fn rate(&self) -> u32 {

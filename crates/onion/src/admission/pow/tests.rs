@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use futures::FutureExt as _;
 use rustbalance_types::clock;
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
@@ -30,6 +31,7 @@ use crate::descriptor::{Offer, build};
 use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::{POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::puzzle::{Puzzle, v1};
+use crate::rendezvous::referral::Taken;
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::simulated_client::{introduce2, parse_introduce2};
 use crate::{Service, ServiceSettings};
@@ -199,6 +201,41 @@ fn clients_are_served_by_effort_and_wrong_or_replayed_solutions_are_refused() {
     assert_eq!(process.served(), [4, 2, 3, 1], "a client that tries again is served once");
     let status = process.pow().status();
     assert_eq!((status.verified_total, status.invalid_total, status.replayed_total), (3, 2, 1));
+}
+
+#[test]
+fn clients_beyond_the_rate_go_to_another_node_within_that_nodes_rate() {
+    let (period, state) = (keys(), state());
+    let [busy, idle] = [(); 2].map(|()| PowProcess::new(&period, state.path()));
+    let referred = || busy.service.next_referrals(32).now_or_never().unwrap_or_default();
+    (0..20).for_each(|cookie| busy.accept(cookie, None).expect("it is queued"));
+    assert_eq!((busy.served().len(), referred().len()), (10, 0), "there is no other node");
+    busy.service.referrals.open(true);
+    assert!(busy.served().is_empty());
+    let [first, second] = referred().try_into().expect("two are on their way at a time");
+    assert_eq!(idle.service.take_referral(&first), Taken::Served);
+    // The other node uses up its turns, also those of the time that this test takes.
+    while idle.pow().take_spare_turn(idle.now + Duration::from_hours(1)) {}
+    assert_eq!(idle.service.take_referral(&second), Taken::Unable);
+    busy.service.take_back(&second);
+    assert_eq!((busy.served(), referred().len()), (vec![11], 0), "the others wait here");
+}
+
+#[test]
+fn the_effort_of_a_node_that_has_left_falls_in_the_usual_steps() {
+    let (period, state) = (keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    process.pow().set_peer_efforts([(1, 500), (2, 40)].into());
+    process.pow().set_peer_efforts([(1, 0), (2, 40)].into());
+    let mut efforts = Vec::new();
+    for _ in 0..600 {
+        process.pow().set_peer_efforts([(1, 0)].into());
+        efforts.push(process.pow().suggested_effort());
+        process.poll(START);
+    }
+    assert_eq!(efforts[200], 40);
+    efforts.dedup();
+    assert_eq!(efforts, [40, 20, 10, 0]);
 }
 
 #[test]

@@ -88,16 +88,6 @@ fn every_flood_that_does_harm_is_found_within_seconds() {
 }
 
 #[test]
-fn a_raised_effort_is_harm_only_where_many_introductions_come() {
-    for (introductions, pow_effort, is_flood) in [(100, 8, true), (100, 0, false), (2, 8, false)] {
-        let mut instance = Instance::new(0.0);
-        instance.counts.pow_effort = pow_effort;
-        let found = instance.flooded_after(Second { introductions, ..Second::default() });
-        assert_eq!(found.is_some(), is_flood, "{introductions} at effort {pow_effort}");
-    }
-}
-
-#[test]
 fn a_flood_that_pauses_is_found_and_one_that_lasts_for_a_moment_is_none() {
     let flood = Second { introductions: 100, useless: 90, ..Second::default() };
     let usual = Second { introductions: 2, ..Second::default() };

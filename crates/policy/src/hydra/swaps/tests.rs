@@ -95,7 +95,7 @@ impl World {
 }
 
 #[test]
-fn a_flooded_instance_goes_when_its_standby_is_published_and_comes_back_when_it_is_over() {
+fn a_flooded_instance_goes_when_its_standby_is_published_and_stands_by_with_fresh_points() {
     let mut world = World::new(4, 1);
     world.pass();
     assert_eq!((world.with(Role::Named), world.with(Role::Standby)), (vec![0, 1, 2], vec![3]));
@@ -107,12 +107,9 @@ fn a_flooded_instance_goes_when_its_standby_is_published_and_comes_back_when_it_
     // Too few HSDirs have the descriptor: the points stay for a while.
     assert_eq!(world.pass_all(limits::HYDRA_UPLOADS_SECONDS_MAX - 1), HydraState::Swapping);
     assert!(world.with(Role::Closed).is_empty());
-    world.pass_all(2);
+    world.pass();
     assert_eq!(world.with(Role::Closed), [1]);
-    assert_eq!(world.pass_all(300), HydraState::Calm);
-    assert_eq!(world.with(Role::Closed), [1], "the flood goes on");
-    world.seen[1].flooded = false;
-    world.pass_all(2);
+    assert_eq!(world.pass_all(2), HydraState::Calm);
     assert_eq!((world.with(Role::Standby), world.swaps.total()), (vec![1], 1));
 }
 
@@ -200,7 +197,7 @@ fn nothing_is_replaced_without_a_standby_or_where_all_are_flooded_or_too_often()
 }
 
 #[test]
-fn a_flooded_instance_of_a_node_that_is_not_published_rests_until_it_is_over() {
+fn a_flooded_instance_of_a_node_that_is_not_published_gets_fresh_points() {
     let mut world = World::new(1, 0);
     world.pass();
     world.seen[0].flooded = true;
@@ -210,11 +207,20 @@ fn a_flooded_instance_of_a_node_that_is_not_published_rests_until_it_is_over() {
     world.turn = NodeStanding::Replaced { is_auto: false };
     world.pass_all(2);
     assert_eq!(world.with(Role::Closed), [0]);
-    world.pass_all(600);
-    assert_eq!(world.with(Role::Closed), [0]);
-    world.seen[0].flooded = false;
     world.pass_all(2);
     assert_eq!(world.with(Role::Named), [0], "it has fresh points when its turn comes");
+}
+
+#[test]
+fn a_flood_that_stays_on_an_earlier_draw_is_reported_and_ends_at_a_swap() {
+    let mut world = World::new(1, 0);
+    world.rules.mode = HydraMode::Manual;
+    world.turn = NodeStanding::Standby { is_auto: false };
+    world.seen[0].flooded = true;
+    assert_eq!(world.pass_all(5), HydraState::Attack);
+    world.turn = NodeStanding::Replaced { is_auto: false };
+    world.pass_all(2);
+    assert_eq!(world.with(Role::Closed), [0]);
 }
 
 #[test]

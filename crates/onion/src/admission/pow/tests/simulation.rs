@@ -5,6 +5,7 @@
 //! seed. The tests print each flood's figures.
 
 mod clients;
+mod cluster;
 mod service;
 
 use std::time::Duration;
@@ -13,11 +14,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::clock;
 
-use self::clients::Population;
+use self::clients::{Population, VisitedService as _};
 use self::service::{Sender, SimulatedService};
 
 const STEP: Duration = Duration::from_millis(100);
 const STEPS_PER_SECOND: u64 = 10;
+const VISITS_PER_SECOND: f64 = 2.0;
 /// The time before the flood, in which clients get descriptors of effort 0.
 const CALM_SECONDS: u64 = 300;
 /// Introductions a second that an attacker can send.
@@ -55,7 +57,8 @@ fn simulate(name: &str, minutes: u64, flood: impl Fn(u64, u32) -> Flood) -> Outc
     let mut rng = StdRng::seed_from_u64(seed);
     let start = clock::now();
     let mut service = SimulatedService::new(start, seed);
-    let mut population = Population::new(start + Duration::from_secs(CALM_SECONDS));
+    let mut population =
+        Population::new(VISITS_PER_SECOND, start + Duration::from_secs(CALM_SECONDS));
     let mut effort_max = 0;
     for step in 0..(CALM_SECONDS + seconds) * STEPS_PER_SECOND {
         let now = start + STEP * step as u32;

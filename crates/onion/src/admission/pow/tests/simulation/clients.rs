@@ -1,4 +1,4 @@
-//! The honest clients of the simulation: two visits a second, of which seven in ten are by one of
+//! The honest clients of the simulation: visits at a fixed rate, of which seven in ten are by one of
 //! 500 returning clients. One client in five is arti, the others are C tor.
 //!
 //! A client keeps its descriptor until the seed expires, or until each point has refused it. For
@@ -7,17 +7,14 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::STEPS_PER_SECOND;
-use super::service::{Sender, SimulatedDescriptor, SimulatedRequest, SimulatedService};
 use crate::limits::POW_EFFORT_MAX;
 
-const VISITS_PER_SECOND: f64 = 2.0;
 const RETURNING: usize = 500;
 /// The mean time of a solver for each unit of effort.
 const SOLVING: Duration = Duration::from_millis(5);
@@ -27,6 +24,27 @@ const BUILDING: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// C tor asks each of six HSDirs once in 15 minutes, unless a connection succeeds.
 const FETCHES_MAX: u32 = 6;
+
+/// A descriptor, as HSDirs and clients hold it.
+pub(super) struct SimulatedDescriptor<P> {
+    pub(super) points: Vec<P>,
+    pub(super) effort: u32,
+    pub(super) seed_expires: Instant,
+}
+
+/// A single process or a cluster, as its clients see it.
+pub(super) trait VisitedService {
+    type Point;
+
+    /// Returns the descriptor that HSDirs have.
+    fn descriptor(&self) -> &Rc<SimulatedDescriptor<Self::Point>>;
+
+    /// Whether a point's relay still acknowledges introductions.
+    fn is_open(&self, point: &Self::Point, now: Instant) -> bool;
+
+    /// An introduction of an honest client reaches a point.
+    fn visit(&mut self, attempt: VisitAttempt, point: &Self::Point, effort: u32, now: Instant);
+}
 
 /// Names one introduction of a visit.
 #[derive(Clone, Copy)]
@@ -46,12 +64,12 @@ enum NextStep {
     Retry,
 }
 
-struct Visit {
+struct Visit<P> {
     /// The number of a returning client.
     client: Option<usize>,
     is_arti: bool,
     began: Instant,
-    descriptor: Option<Rc<SimulatedDescriptor>>,
+    descriptor: Option<Rc<SimulatedDescriptor<P>>>,
     /// The descriptor's points that have not refused.
     usable: Vec<usize>,
     fetches: u32,
@@ -61,20 +79,22 @@ struct Visit {
     next: (Instant, NextStep),
 }
 
-pub(super) struct Population {
+pub(super) struct Population<P> {
+    visits_per_second: f64,
     /// The descriptor of each returning client.
-    held: Vec<Option<Rc<SimulatedDescriptor>>>,
-    visits: BTreeMap<u64, Visit>,
+    held: Vec<Option<Rc<SimulatedDescriptor<P>>>>,
+    visits: BTreeMap<u64, Visit<P>>,
     visits_total: u64,
     counted_from: Instant,
     /// The time that each counted visit took; more than [`PATIENCE`] for one that has left.
     pub(super) waits: Vec<Duration>,
 }
 
-impl Population {
-    pub(super) fn new(counted_from: Instant) -> Population {
+impl<P> Population<P> {
+    pub(super) fn new(visits_per_second: f64, counted_from: Instant) -> Population<P> {
         let held = vec![None; RETURNING];
         Population {
+            visits_per_second,
             held,
             visits: BTreeMap::new(),
             visits_total: 0,
@@ -83,8 +103,13 @@ impl Population {
         }
     }
 
-    pub(super) fn step(&mut self, service: &mut SimulatedService, now: Instant, rng: &mut StdRng) {
-        if rng.random_bool(VISITS_PER_SECOND / STEPS_PER_SECOND as f64) {
+    pub(super) fn step(
+        &mut self,
+        service: &mut impl VisitedService<Point = P>,
+        now: Instant,
+        rng: &mut StdRng,
+    ) {
+        if rng.random_bool(self.visits_per_second / STEPS_PER_SECOND as f64) {
             self.begin_visit(now, rng);
         }
         while let Some((&oldest, visit)) = self.visits.first_key_value()
@@ -99,7 +124,7 @@ impl Population {
 
     /// The service begins the rendezvous of an attempt, whose client may have given it up.
     pub(super) fn note_turn(&mut self, attempt: VisitAttempt, now: Instant) {
-        let is_awaited = |visit: &Visit| {
+        let is_awaited = |visit: &Visit<P>| {
             visit.attempts == attempt.number
                 && matches!(visit.next, (leaves, NextStep::Retry) if now + BUILDING <= leaves)
         };
@@ -138,12 +163,12 @@ impl Population {
     }
 }
 
-impl Visit {
+impl<P> Visit<P> {
     /// Takes the step that is due, and returns the next.
     fn step(
         &mut self,
         visit: u64,
-        service: &mut SimulatedService,
+        service: &mut impl VisitedService<Point = P>,
         now: Instant,
         rng: &mut StdRng,
     ) -> (Instant, NextStep) {
@@ -167,17 +192,14 @@ impl Visit {
                 let solving = (SOLVING * effort).mul_f64(-rng.random_range(1e-9..1.0_f64).ln());
                 (now + solving + round_trip, NextStep::Send { point, effort })
             }
-            NextStep::Send { point, .. }
-                if !SimulatedService::is_open(&descriptor.points[point], now) =>
-            {
+            NextStep::Send { point, .. } if !service.is_open(&descriptor.points[point], now) => {
                 self.usable.retain(|usable| *usable != point);
                 (now, NextStep::Choose)
             }
             NextStep::Send { point, effort } => {
                 self.attempts += 1;
-                let sender = Sender::Honest(VisitAttempt { visit, number: self.attempts });
-                let point = Arc::clone(&descriptor.points[point]);
-                service.introduce(SimulatedRequest { sender, point, effort, is_solved: true }, now);
+                let attempt = VisitAttempt { visit, number: self.attempts };
+                service.visit(attempt, &descriptor.points[point], effort, now);
                 (now + AT_RENDEZVOUS, NextStep::Retry)
             }
             NextStep::Retry => {

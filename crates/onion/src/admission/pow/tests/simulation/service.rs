@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tor_linkspec::RelayIds;
 
-use super::clients::VisitAttempt;
+use super::clients::{SimulatedDescriptor, VisitAttempt, VisitedService};
 use crate::admission::pow::effort::EffortControl;
 use crate::admission::pow::nonces::{NonceKey, SpentNonces};
 use crate::admission::pow::queue::{Priority, SharedEffortQueue};
@@ -25,16 +25,11 @@ use crate::limits::{
 use crate::publish::publisher::pacing::Pacing;
 
 /// The times of a new point's circuit, of an upload, and of closing the old points.
-const ESTABLISHING: Duration = Duration::from_secs(3);
-const UPLOADING: Duration = Duration::from_secs(3);
+pub(super) const ESTABLISHING: Duration = Duration::from_secs(3);
+pub(super) const UPLOADING: Duration = Duration::from_secs(3);
 const CLOSING: Duration = Duration::from_secs(2);
 
-/// A descriptor, as HSDirs and clients hold it.
-pub(super) struct SimulatedDescriptor {
-    pub(super) points: Vec<Arc<PointKeys>>,
-    pub(super) effort: u32,
-    pub(super) seed_expires: Instant,
-}
+type Descriptor = SimulatedDescriptor<Arc<PointKeys>>;
 
 #[derive(Clone, Copy)]
 pub(super) enum Sender {
@@ -63,8 +58,8 @@ pub(super) struct SimulatedService {
     slots: Vec<(PointClaim, Option<Instant>)>,
     pacing: Pacing,
     /// Descriptors on their way, with their times of arrival.
-    uploads: VecDeque<(Instant, Rc<SimulatedDescriptor>)>,
-    accepted: Rc<SimulatedDescriptor>,
+    uploads: VecDeque<(Instant, Rc<Descriptor>)>,
+    accepted: Rc<Descriptor>,
     rng: StdRng,
     pub(super) rounds: u64,
     pub(super) renewals: u64,
@@ -99,16 +94,6 @@ impl SimulatedService {
         service.slots = (0..INTRO_POINTS_DEFAULT).map(|_| (service.new_point(now), None)).collect();
         service.accepted = service.build_descriptor();
         service
-    }
-
-    /// Returns the descriptor that HSDirs have.
-    pub(super) fn descriptor(&self) -> &Rc<SimulatedDescriptor> {
-        &self.accepted
-    }
-
-    /// Whether a point's relay still acknowledges introductions.
-    pub(super) fn is_open(point: &PointKeys, now: Instant) -> bool {
-        !point.has_ended(now - CLOSING)
     }
 
     /// So many introductions of the attacker come.
@@ -222,7 +207,7 @@ impl SimulatedService {
         }
     }
 
-    fn build_descriptor(&self) -> Rc<SimulatedDescriptor> {
+    fn build_descriptor(&self) -> Rc<Descriptor> {
         let points: Vec<_> = self.slots.iter().map(|(point, _)| Arc::clone(&point.keys)).collect();
         points.iter().for_each(|point| point.set_published());
         let seed_expires = self.seed_ends + Duration::from_secs(POW_SEED_OVERLAP_SECONDS);
@@ -234,5 +219,23 @@ impl SimulatedService {
             self.rng.random_range(INTRODUCTIONS_PER_POINT_MIN..=INTRODUCTIONS_PER_POINT_MAX);
         let place = PointPlace { instance: 0, slot: Some(0), ends: now + Duration::from_hours(18) };
         self.store.add(KnownPoint::new(PointKeys::with_limit(lasts), RelayIds::empty(), place))
+    }
+}
+
+impl VisitedService for SimulatedService {
+    type Point = Arc<PointKeys>;
+
+    fn descriptor(&self) -> &Rc<Descriptor> {
+        &self.accepted
+    }
+
+    fn is_open(&self, point: &Self::Point, now: Instant) -> bool {
+        !point.has_ended(now - CLOSING)
+    }
+
+    fn visit(&mut self, attempt: VisitAttempt, point: &Self::Point, effort: u32, now: Instant) {
+        let sender = Sender::Honest(attempt);
+        let point = Arc::clone(point);
+        self.introduce(SimulatedRequest { sender, point, effort, is_solved: true }, now);
     }
 }

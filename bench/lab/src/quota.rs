@@ -14,6 +14,7 @@ const V1: &str = "/sys/fs/cgroup/cpu";
 const V2: &str = "/sys/fs/cgroup";
 
 /// The quotas of one process. Dropping this lifts them.
+#[derive(Debug)]
 pub struct Quotas {
     /// The process.
     pid: u32,
