@@ -35,7 +35,10 @@ pub use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingSta
 use serde::{Deserialize, Serialize};
 
 pub use self::capacity::{CapacityLimit, CapacityStatus};
-pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
+pub use self::cluster::{
+    ClusterDescriptor, ClusterStatus, ClusterStatusExtension, NodeRole, NodeState, NodeStatus,
+    NodeStatusExtension,
+};
 pub use self::full::{
     ConsensusStatus, DiskStatus, FullStatus, LinkStatusExtension, RecentStatus,
     ServiceStatusExtension, StatusExtension,

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
+use rustbalance_admin::status::{ClusterStatus, ClusterStatusExtension, RouletteStatus};
 use rustbalance_cluster::files::identity;
 use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
 use rustbalance_cluster::member::Host;
@@ -300,6 +300,11 @@ impl Cluster {
     /// The cluster, as this node knows it; `None` if this process is not a node.
     pub fn status(&self) -> Option<ClusterStatus> {
         self.0.as_ref().map(|local_node| local_node.status())
+    }
+
+    /// The further fields of `status`, which [`Self::status`] has just returned.
+    pub fn status_extension(&self, status: &ClusterStatus) -> Option<ClusterStatusExtension> {
+        self.0.as_ref().map(|local_node| local_node.status_extension(status))
     }
 }
 

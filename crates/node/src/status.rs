@@ -54,6 +54,8 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.extension.capacity = capacity::estimate(components);
     activity::add_activity(&mut status, components, &served);
     capacity::add_limit(&mut status, components);
+    status.extension.cluster =
+        status.cluster.as_ref().and_then(|cluster| components.cluster.status_extension(cluster));
     status.extension.config_file = components.config_file.clone();
     status.extension.disk = disk_status(&components.registry.common().state_dir);
     status.extension.consensus = components.stacks.consensus_times().map(consensus_status);

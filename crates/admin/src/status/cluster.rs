@@ -63,6 +63,23 @@ pub struct ClusterStatus {
     pub published: Vec<ClusterDescriptor>,
 }
 
+/// The cluster fields that were added after the release of [`ClusterStatus`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterStatusExtension {
+    /// One entry for each of [`ClusterStatus::members`], in the same order.
+    pub members: Vec<NodeStatusExtension>,
+}
+
+impl ClusterStatusExtension {
+    /// Returns an extension with an empty entry for each member of `cluster`.
+    pub(super) fn empty_for(cluster: &ClusterStatus) -> ClusterStatusExtension {
+        let members = vec![NodeStatusExtension::default(); cluster.members.len()];
+        ClusterStatusExtension { members }
+    }
+}
+
 /// The last descriptor that a node of the cluster has announced for a time period.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterDescriptor {
@@ -154,6 +171,15 @@ pub struct NodeStatus {
     pub bytes_in_per_second: Option<u64>,
     /// Bytes a second to the node's clients.
     pub bytes_out_per_second: Option<u64>,
+}
+
+/// The node fields that were added after the release of [`NodeStatus`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeStatusExtension {
+    /// Whether the node is the publisher. Unlike its name, this tells two nodes of one name apart.
+    pub publishes: bool,
 }
 
 impl NodeStatus {

@@ -16,8 +16,8 @@ use serde_json::Value;
 
 use super::merged::Merged;
 use super::{
-    AnswersStatus, BackendStatusExtension, CapacityStatus, ProcessStatus, ServiceStatus,
-    ServingStatus,
+    AnswersStatus, BackendStatusExtension, CapacityStatus, ClusterStatusExtension, ProcessStatus,
+    ServiceStatus, ServingStatus,
 };
 use crate::traffic::AdmissionLimits;
 
@@ -58,6 +58,8 @@ pub struct StatusExtension {
     /// The disk of the state directory. `None` if it cannot be measured, or if the status comes
     /// from an earlier release.
     pub disk: Option<DiskStatus>,
+    /// The further fields of [`ProcessStatus::cluster`]; `None` if this process is not a node.
+    pub cluster: Option<ClusterStatusExtension>,
     /// One entry for each of [`ProcessStatus::links`], in the same order.
     pub links: Vec<LinkStatusExtension>,
     /// One entry for each of [`ProcessStatus::services`], in the same order.
@@ -175,7 +177,9 @@ impl From<ProcessStatus> for FullStatus {
         };
         let services = process.services.iter().map(service).collect();
         let links = vec![LinkStatusExtension::default(); process.links.len()];
-        FullStatus { process, extension: StatusExtension { services, links, ..Default::default() } }
+        let cluster = process.cluster.as_ref().map(ClusterStatusExtension::empty_for);
+        let extension = StatusExtension { cluster, services, links, ..Default::default() };
+        FullStatus { process, extension }
     }
 }
 

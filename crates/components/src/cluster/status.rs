@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use rustbalance_admin::status::{
-    ClusterDescriptor, ClusterStatus, KeysState, NodeRole, NodeState, NodeStatus,
+    ClusterDescriptor, ClusterStatus, ClusterStatusExtension, KeysState, NodeRole, NodeState,
+    NodeStatus, NodeStatusExtension,
 };
 use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::keys::vault::LocalKeys as _;
@@ -144,6 +145,19 @@ impl LocalNode {
             published: self.published_revisions(&state),
             ..base
         }
+    }
+
+    /// Returns the further fields of `status`, which [`Self::status`] has just returned.
+    pub(super) fn status_extension(&self, status: &ClusterStatus) -> ClusterStatusExtension {
+        let mut extension = ClusterStatusExtension::default();
+        extension.members = vec![NodeStatusExtension::default(); status.members.len()];
+        let Ok(node) = self.membership.node() else { return extension };
+        let state = node.member().current();
+        let lease = state.publisher().filter(|_| status.publisher.is_some());
+        for (member, fields) in status.members.iter().zip(&mut extension.members) {
+            fields.publishes = lease.is_some_and(|lease| lease.holder == member.member);
+        }
+        extension
     }
 
     /// Returns the status of each member.
