@@ -126,6 +126,10 @@ pub const PAGES_HISTORY_MINUTES: usize = 60;
 /// The dashboard shows at most this many log events, the newest ones. `rustbalance events` prints
 /// older events too.
 pub const PAGES_EVENTS_MAX: usize = 100;
+/// The most draws and swaps that the dashboard lists without folding them away.
+pub const PAGES_SELECTION_EVENTS_OPEN_MAX: usize = 3;
+/// The most nodes that get a strip on the dashboard. Nodes that are away are left out first.
+pub const PAGES_NODES_MAX: usize = rustbalance_policy::limits::CLUSTER_MEMBERS_MAX;
 
 /// With up to this many services, the dashboard shows the section of each service expanded. With
 /// more, it expands only the sections of services that are not ready.

@@ -21,6 +21,9 @@ pub mod view;
 
 use std::collections::BTreeMap;
 
+pub use rustbalance_policy::roulette::events::{
+    SelectionEvent, SelectionEventKind, SelectionReason,
+};
 pub use rustbalance_proxy::status::{
     AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CircuitsStatus,
     ListenStatus,

@@ -14,6 +14,7 @@
 //! | What is replicated, and how? | [`state`], [`command`], [`ledger`]; [`raft`] |
 //! | Which member is the publisher, and until when? | [`draw`]; [`rotation`] |
 //! | Whose introduction points are listed? | [`rustbalance_policy::roulette`], called by [`node`] |
+//! | When and why did that change? | [`history`], from `changes` and `reasons` |
 //! | Which members can be chosen for either? | `candidates` |
 //! | How do machines talk? | [`link`], [`protocol`], [`member`] |
 //! | Who may send which message? | `access` |
@@ -27,12 +28,14 @@
 
 mod access;
 mod candidates;
+mod changes;
 pub mod command;
 mod compat;
 pub mod draw;
 pub mod files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+pub mod history;
 pub mod keys;
 pub mod ledger;
 pub mod limits;
@@ -44,6 +47,7 @@ pub mod pace;
 pub mod protections;
 pub mod protocol;
 pub mod raft;
+mod reasons;
 pub mod rediscovery;
 #[cfg(test)]
 mod released;

@@ -16,6 +16,14 @@ pub(crate) use rustbalance_types::limits::*;
 /// The most machines that the cluster remembers, so that they can rejoin without a ticket. Beyond
 /// this number, the machine with the oldest admission is forgotten.
 pub const CLUSTER_MACHINES_MAX: usize = 256;
+/// The most changes of the selection that the state and a node's history keep. The oldest is
+/// dropped first.
+pub(crate) const CLUSTER_SELECTION_EVENTS_MAX: usize = 128;
+/// A node's history keeps this many changes of any age.
+pub(crate) const CLUSTER_SELECTION_EVENTS_MIN: usize = 10;
+/// A node's history keeps further changes for this long.
+pub(crate) const CLUSTER_SELECTION_EVENTS_SECONDS: u64 = 3600;
+const _: () = assert!(CLUSTER_SELECTION_EVENTS_MIN <= CLUSTER_SELECTION_EVENTS_MAX);
 /// The most addresses of one member.
 pub const CLUSTER_ADDRESSES_MAX: usize = 4;
 /// The longest name or address of a member, in bytes.

@@ -512,7 +512,11 @@ impl Member {
     /// # Errors
     /// [`MemberError`]. After [`MemberError::Link`] the command may still have been committed.
     pub async fn propose(&self, command: &Command) -> Result<Committed, MemberError> {
-        let written = Written::new(command).map_err(LinkError::from)?;
+        self.propose_written(Written::new(command).map_err(LinkError::from)?).await
+    }
+
+    /// As [`Self::propose`], for a command that is serialized already.
+    pub(crate) async fn propose_written(&self, written: Written) -> Result<Committed, MemberError> {
         let committed = match self.commit_if_leader(written.clone()).await? {
             Wrote::Committed(index, outcome) => Some((index, outcome)),
             Wrote::Elsewhere(Some((leader, peer))) => {

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use rustbalance_policy::roulette::Selection;
 use serde::{Deserialize, Serialize};
 
+use crate::changes::{ChangeRecords, SelectionChange};
 use crate::command::{
     Command, FencingToken, MemberId, Name32, NamedMachine, Outcome, Rejection, UsedTicket, Written,
 };
@@ -68,6 +69,9 @@ pub struct State {
     /// The selection: the machines whose introduction points are published.
     #[serde(default, rename = "naming")]
     selection: Selection,
+    /// The recent changes of the selection, with their reasons.
+    #[serde(default, skip_serializing_if = "ChangeRecords::is_empty")]
+    changes: ChangeRecords,
 }
 
 /// A member: one process of a machine.
@@ -112,7 +116,12 @@ impl State {
             command,
             Found { .. } | Admit { .. } | Remove { .. } | Evict { .. } | GiveUp { .. }
         );
+        let before = matches!(command, Command::Name { .. }).then(|| self.selection.clone());
         let result = self.execute(index, command);
+        let compare = |before| SelectionChange::between(&before, &self.selection, &self.machines());
+        if let Some(change) = before.and_then(compare) {
+            self.changes.push(index, change, entry);
+        }
         if changes_members && result.is_ok() {
             self.changed = index;
         }
@@ -230,6 +239,11 @@ impl State {
     /// Returns the selection: the machines whose introduction points are published.
     pub fn selection(&self) -> &Selection {
         &self.selection
+    }
+
+    /// Returns the recent changes of the selection.
+    pub(crate) fn changes(&self) -> &ChangeRecords {
+        &self.changes
     }
 
     /// Returns the ledger of the descriptors that the cluster has published.

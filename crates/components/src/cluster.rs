@@ -150,6 +150,7 @@ impl Cluster {
             should_be_member: watch::Sender::new(false),
             is_stopped: watch::Sender::new(true),
             thread: OnceLock::new(),
+            history: Default::default(),
             keys,
             vault,
             follows_process: AtomicBool::new(false),
@@ -217,6 +218,7 @@ impl Cluster {
         let mut sampled_bytes = local_node.keys.bytes_total();
         loop {
             if let Ok(node) = local_node.membership.node() {
+                local_node.update_history(&node);
                 let elapsed_ms =
                     u64::try_from(clock::since(sampled_at).as_millis()).unwrap_or(u64::MAX);
                 if elapsed_ms >= 1000 {

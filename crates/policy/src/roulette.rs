@@ -15,6 +15,7 @@
 //! A standby also replaces a published machine that cannot serve. [`failures`] decides when, and
 //! `standbys` which standby. Such a replacement may be a machine of the last epoch.
 
+pub mod events;
 pub mod failures;
 pub mod grace;
 mod standbys;

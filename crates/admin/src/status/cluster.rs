@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{KeysState, NodesHydraStatus};
+use super::{KeysState, NodesHydraStatus, SelectionEvent};
 
 /// A cluster, as one of its nodes knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,13 +70,15 @@ pub struct ClusterStatus {
 pub struct ClusterStatusExtension {
     /// One entry for each of [`ClusterStatus::members`], in the same order.
     pub members: Vec<NodeStatusExtension>,
+    /// The recent changes of the published nodes, oldest first.
+    pub events: Vec<SelectionEvent>,
 }
 
 impl ClusterStatusExtension {
     /// Returns an extension with an empty entry for each member of `cluster`.
     pub(super) fn empty_for(cluster: &ClusterStatus) -> ClusterStatusExtension {
         let members = vec![NodeStatusExtension::default(); cluster.members.len()];
-        ClusterStatusExtension { members }
+        ClusterStatusExtension { members, ..Default::default() }
     }
 }
 

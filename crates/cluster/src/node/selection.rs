@@ -14,15 +14,19 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use rustbalance_policy::roulette::events::SelectionReason;
 use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Selection};
 use rustbalance_types::clock;
 
 use super::{Node, POLL};
 use crate::candidates::MachineSets;
-use crate::command::{Command, MemberId, Name32, Rejection};
+use crate::changes::ChangeNote;
+use crate::command::{Command, MemberId, Rejection, Written};
 use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
+use crate::link::LinkError;
 use crate::member::{MemberError, Serves};
 use crate::protocol::Served;
+use crate::reasons::DecisionInputs;
 use crate::state::State;
 
 /// The changes of the selection that this member has observed.
@@ -98,14 +102,7 @@ impl Node {
     fn observe_selection(&self, state: &State) -> SeenSelection {
         let mut seen = self.seen_selection.lock();
         if self.member.is_in(state) {
-            let selection = state.selection();
-            if seen.epoch.is_some_and(|(before, _)| before != selection.epoch) {
-                let members = state.members().values();
-                let drawn = members.filter(|member| selection.names(member.machine));
-                let names: Vec<&str> = drawn.map(|member| member.name.as_str()).collect();
-                tracing::info!("Roulette has drawn {names:?} for epoch {}", selection.epoch);
-            }
-            seen.update(selection, clock::wall());
+            seen.update(state.selection(), clock::wall());
         }
         *seen
     }
@@ -199,33 +196,34 @@ impl Node {
         if self.awaits_uploads() && state.selection().named.iter().all(|node| able.contains(node)) {
             return;
         }
-        let has_failed = |machine: &Name32| {
-            state.selection().named.contains(machine)
-                && !selection.names(*machine)
-                && !able.contains(machine)
-        };
-        let failed = state.members().values().filter(|member| has_failed(&member.machine));
-        let failed: Vec<&str> = failed.map(|member| member.name.as_str()).collect();
-        match self.commit_selection(state, selection).await {
-            Ok(_) if !failed.is_empty() => {
-                tracing::info!("the nodes {failed:?} cannot serve, and are no longer published");
-            }
+        let services = &self.services_by_member();
+        let inputs = DecisionInputs { rules: &self.waits.naming, state, pool, services };
+        let reason = inputs.reason(&selection);
+        match self.commit_selection(state, selection, reason).await {
             Ok(_) => tracing::debug!("descriptors name other nodes"),
             Err(error) => tracing::debug!("descriptors name the same nodes as before: {error}"),
         }
     }
 
-    /// Commit a selection. Returns its log index.
+    /// Commit a selection, with a `reason` if it publishes other nodes. Returns its log index.
     async fn commit_selection(
         &self,
         state: &State,
         selection: Selection,
+        reason: Option<SelectionReason>,
     ) -> Result<u64, MemberError> {
         let expect = state.selection().changed;
         // Drop from the selection's list of replaced machines each one that is no longer a member,
         // or that is published again.
         let selection = selection.among(&state.machines());
-        let (index, _) = self.member.propose(&Command::Name { expect, naming: selection }).await?;
+        let command = Command::Name { expect, naming: selection };
+        let written = match reason {
+            Some(reason) => {
+                ChangeNote { at: clock::unix_time().as_secs(), reason }.attach(&command)
+            }
+            None => Written::new(&command),
+        };
+        let (index, _) = self.member.propose_written(written.map_err(LinkError::from)?).await?;
         Ok(index)
     }
 
@@ -242,7 +240,7 @@ impl Node {
     pub async fn set_level(&self, level: Level) -> Result<(), MemberError> {
         let state = self.member.current();
         let selection = state.selection().at(level, self.waits.naming.level);
-        self.commit_selection(&state, selection).await.map(drop)
+        self.commit_selection(&state, selection, None).await.map(drop)
     }
 
     /// Replace a member with a standby, and return the swap's log index.
@@ -293,7 +291,7 @@ impl Node {
         if !self.scheduler.lock().may_replace(clock::boot_time()) {
             return Err(MemberError::TooManySwaps);
         }
-        self.commit_selection(&state, selection).await
+        self.commit_selection(&state, selection, Some(SelectionReason::Command)).await
     }
 
     /// Roulette's current level, and the time by which the next draw is due, if one is scheduled.

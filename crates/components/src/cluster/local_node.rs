@@ -6,10 +6,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use rustbalance_cluster::history::SelectionHistory;
 use rustbalance_cluster::keys::vault::ClusterVault;
 use rustbalance_cluster::membership::Membership;
 use rustbalance_config::HydraMode;
 use rustbalance_policy::roulette::grace::Grace;
+use rustbalance_types::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -33,6 +35,8 @@ pub(super) struct LocalNode {
     pub(super) is_stopped: watch::Sender<bool>,
     /// The runtime of the cluster's thread.
     pub(super) thread: OnceLock<Handle>,
+    /// The recent draws, swaps and replacements. Written and read by the control core.
+    pub(super) history: Mutex<SelectionHistory>,
     /// Gives the services' keys to other nodes, and starts services whose keys arrive.
     pub(super) keys: Arc<KeyTransfer>,
     /// Exchanges keys and lock commands with the other nodes' vaults.

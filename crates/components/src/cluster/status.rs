@@ -103,6 +103,17 @@ fn problem_text<'a>(
 }
 
 impl LocalNode {
+    /// Adds the latest changes of the selection to the history, and logs each of them.
+    pub(super) fn update_history(&self, node: &Node) {
+        let member = node.member();
+        let now = clock::unix_time().as_secs();
+        let state = member.current();
+        let events = self.history.lock().poll(member.cluster_id(), member.id(), &state, now);
+        for event in events {
+            tracing::info!("{event}");
+        }
+    }
+
     /// Returns the status of the cluster, as this node knows it.
     pub(super) fn status(&self) -> ClusterStatus {
         let base = ClusterStatus {
@@ -150,6 +161,7 @@ impl LocalNode {
     /// Returns the further fields of `status`, which [`Self::status`] has just returned.
     pub(super) fn status_extension(&self, status: &ClusterStatus) -> ClusterStatusExtension {
         let mut extension = ClusterStatusExtension::default();
+        extension.events = self.history.lock().events();
         extension.members = vec![NodeStatusExtension::default(); status.members.len()];
         let Ok(node) = self.membership.node() else { return extension };
         let state = node.member().current();

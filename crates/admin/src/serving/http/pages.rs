@@ -16,10 +16,13 @@ mod circuits;
 mod cluster;
 mod descriptor;
 mod history;
+mod node_history;
+mod overview;
 mod parts;
 mod process;
 mod questions;
 mod service;
+mod timeline;
 mod turbo;
 mod view;
 mod words;
@@ -239,17 +242,24 @@ fn content(
     now: SystemTime,
 ) -> Markup {
     let is_down = is_down(extension.serving.as_ref());
+    let questions = questions::section(view.status, extension, now);
+    let alarms = process::alarms(view.status, now);
+    let overview = without_green_if(is_down, overview::section(view, extension, csrf, now));
     html! {
         (process::health(view.status, is_down))
-        (questions::section(view.status, extension, now))
-        (process::alarms(view.status, now))
+        // The cluster comes first, unless the questions have to say why no client is served.
+        @if view.status.cluster.is_some() && !is_down {
+            (alarms) (overview) (questions)
+        } @else {
+            (questions) (alarms) (overview)
+        }
         (turbo::section(view.status, extension.capacity.as_ref(), csrf))
         (charts::section(view.history.process_series()))
         (service::sections(view, extension, csrf, now))
         div .columns {
             div { (process::events(view.events)) }
             div {
-                (without_green_if(is_down, cluster::nodes(view.status, csrf, now)))
+                (without_green_if(is_down, cluster::nodes(view.status)))
                 (process::attack_signs(view))
                 (process::links(view.status, &extension.links))
                 (process::details(view.status))

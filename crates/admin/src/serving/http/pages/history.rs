@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
+use super::node_history::{NodeCondition, NodeHistory, NodeRow};
 use crate::limits;
 use crate::status::recent::{instance_failures, service_failures};
 use crate::status::view::services_of;
@@ -178,6 +179,8 @@ pub struct History {
     counters: Option<SeriesCounts>,
     /// The history of each service in the latest sample, by service name.
     services: BTreeMap<String, ServiceHistory>,
+    /// The history of each node of the cluster.
+    nodes: NodeHistory,
 }
 
 impl History {
@@ -200,6 +203,9 @@ impl History {
         extension: &StatusExtension,
     ) {
         let (new_minutes, elapsed) = self.advance_to(at);
+        if let Some(cluster) = &status.cluster {
+            self.nodes.record(cluster, new_minutes);
+        }
         // `defence_total` counts the findings of each check for guard discovery attacks.
         let findings = |check: &str| status.defence_total.get(check).copied().unwrap_or(0);
         let current = SeriesCounts::default()
@@ -230,12 +236,16 @@ impl History {
     /// previous sample, and the time since then. Both are zero if the clock was set back.
     fn advance_to(&mut self, at: SystemTime) -> (usize, Duration) {
         let Some(before) = self.sampled_at.replace(at) else { return (1, Duration::ZERO) };
-        let minute = |time: SystemTime| {
-            time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs() / 60
-        };
-        let new_minutes = minute(at).saturating_sub(minute(before));
-        let elapsed = at.duration_since(before).unwrap_or_default();
-        (usize::try_from(new_minutes).unwrap_or(usize::MAX), elapsed)
+        (minutes_begun(before, at), at.duration_since(before).unwrap_or_default())
+    }
+
+    /// Returns a node's condition in each minute of the hour up to `now`, oldest first.
+    pub(super) fn node_minutes(
+        &self,
+        row: &NodeRow<'_>,
+        now: SystemTime,
+    ) -> Vec<Option<NodeCondition>> {
+        self.nodes.minutes(row, self.sampled_at.map_or(0, |at| minutes_begun(at, now))).into()
     }
 
     /// Returns the last hour of the whole process.
@@ -253,6 +263,16 @@ impl History {
         let sample = self.services.get(service).and_then(|found| found.instances.get(&instance));
         sample.map(|sample| sample.rates).unwrap_or_default()
     }
+}
+
+/// Returns the number of whole minutes since the Unix epoch.
+pub(super) fn unix_minute(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs() / 60
+}
+
+/// Returns how many minutes have begun after `before`, up to `at`.
+fn minutes_begun(before: SystemTime, at: SystemTime) -> usize {
+    usize::try_from(unix_minute(at).saturating_sub(unix_minute(before))).unwrap_or(usize::MAX)
 }
 
 impl ServiceHistory {

@@ -24,7 +24,7 @@ pub(super) fn section(
                 "Times are the median and the 99th percentile."
                 @if let Some(cluster) = &status.cluster {
                     " All figures are those of this node, " (truncate(&cluster.node))
-                    ", except under Cluster and in the status line."
+                    ", except in the lists of nodes and in the status line."
                 }
             }
         }

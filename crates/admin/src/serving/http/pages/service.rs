@@ -196,14 +196,8 @@ fn shows_hydra(hydra: &HydraStatus) -> bool {
     !hydra.standby.is_empty() || hydra.state != HydraState::Calm || hydra.swaps_total > 0
 }
 
-/// Renders Hydra's mode, the `total` number of swaps so far, and the time of the `last` swap. The
-/// cluster section uses this too, for swaps of nodes.
-pub(super) fn swap_summary(
-    mode: HydraMode,
-    total: u64,
-    last: Option<&str>,
-    now: SystemTime,
-) -> Markup {
+/// Renders Hydra's mode, the `total` number of swaps so far, and the time of the `last` swap.
+fn swap_summary(mode: HydraMode, total: u64, last: Option<&str>, now: SystemTime) -> Markup {
     html! {
         p .quiet {
             "Hydra: " (variant_name(mode)) ". Swaps: " (count(total))

@@ -1,6 +1,7 @@
 //! Tests of the pages: what comes from outside is text, and every page works under the
 //! Content-Security-Policy.
 
+mod cluster;
 mod failures;
 
 use std::time::{Duration, SystemTime};
@@ -81,6 +82,8 @@ fn dashboard_of(text: &str, services: usize) -> String {
         PageView { status: &status, published: &published, history: &history, events: &[event] };
     let backend = json!({ "last_error": text, "recent_connect": { "median_ms": 1, "p99_ms": 2 } });
     let extension = json!({ "recent": {}, "links": [{ "purpose": text }],
+        "cluster": { "events": [{ "at": text, "kind": text, "reason": text, "added": [text] },
+            { "at": "2999-01-01T00:00:00Z", "kind": "swap", "removed": [text] }] },
         "serving": { "level": "down", "step": "guards", "cause": text },
         "services": [{ "serving": { "level": "down" }, "backends": [backend] }] });
     let extension: StatusExtension = serde_json::from_value(extension).expect("it has the form");

@@ -22,7 +22,7 @@ fn times(median_ms: u64, p99_ms: u64) -> Value {
 }
 
 /// The status of a process that serves its clients.
-fn healthy() -> Value {
+pub(super) fn healthy() -> Value {
     let onion = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
     let instance = |id: u16| {
         json!({ "id": id, "engine": "arti", "core": id, "state": "serving", "intro_points": 3,
@@ -63,14 +63,17 @@ fn down(step: &str, cause: &str) -> Value {
 
 /// Renders the dashboard, and writes it to `NAME.html` if that is asked for.
 fn page(name: &str, status: Value) -> String {
+    page_with(name, status, &History::new())
+}
+
+/// As [`page`], with this last hour.
+pub(super) fn page_with(name: &str, status: Value, history: &History) -> String {
     let status: FullStatus = serde_json::from_value(status).expect("it has the document's form");
     let published = json!([{ "service": "main", "onion": "", "descriptors": [
         { "period": 20_805, "revision": 2, "variants": 1, "intro_points": 6, "size_bytes": 14_000,
           "hsdirs_ok": 8, "hsdirs_total": 8, "published_at": ago(1800) }] }]);
     let published: Vec<PublishedStatus> = serde_json::from_value(published).expect("the form");
-    let history = History::new();
-    let view =
-        PageView { status: &status.process, published: &published, history: &history, events: &[] };
+    let view = PageView { status: &status.process, published: &published, history, events: &[] };
     let page = full_dashboard(&view, &status.extension, "", None).into_string();
     if let Some(directory) = std::env::var_os("RUSTBALANCE_PAGES").map(PathBuf::from) {
         let file = format!("{name}.html");
@@ -84,7 +87,7 @@ fn page(name: &str, status: Value) -> String {
     page
 }
 
-fn assert_has(page: &str, texts: &[&str]) {
+pub(super) fn assert_has(page: &str, texts: &[&str]) {
     for text in texts {
         assert!(page.contains(text), "{text:?} is not in {page}");
     }
