@@ -21,6 +21,9 @@ pub mod view;
 
 use std::collections::BTreeMap;
 
+pub use rustbalance_policy::roulette::events::{
+    SelectionEvent, SelectionEventKind, SelectionReason,
+};
 pub use rustbalance_proxy::status::{
     AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CircuitsStatus,
     ListenStatus,
@@ -35,7 +38,10 @@ pub use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingSta
 use serde::{Deserialize, Serialize};
 
 pub use self::capacity::{CapacityLimit, CapacityStatus};
-pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
+pub use self::cluster::{
+    ClusterDescriptor, ClusterStatus, ClusterStatusExtension, NodeRole, NodeState, NodeStatus,
+    NodeStatusExtension,
+};
 pub use self::full::{
     ConsensusStatus, DiskStatus, FullStatus, LinkStatusExtension, RecentStatus,
     ServiceStatusExtension, StatusExtension,

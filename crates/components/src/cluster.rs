@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
+use rustbalance_admin::status::{ClusterStatus, ClusterStatusExtension, RouletteStatus};
 use rustbalance_cluster::files::identity;
 use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
 use rustbalance_cluster::member::Host;
@@ -152,6 +152,7 @@ impl Cluster {
             should_be_member: watch::Sender::new(false),
             is_stopped: watch::Sender::new(true),
             thread: OnceLock::new(),
+            history: Default::default(),
             keys,
             vault,
             follows_process: AtomicBool::new(false),
@@ -220,6 +221,7 @@ impl Cluster {
         let mut sampled_bytes = local_node.keys.bytes_total();
         loop {
             if let Ok(node) = local_node.membership.node() {
+                local_node.update_history(&node);
                 let elapsed_ms =
                     u64::try_from(clock::since(sampled_at).as_millis()).unwrap_or(u64::MAX);
                 if elapsed_ms >= 1000 {
@@ -303,6 +305,11 @@ impl Cluster {
     /// The cluster, as this node knows it; `None` if this process is not a node.
     pub fn status(&self) -> Option<ClusterStatus> {
         self.0.as_ref().map(|local_node| local_node.status())
+    }
+
+    /// The further fields of `status`, which [`Self::status`] has just returned.
+    pub fn status_extension(&self, status: &ClusterStatus) -> Option<ClusterStatusExtension> {
+        self.0.as_ref().map(|local_node| local_node.status_extension(status))
     }
 }
 

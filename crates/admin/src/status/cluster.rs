@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{KeysState, NodesHydraStatus};
+use super::{KeysState, NodesHydraStatus, SelectionEvent};
 
 /// A cluster, as one of its nodes knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +61,25 @@ pub struct ClusterStatus {
     /// The descriptors that were last published, by any node of the cluster.
     #[serde(default)]
     pub published: Vec<ClusterDescriptor>,
+}
+
+/// The cluster fields that were added after the release of [`ClusterStatus`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterStatusExtension {
+    /// One entry for each of [`ClusterStatus::members`], in the same order.
+    pub members: Vec<NodeStatusExtension>,
+    /// The recent changes of the published nodes, oldest first.
+    pub events: Vec<SelectionEvent>,
+}
+
+impl ClusterStatusExtension {
+    /// Returns an extension with an empty entry for each member of `cluster`.
+    pub(super) fn empty_for(cluster: &ClusterStatus) -> ClusterStatusExtension {
+        let members = vec![NodeStatusExtension::default(); cluster.members.len()];
+        ClusterStatusExtension { members, ..Default::default() }
+    }
 }
 
 /// The last descriptor that a node of the cluster has announced for a time period.
@@ -154,6 +173,15 @@ pub struct NodeStatus {
     pub bytes_in_per_second: Option<u64>,
     /// Bytes a second to the node's clients.
     pub bytes_out_per_second: Option<u64>,
+}
+
+/// The node fields that were added after the release of [`NodeStatus`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeStatusExtension {
+    /// Whether the node is the publisher. Unlike its name, this tells two nodes of one name apart.
+    pub publishes: bool,
 }
 
 impl NodeStatus {

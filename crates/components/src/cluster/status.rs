@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use rustbalance_admin::status::{
-    ClusterDescriptor, ClusterStatus, KeysState, NodeRole, NodeState, NodeStatus,
+    ClusterDescriptor, ClusterStatus, ClusterStatusExtension, KeysState, NodeRole, NodeState,
+    NodeStatus, NodeStatusExtension,
 };
 use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::keys::vault::LocalKeys as _;
@@ -102,6 +103,17 @@ fn problem_text<'a>(
 }
 
 impl LocalNode {
+    /// Adds the latest changes of the selection to the history, and logs each of them.
+    pub(super) fn update_history(&self, node: &Node) {
+        let member = node.member();
+        let now = clock::unix_time().as_secs();
+        let state = member.current();
+        let events = self.history.lock().poll(member.cluster_id(), member.id(), &state, now);
+        for event in events {
+            tracing::info!("{event}");
+        }
+    }
+
     /// Returns the status of the cluster, as this node knows it.
     pub(super) fn status(&self) -> ClusterStatus {
         let base = ClusterStatus {
@@ -144,6 +156,20 @@ impl LocalNode {
             published: self.published_revisions(&state),
             ..base
         }
+    }
+
+    /// Returns the further fields of `status`, which [`Self::status`] has just returned.
+    pub(super) fn status_extension(&self, status: &ClusterStatus) -> ClusterStatusExtension {
+        let mut extension = ClusterStatusExtension::default();
+        extension.events = self.history.lock().events();
+        extension.members = vec![NodeStatusExtension::default(); status.members.len()];
+        let Ok(node) = self.membership.node() else { return extension };
+        let state = node.member().current();
+        let lease = state.publisher().filter(|_| status.publisher.is_some());
+        for (member, fields) in status.members.iter().zip(&mut extension.members) {
+            fields.publishes = lease.is_some_and(|lease| lease.holder == member.member);
+        }
+        extension
     }
 
     /// Returns the status of each member.
