@@ -1,5 +1,6 @@
 //! Hydra, Roulette and proof of work on three real nodes, each under a CPU quota, with visitors at
-//! a fixed rate. The lab's floods are small, so the thresholds and the queue's rate are scaled down.
+//! a fixed rate. The lab's floods are small, so the thresholds and the queue's rate are scaled
+//! down.
 
 use std::net::TcpListener;
 use std::process::Command;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
-use rustbalance_lab::client::IMPATIENT;
+use rustbalance_lab::client::{IMPATIENT, Stirring};
 use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
 use rustbalance_lab::quota::{self, Quotas};
 use rustbalance_lab::{Client, Lab, LabOptions, Size};
@@ -34,6 +35,8 @@ struct DefendedCluster {
     attacker: Client,
     /// A rendezvous point that never answers.
     silent: TcpListener,
+    /// So that relays tell each other at once which points are gone.
+    _stirring: Stirring,
     _quotas: Vec<Quotas>,
     _key: tempfile::TempDir,
     lab: Lab,
@@ -62,12 +65,13 @@ impl DefendedCluster {
         let visitor = visitor.with_timeout(Duration::from_secs(30));
         fetch_page(&visitor, &onion).expect("the cluster serves");
         let attacker = lab.client("attacker").expect("a client starts");
+        let _stirring = attacker.stirring(lab.relays()).expect("tor answers");
         let limit = |node: &Node| {
             Quotas::for_data_threads(node.service.pid(), percent).expect("a quota can be set")
         };
         let _quotas = nodes.iter().filter(|_| quota::is_available()).map(limit).collect();
         let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-        DefendedCluster { nodes, onion, visitor, attacker, silent, _quotas, _key, lab }
+        DefendedCluster { nodes, onion, visitor, attacker, silent, _stirring, _quotas, _key, lab }
     }
 
     fn visits(&self, rate: u32) -> OpenLoop {

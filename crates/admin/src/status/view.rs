@@ -170,7 +170,7 @@ pub fn flood_label(hydra: &HydraStatus) -> StateLabel {
 /// Returns the label of Hydra's state among the nodes of a cluster.
 pub fn node_flood_label(hydra: &NodesHydraStatus) -> StateLabel {
     match hydra.state {
-        HydraState::Calm => label("no published node is flooded", StateGrade::Good),
+        HydraState::Calm => label("no node is flooded", StateGrade::Good),
         HydraState::Attack if !hydra.standby.is_empty() => {
             label("a node is flooded: `rustbalance cluster swap` replaces it", StateGrade::Bad)
         }
@@ -178,7 +178,9 @@ pub fn node_flood_label(hydra: &NodesHydraStatus) -> StateLabel {
             label("a node is flooded, and no standby is healthy", StateGrade::Bad)
         }
         HydraState::Swapping => label("a node is being replaced", StateGrade::Pending),
-        HydraState::All => label("all published nodes are flooded", StateGrade::Bad),
+        HydraState::All => {
+            label("the flood reaches every node that gets published", StateGrade::Bad)
+        }
         HydraState::Exhausted => {
             label("a node is flooded, and there were too many swaps already", StateGrade::Bad)
         }

@@ -299,7 +299,7 @@ impl Node {
         if flooded.contains(&machine) && !state.selection().names(machine) {
             let mut selection = state.selection().clone();
             selection.replaced.push(machine);
-            return self.commit_selection(&state, selection).await;
+            return self.commit_selection(&state, selection, None).await;
         }
         // A flooded machine is no standby. One that was just replaced may still be flooded.
         able.retain(|id| !flooded.contains(id));

@@ -1,5 +1,5 @@
-//! The honest clients of the simulation: visits at a fixed rate, of which seven in ten are by one of
-//! 500 returning clients. One client in five is arti, the others are C tor.
+//! The honest clients of the simulation: visits at a fixed rate, of which seven in ten are by one
+//! of 500 returning clients. One client in five is arti, the others are C tor.
 //!
 //! A client keeps its descriptor until the seed expires, or until each point has refused it. For
 //! each attempt it solves a puzzle, and waits 4 s at its rendezvous point. C tor then tries again

@@ -142,8 +142,8 @@ impl FloodCase {
     }
 }
 
-/// Lets the event of this `second` of the flood happen, to the node with the most visitors in the last
-/// ten seconds.
+/// Lets the event of this `second` of the flood happen, to the node with the most visitors in the
+/// last ten seconds.
 fn disturb(cluster: &mut SimulatedCluster, second: u64, now: Instant) {
     let absent = cluster.nodes.iter().position(|node| node.presence != Presence::Member);
     let busiest = (0..cluster.nodes.len()).max_by_key(|at| cluster.nodes[*at].visits);
@@ -164,9 +164,10 @@ fn disturb(cluster: &mut SimulatedCluster, second: u64, now: Instant) {
     }
 }
 
-/// Returns for how many seconds a swapped node has not stood by.
+/// Returns for how many seconds a swapped node has not stood by, unless it has left the cluster.
 fn longest_absence(cluster: &mut SimulatedCluster, now: Instant) -> u64 {
     let SimulatedCluster { nodes, swapped, .. } = cluster;
+    swapped.retain(|(at, _)| nodes[*at].presence == Presence::Member);
     swapped.retain(|(at, _)| !nodes[*at].offers_points() || nodes[*at].reports_flood());
     swapped.iter().map(|(_, at)| (now - *at).as_secs()).max().unwrap_or(0)
 }
