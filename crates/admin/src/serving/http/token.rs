@@ -6,7 +6,7 @@
 //! stays the same until its file is removed. `rustbalance admin token` prints the tokens.
 
 use std::io::{self, Read as _};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -153,7 +153,8 @@ pub const LOCAL_NAME: &str = "rustbalance.localhost";
 /// Returns the login URL for a browser on this machine. `address` is the listening address.
 pub fn local_url(address: SocketAddr, token: &Token) -> Zeroizing<String> {
     let ip = address.ip();
-    if ip.is_loopback() || ip.is_unspecified() {
+    // Browsers resolve the name to these two addresses, and to no other loopback address.
+    if ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST || ip.is_unspecified() {
         login_url(&format!("{LOCAL_NAME}:{}", address.port()), token)
     } else {
         login_url(&address.to_string(), token)
@@ -217,5 +218,7 @@ mod tests {
         let address = "0.0.0.0:9180".parse().expect("an address");
         let url = local_url(address, &one);
         assert_eq!(*url, format!("http://rustbalance.localhost:9180/#token={}", *one.text()));
+        let url = local_url("127.0.0.2:9180".parse().expect("an address"), &one);
+        assert!(url.starts_with("http://127.0.0.2:9180/#"));
     }
 }
