@@ -79,6 +79,8 @@ const _: () = assert!(LOG_DIRECTIVES_BYTES_MAX < HTTP_BODY_BYTES_MAX);
 
 /// The width of the output of `rustbalance status`.
 pub(crate) const STATUS_COLUMNS_MAX: usize = 100;
+/// The most changes of the published nodes that `status` prints.
+pub(crate) const STATUS_SELECTION_EVENTS_MAX: usize = 5;
 
 /// The widest address in that output's table of backends.
 pub(crate) const STATUS_ADDRESS_CHARS_MAX: usize = 36;

@@ -106,6 +106,7 @@ fn format_status(status: &FullStatus) -> String {
         text.push_str(&backend_summary(service, extension));
         text.push('\n');
     }
+    text.push_str(&selection_events(status));
     text.push_str(&link_table(status));
     if !status.daemons.is_empty() {
         text.push('\n');
@@ -131,6 +132,15 @@ fn format_status(status: &FullStatus) -> String {
     text.lines()
         .map(|line| if is_summary(line) { format!("{line}\n") } else { fold(line, 2) })
         .collect()
+}
+
+/// Formats the latest draws, swaps and replacements of the cluster's nodes, if there are any.
+fn selection_events(status: &FullStatus) -> String {
+    let events = status.extension.cluster.as_ref().map(|cluster| &cluster.events);
+    let latest = events.and_then(|all| all.rchunks(limits::STATUS_SELECTION_EVENTS_MAX).next());
+    let Some(latest) = latest else { return String::new() };
+    let lines: String = latest.iter().map(|event| format!("{}  {event}\n", event.at)).collect();
+    format!("Latest changes of the published nodes:\n{lines}\n")
 }
 
 /// Breaks a line that is too wide, after a semicolon or else at a space if it can. Indents the

@@ -35,7 +35,7 @@ pub(super) struct LocalNode {
     pub(super) is_stopped: watch::Sender<bool>,
     /// The runtime of the cluster's thread.
     pub(super) thread: OnceLock<Handle>,
-    /// The recent draws, swaps and replacements. Written and read by the control core.
+    /// The recent draws, swaps and replacements. Updated at each poll and for each status.
     pub(super) history: Mutex<SelectionHistory>,
     /// Gives the services' keys to other nodes, and starts services whose keys arrive.
     pub(super) keys: Arc<KeyTransfer>,

@@ -161,9 +161,14 @@ impl LocalNode {
     /// Returns the further fields of `status`, which [`Self::status`] has just returned.
     pub(super) fn status_extension(&self, status: &ClusterStatus) -> ClusterStatusExtension {
         let mut extension = ClusterStatusExtension::default();
+        let node = self.membership.node();
+        if let Ok(node) = &node {
+            // `status` may show a change that the next poll has yet to see.
+            self.update_history(node);
+        }
         extension.events = self.history.lock().events();
         extension.members = vec![NodeStatusExtension::default(); status.members.len()];
-        let Ok(node) = self.membership.node() else { return extension };
+        let Ok(node) = node else { return extension };
         let state = node.member().current();
         let lease = state.publisher().filter(|_| status.publisher.is_some());
         for (member, fields) in status.members.iter().zip(&mut extension.members) {

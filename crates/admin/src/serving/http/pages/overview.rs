@@ -13,11 +13,11 @@ use super::node_history::{NodeCondition, NodeRow};
 use super::parts::csrf_field;
 use super::timeline;
 use super::view::PageView;
-use super::words::{StateGrade, duration, label, plural, state_label, time_until, truncate};
+use super::words::{StateGrade, duration, label, plural, state_label, truncate, within};
 use crate::status::view::{node_flood_label, variant_name};
 use crate::status::{
-    ClusterStatus, HydraState, NodeRole, NodeState, RouletteLevel, RouletteState, RouletteStatus,
-    StatusExtension,
+    ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, RouletteLevel, RouletteState,
+    RouletteStatus, StatusExtension,
 };
 
 /// Renders the section; empty if this process is not a cluster node.
@@ -45,24 +45,21 @@ pub(super) fn section(
                     (hydra_column(cluster))
                 }
             }
-            @if !rows.is_empty() {
-                ul #nodes .nodes {
-                    @for row in &rows {
-                        li {
-                            p {
-                                b { (truncate(&row.key.name)) }
-                                @if publisher.is_some_and(|(node, _)| row.member == Some(node)) {
-                                    " " span .tag { "publisher" }
-                                }
+            div #nodes .panel {
+                @if !rows.is_empty() {
+                    ul .nodes {
+                        @for row in &rows {
+                            li {
+                                (name(row, publisher.map(|(member, _)| member)))
+                                (condition(row))
+                                (timeline::strip(&view.history.node_minutes(row, now)))
                             }
-                            (condition(row))
-                            (timeline::strip(&view.history.node_minutes(row, now)))
                         }
                     }
+                    (timeline::marks(events, now))
                 }
-                (timeline::marks(events, now))
+                (timeline::event_list(events, now))
             }
-            (timeline::event_list(events, now))
         }
     }
 }
@@ -99,7 +96,7 @@ fn publisher_column(cluster: &ClusterStatus, now: SystemTime) -> Markup {
             @if let Some(publisher) = &cluster.publisher {
                 p .headline { (truncate(publisher)) }
                 @if let Some(next) = &cluster.next_draw_at {
-                    p .quiet { "Its term ends " (time_until(next, now)) "." }
+                    p .quiet { "Its term ends " (within(next, now)) "." }
                 }
             } @else {
                 p .headline { (state_label(StateGrade::Warn, "none")) }
@@ -124,9 +121,7 @@ fn roulette_column(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Ma
                     (RouletteState::PoolTooSmall, _) => {
                         (state_label(StateGrade::Warn, "too few nodes to draw"))
                     },
-                    (RouletteState::Running, Some(next)) => {
-                        "next draw " (time_until(next, now)) " " small .quiet { "at the latest" }
-                    },
+                    (RouletteState::Running, Some(next)) => { "next draw " (within(next, now)) },
                     _ => (state_label(StateGrade::Warn, "the draw waits for healthy nodes")),
                 }
             }
@@ -171,6 +166,16 @@ fn hydra_column(cluster: &ClusterStatus) -> Markup {
     }
 }
 
+/// Renders a node's name, with a tag if it is the `publisher`.
+fn name(row: &NodeRow<'_>, publisher: Option<&NodeStatus>) -> Markup {
+    html! {
+        p {
+            b { (truncate(&row.key.name)) }
+            @if publisher.is_some() && row.member == publisher { " " span .tag { "publisher" } }
+        }
+    }
+}
+
 /// Renders a node's condition. A node with a remark is never green.
 fn condition(row: &NodeRow<'_>) -> Markup {
     let remark = remark(row);
@@ -183,7 +188,7 @@ fn condition(row: &NodeRow<'_>) -> Markup {
     html! {
         p {
             (state_label(grade, row.condition().word()))
-            @if let Some(remark) = remark { " " span .quiet { (remark) } }
+            @if let Some(remark) = remark { " " span .quiet { "(" (remark) ")" } }
         }
     }
 }
@@ -193,7 +198,7 @@ fn remark(row: &NodeRow<'_>) -> Option<String> {
     let Some(member) = row.member else { return Some("away".to_owned()) };
     Some(match (member.state, member.heard_ms, &member.reason) {
         (NodeState::Suspect, Some(ms), _) => {
-            format!("last heard {} ago", duration(Duration::from_millis(ms)))
+            format!("silent for {}", duration(Duration::from_millis(ms)))
         }
         (NodeState::Suspect, None, _) => "not heard yet".to_owned(),
         _ if member.flooded && member.named => "still published".to_owned(),

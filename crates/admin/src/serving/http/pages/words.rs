@@ -66,6 +66,19 @@ pub(super) fn time_until(at: &str, now: SystemTime) -> String {
     }
 }
 
+/// Formats the time until the RFC 3339 timestamp `deadline`, rounded up: `within 13 min`.
+pub(super) fn within(deadline: &str, now: SystemTime) -> String {
+    let Some(at) = clock::unix_seconds(deadline) else { return UNKNOWN.to_owned() };
+    let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    let seconds = match at.saturating_sub(now) {
+        0 => return "now".to_owned(),
+        seconds @ 1..120 => seconds,
+        seconds @ 120..7200 => seconds.next_multiple_of(60),
+        seconds => seconds.next_multiple_of(3600),
+    };
+    format!("within {}", duration(Duration::from_secs(seconds)))
+}
+
 /// Formats a number with its noun: `1 instance`, `2 instances`.
 pub(super) fn plural(number: u64, singular: &str) -> String {
     let ending = if number == 1 { "" } else { "s" };

@@ -66,7 +66,7 @@ fn the_first_screen_has_each_node_the_publisher_the_next_draw_and_the_last_hour(
     let (top, _) = page.split_once("id=\"questions\"").expect("the page has the questions");
     assert_has(top, &["good\">published<", "soon\">standby<", "warn\">flooded<", "bad\">gone<"]);
     let top = section(status, &history, now);
-    assert_has(&top, &["node-b</b> <span class=\"tag\">publisher", "next draw in 5 min"]);
+    assert_has(&top, &["node-b</b> <span class=\"tag\">publisher", "next draw within 6 min"]);
     assert_has(&top, &["an unpublished node is flooded", "2 draws", "1 swap<", "1 replacement"]);
     assert_has(&top, &["\"standby 39 min, then published 6 min, then gone 15 min\""]);
     assert_has(&top, &["node-c replaced node-e: node-e did not answer", "2 earlier changes"]);
