@@ -17,7 +17,7 @@ readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
 readonly PACKAGES_OF_BROWSER=(chromium nodejs npm)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
 readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs socat
-    lintian)
+    lintian jq)
 # Programs that the long tests run on the control port. nyx runs in tmux, and pip compiles parts of
 # Tahoe-LAFS.
 readonly PACKAGES_OF_CONTROLLERS=(onionshare-cli litecoind nyx tmux python3-dev golang-go

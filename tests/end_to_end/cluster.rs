@@ -326,6 +326,11 @@ fn some_nodes_stand_by_and_others_are_drawn() {
     assert!(said.contains(NAMES[drawn[0]]) && said.contains("epoch 1"), "{said}");
     nodes[2].order(&["roulette", "off"]);
     named(&nodes, 2);
+    let has_reasons = |node: &Node| {
+        let log = node.service.log();
+        ["the operator asked for it", "Roulette had started"].iter().all(|why| log.contains(why))
+    };
+    agreed(&nodes, "all log the swap and the draw", || nodes.iter().all(has_reasons).then_some(()));
     // Those that stand by do not count.
     aggregated(&nodes, 2);
 }

@@ -1,6 +1,7 @@
 //! Clusters whose nodes die again and again, one or several at a time, or are upgraded one after
 //! another, while clients come.
 
+mod demo;
 mod lost_tor;
 mod partition;
 

@@ -7,7 +7,7 @@ use crate::tree::Tree;
 const HEADER_LINES: usize = 3;
 
 /// Helper files that scripts read in and that are not run by themselves.
-const READ_IN: &[&str] = &["scripts/lib.sh"];
+const READ_IN: &[&str] = &["scripts/lib.sh", "scripts/demo-cluster.sh"];
 
 /// Scripts that do not keep the rules.
 pub fn check(tree: &Tree) -> Findings {

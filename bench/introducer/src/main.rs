@@ -3,6 +3,9 @@
 //! `DIR` has the lab's tables in `arti.toml`, and the service's `descriptor`, which the caller may
 //! replace. Six introductions begin every `MS` milliseconds. For each line of its standard input
 //! the program prints how many it has sent, and it ends with that input.
+//!
+//! With a last argument `--invalid`, as in `scripts/demo`, the introductions cannot be decrypted,
+//! and all go to one introduction point.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -13,8 +16,10 @@ use anyhow::{Context as _, Result, bail};
 use rustbalance_introducer::{IntroductionPlan, Introductions, Meeting, Targets};
 
 fn main() -> Result<()> {
-    let [dir, onion, pace_ms] = &Vec::from_iter(std::env::args().skip(1))[..] else {
-        bail!("usage: introducer DIR ONION MS");
+    let mut arguments = Vec::from_iter(std::env::args().skip(1));
+    let is_invalid = arguments.pop_if(|last| last == "--invalid").is_some();
+    let [dir, onion, pace_ms] = &arguments[..] else {
+        bail!("usage: introducer DIR ONION MS [--invalid]");
     };
     let dir = PathBuf::from(dir);
     let descriptor = dir.join("descriptor");
@@ -25,7 +30,11 @@ fn main() -> Result<()> {
         dir,
         onion: onion.clone(),
         descriptor: read_descriptor().context("cannot read the descriptor")?,
-        meeting: Meeting::Nowhere(silent.local_addr()?),
+        meeting: if is_invalid {
+            Meeting::Nonsense
+        } else {
+            Meeting::Nowhere(silent.local_addr()?)
+        },
         targets: Targets::Latest(Arc::new(read_descriptor)),
         pace: Duration::from_millis(pace_ms.parse().context("MS is no number")?),
     });

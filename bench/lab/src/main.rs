@@ -63,6 +63,14 @@ enum What {
         #[command(flatten)]
         place: Place,
     },
+    /// Print a service's descriptor, as a tor client fetches it
+    Descriptor {
+        /// ADDRESS.onion
+        onion: String,
+        /// Where the lab is.
+        #[command(flatten)]
+        place: Place,
+    },
     /// Start an nginx; prints its address
     Nginx {
         /// The files to serve.
@@ -194,6 +202,13 @@ fn run(what: &What) -> Result<ExitCode> {
             let response = client.fetch(&host, port, &path, &client::fresh_user())?;
             eprintln!("{} in {:.2} s", response.status, response.elapsed.as_secs_f32());
             out.write_all(&response.body)?;
+        }
+        What::Descriptor { onion, place } => {
+            let lab = Lab::attach(&place.dir())?;
+            let client = lab.client("descriptor")?;
+            // One HSFETCH can end without a descriptor.
+            let fetch = || client.control().ok()?.fetch_descriptor(onion).ok();
+            writeln!(out, "{}", wait_until("the descriptor", 60, fetch)?)?;
         }
         What::Nginx { root, place } => {
             let nginx = Lab::join(&place.dir())?.nginx(root)?;
