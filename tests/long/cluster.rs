@@ -2,6 +2,7 @@
 //! another, while clients come.
 
 mod defences;
+mod demo;
 mod lost_tor;
 mod partition;
 
