@@ -3,6 +3,7 @@
 
 mod age;
 mod bandwidth;
+mod dead_node;
 mod frozen_disk;
 mod hung_guard;
 mod refusals;

@@ -18,6 +18,7 @@
 //! | How do machines talk? | [`link`], [`protocol`], [`member`] |
 //! | Who may send which message? | `access` |
 //! | What if nodes differ in proof of work, client authorization or anonymity? | [`protections`] |
+//! | Which member closes a dead machine's introduction points? | [`point_closing`] |
 //! | How does a machine join? | [`ticket`], [`services`], [`membership`] |
 //! | How does a machine rejoin after a restart or a partition? | [`rediscovery`], [`files`] |
 //! | Where is a key handed to a joining node? | `hand_out` in [`keys::join`] |
@@ -41,6 +42,7 @@ pub mod member;
 pub mod membership;
 pub mod node;
 pub mod pace;
+pub mod point_closing;
 pub mod protections;
 pub mod protocol;
 pub mod raft;

@@ -119,6 +119,37 @@ pub(crate) const CLUSTER_MOST_WAITING_MS: u64 = 15_000;
 /// cluster.
 pub const CLUSTER_OTHERS_SECONDS: u64 = 10;
 
+// Closing the introduction points of an absent machine.
+
+/// The points of one service that a member shares, or keeps of another member. The points that were
+/// replaced longest ago are left out first.
+pub(crate) const SHARED_POINTS_PER_SERVICE_MAX: usize = 256;
+/// The points that a member shares for all its services. Each service gets an equal part.
+pub(crate) const SHARED_POINTS_MAX: usize = 4096;
+/// A machine is absent after this much silence.
+pub(crate) const CLOSING_ABSENCE_SECONDS: u64 = 10;
+/// The shortest time between two closings of one point.
+pub const CLOSING_REPEAT_SECONDS: u64 = 600;
+/// A member's attempts at one point in one absence.
+pub(crate) const CLOSING_ATTEMPTS_MAX: usize = 6;
+/// How long one attempt may take to build its circuit and to establish the point.
+pub const CLOSING_ATTEMPT_SECONDS_MAX: u64 = 15;
+/// The circuits that a member has for closing at one time.
+pub const CLOSING_CIRCUITS_MAX: usize = 32;
+/// The time for all pauses between the closings, within the bounds of one pause.
+pub(crate) const CLOSING_ALL_MS: u64 = 16_000;
+/// The lower bound of the pause between two closings. Jitter takes up to half of the pause away.
+pub(crate) const CLOSING_GAP_MS_MIN: u64 = 60;
+/// The upper bound of that pause.
+pub(crate) const CLOSING_GAP_MS_MAX: u64 = 1000;
+
+const _: () = assert!(1000 * CLOSING_ABSENCE_SECONDS > CLUSTER_POINTS_SILENCE_MS);
+const _: () = assert!(
+    CLUSTER_SERVES_BYTES_MAX
+        + SHARED_POINTS_MAX * (2 * CLUSTER_TEXT_BYTES_MAX + 11 * CLUSTER_MEMBERS_MAX)
+        < CLUSTER_FRAME_BYTES_MAX as usize
+);
+
 // Vaults, which hold a node's service keys. In a call, two vaults exchange status reports.
 
 /// How often a node checks the state of its keys. Also the interval of its calls while it waits for

@@ -11,6 +11,7 @@ pub(crate) mod answers;
 pub mod granted_keys;
 mod referrals;
 mod reports;
+pub mod shared_points;
 mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+use self::shared_points::{AddressPoints, ClosingReports};
 use self::tokens::MemberToken;
 use crate::command::{Command, MemberId, Name32, NamedMachine, Outcome, Rejection, Written};
 use crate::keys::join::HostServices;
@@ -222,6 +224,10 @@ pub struct Member {
     /// For each member, including this one: the introduction points in the descriptors that it has
     /// uploaded and that HSDirs have accepted.
     accepted_points: Arc<Mutex<BTreeMap<MemberId, Arc<AcceptedPointNames>>>>,
+    /// The points that this member and the other machines share, by onion address.
+    shared_points: Arc<Mutex<BTreeMap<String, AddressPoints>>>,
+    /// Each other member's view of the absent machines and their points.
+    closing_reports: Arc<Mutex<BTreeMap<MemberId, Arc<ClosingReports>>>>,
     /// The random token by which each other member's process identifies itself on its connections.
     tokens: Arc<Mutex<BTreeMap<MemberId, MemberToken>>>,
     /// Aborts the task that answers other machines.
@@ -254,6 +260,8 @@ impl Member {
             served: Arc::default(),
             protections: Arc::default(),
             accepted_points: Arc::default(),
+            shared_points: Arc::default(),
+            closing_reports: Arc::default(),
             tokens: Arc::default(),
             listener_task: Arc::default(),
             clients: Arc::default(),

@@ -5,6 +5,7 @@
 //! names of fields and variants appear in the messages, and so must not change.
 
 pub(crate) mod key_request;
+pub(crate) mod shared_points;
 pub mod vault;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use rustbalance_policy::roulette::Kept;
 use serde::{Deserialize, Serialize};
 
 use self::key_request::KeyRequest;
+use self::shared_points::SharingOnWire;
 use self::vault::VaultCall;
 use crate::command::{MemberId, Name32, Outcome, Written};
 use crate::link::ClusterId;
@@ -124,6 +126,9 @@ pub(crate) struct ServedOnWire {
     /// publishes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accepted_points: Option<Vec<u32>>,
+    /// The data for closing the points of an absent machine. Differs from receiver to receiver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sharing: Option<SharingOnWire>,
 }
 
 /// A request from a machine to a member. [`crate::access`] defines which callers may send each

@@ -36,13 +36,16 @@ use rustbalance_config::{Cluster as Config, ClusterPace};
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_runtime as runtime;
+use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::clock;
+use rustbalance_types::sync::Mutex;
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 use self::fence::NodeFence;
 use self::local_node::{LocalNode, POLL};
 use self::peers::PeerNodes;
+use self::point_recipients::PointRecipients;
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
 use crate::keys::receiving::ReceivingService;
@@ -56,10 +59,12 @@ mod commands;
 mod fence;
 mod local_node;
 mod peers;
+mod point_recipients;
 mod protections;
 mod referrals;
 mod report;
 mod selection;
+mod shared_points;
 mod status;
 
 /// This process's cluster node. Holds `None` if `[cluster]` is not enabled.
@@ -151,6 +156,7 @@ impl Cluster {
             is_stopped: watch::Sender::new(true),
             thread: OnceLock::new(),
             keys,
+            point_recipients: Mutex::new(PointRecipients::new(vault.known_machines())),
             vault,
             follows_process: AtomicBool::new(false),
             listen_error: watch::Sender::default(),
@@ -254,6 +260,12 @@ impl Cluster {
             () = local_node.run_service(service) => {}
             () = local_node.refer_clients(service) => {}
         }
+    }
+
+    /// Close the introduction points of absent nodes, for as long as the future is polled.
+    pub async fn close_absent_points(&self, pool: &CircuitPool) {
+        let Some(local_node) = &self.0 else { return std::future::pending().await };
+        local_node.close_absent_points(pool).await;
     }
 
     /// The name of the node that publishes, if one does.

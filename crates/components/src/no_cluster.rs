@@ -9,6 +9,7 @@ use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
 use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
 use rustbalance_config::Cluster as Config;
 use rustbalance_onion::publish::fence::Fence;
+use rustbalance_tor::stack::CircuitPool;
 
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
@@ -73,6 +74,11 @@ impl Cluster {
 
     /// Never returns.
     pub async fn run_service(&self, _: &ServiceShared) {
+        std::future::pending().await
+    }
+
+    /// Never returns.
+    pub async fn close_absent_points(&self, _: &CircuitPool) {
         std::future::pending().await
     }
 

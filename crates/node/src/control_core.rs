@@ -249,7 +249,10 @@ impl ControlCore {
         let runner =
             ServiceRunner { components, stack: &stack, pool: &pool, drain_timeout: options.drain };
         let services = registry.for_each(|service| runner.run(service));
-        futures::future::join3(services, externals, maintenance).await;
+        tokio::select! {
+            _ = futures::future::join3(services, externals, maintenance) => {}
+            () = components.cluster.close_absent_points(&pool) => {}
+        }
         Ok(())
     }
 }

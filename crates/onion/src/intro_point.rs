@@ -4,6 +4,7 @@
 //! and added to the *backlog*, the queue of the instance that runs the point. See rend-spec-v3,
 //! sections 3.1 and 3.2.
 
+pub mod authentication;
 pub(crate) mod backlog;
 pub mod replay;
 pub(crate) mod store;

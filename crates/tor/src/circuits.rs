@@ -5,6 +5,7 @@
 //!   point is established, the circuit passes each INTRODUCE2 to the caller.
 //! * [`CircuitPool::introduce`] sends INTRODUCE1 to an introduction point of another instance of
 //!   the service, to check that the point still exists.
+//! * [`CircuitPool::build_closing_circuit`] builds the circuit that closes another node's point.
 //! * [`CircuitPool::ask_hsdir`] sends one request to an HSDir.
 //!
 //! Callers see no tor-proto type, except as the source of [`RequestError::Closed`]. Dropping a
@@ -22,6 +23,8 @@ pub use rustbalance_circuit::handshake::padded_answer;
 use tor_netdir::{NetDir, Timeliness, VerbatimCircTargetDecodeError};
 
 pub use self::directory::{DirCircuit, RequestError};
+#[doc(hidden)]
+pub use self::point::closing::ClosingCircuit;
 pub use self::point::{BuiltPointCircuit, PointCircuit};
 pub use crate::engine::point_paths::{PathSlot, PointPaths};
 use crate::load::CircuitLaunchError;

@@ -26,6 +26,8 @@ use crate::raft::{Peer, Types};
 use crate::rediscovery::rediscover;
 use crate::ticket::PeerEndpoint;
 
+mod shared_points;
+
 /// Longest that anything takes here, on a machine that is busy with other tests.
 const LONGEST: Duration = Duration::from_secs(60);
 

@@ -28,6 +28,7 @@ mod advice;
 mod commands;
 mod credentials;
 mod exchange;
+mod grant_holders;
 pub mod record;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -244,7 +244,7 @@ impl Member {
     }
 
     /// Records the services that member `id` has announced, with their introduction points.
-    fn note_served(&self, id: MemberId, services: Vec<ServedOnWire>) -> Result<(), LinkError> {
+    fn note_served(&self, id: MemberId, mut services: Vec<ServedOnWire>) -> Result<(), LinkError> {
         let bytes: usize = services.iter().map(|service| service.served.len_bytes()).sum();
         if bytes > CLUSTER_SERVES_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(bytes).unwrap_or(u32::MAX)));
@@ -263,6 +263,7 @@ impl Member {
         }
         self.note_protections(id, protections);
         self.note_accepted_points(id, accepted);
+        self.note_sharing(id, &mut services);
         let served = services.into_iter().map(|service| service.served).collect();
         let state = self.log.current();
         self.served.send_modify(|by_member| {

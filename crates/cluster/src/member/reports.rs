@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustbalance_types::clock;
 use tokio::sync::watch;
 
+use super::shared_points::OutgoingSharing;
 use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves};
 use crate::command::MemberId;
 use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS, CLUSTER_SILENCE_MS};
@@ -33,6 +34,7 @@ impl Member {
         let Some(mut client) = self.client_for_member(id) else { return false };
         let interval = self.pace.ms(CLUSTER_REPORT_MS);
         let mut sent_services: Option<Serves> = None;
+        let mut sent_sharing = BTreeMap::new();
         loop {
             let last = state.borrow().last();
             let request = Request::Report {
@@ -58,9 +60,14 @@ impl Member {
             }
             let services = Arc::clone(&serves.borrow_and_update());
             let is_sent = sent_services.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &services));
-            if !has_failed && !is_sent {
-                match client.ask::<()>(&self.services_request(&services), REQUEST_TIMEOUT).await {
-                    Ok(()) => sent_services = Some(services),
+            let sharing = self.sharing_for(id);
+            if !has_failed && (!is_sent || sharing != sent_sharing) {
+                let request = self.services_request(&services, &sharing);
+                match client.ask::<()>(&request, REQUEST_TIMEOUT).await {
+                    Ok(()) => {
+                        sent_services = Some(services);
+                        sent_sharing = sharing;
+                    }
                     Err(_) => has_failed = true,
                 }
             }
@@ -77,13 +84,18 @@ impl Member {
 
     /// Builds the request that lists this member's services. Each service comes with its
     /// protections (such as proof of work), and with the introduction points that HSDirs have
-    /// accepted from this member.
-    fn services_request(&self, serves: &Serves) -> Request {
+    /// accepted from this member. `sharing` has the parts that depend on the receiver.
+    fn services_request(
+        &self,
+        serves: &Serves,
+        sharing: &BTreeMap<String, OutgoingSharing>,
+    ) -> Request {
         let protections = self.protections(self.id());
         let accepted = self.accepted_points(self.id());
         let for_wire = |served: &Served| ServedOnWire {
             protections: protections.get(&served.onion).copied(),
             accepted_points: accepted.get(&served.onion).cloned(),
+            sharing: sharing.get(&served.onion).map(OutgoingSharing::for_wire),
             served: served.clone(),
         };
         Request::Serves(serves.iter().map(for_wire).collect())

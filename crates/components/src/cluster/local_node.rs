@@ -10,9 +10,11 @@ use rustbalance_cluster::keys::vault::ClusterVault;
 use rustbalance_cluster::membership::Membership;
 use rustbalance_config::HydraMode;
 use rustbalance_policy::roulette::grace::Grace;
+use rustbalance_types::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::point_recipients::PointRecipients;
 use crate::keys::transfer::KeyTransfer;
 use crate::limits;
 
@@ -37,6 +39,8 @@ pub(super) struct LocalNode {
     pub(super) keys: Arc<KeyTransfer>,
     /// Exchanges keys and lock commands with the other nodes' vaults.
     pub(super) vault: Arc<ClusterVault>,
+    /// The machines that may have the keys that close this node's points.
+    pub(super) point_recipients: Mutex<PointRecipients>,
     /// Whether another process on this machine has been the node until now. That process may still
     /// hold the listen address.
     pub(super) follows_process: AtomicBool,

@@ -14,7 +14,7 @@ use rustbalance_types::clock;
 use rustbalance_types::serving::ServingStep;
 
 use super::local_node::LocalNode;
-use super::{protections, selection, status};
+use super::{protections, selection, shared_points, status};
 use crate::hydra::Hydra;
 use crate::registry::ServiceShared;
 use crate::{limits, serving};
@@ -37,6 +37,12 @@ impl LocalNode {
             (service.onion.clone(), service.service.accepted_points())
         };
         node.note_accepted_points(services.iter().map(accepted_points).collect());
+        self.point_recipients.lock().follow(&self.vault.known_machines(), services);
+        let sharing = |service: &Arc<ServiceShared>| {
+            let reaches_tor = why_unable_to_publish(service) != Some(Unable::Offline);
+            shared_points::sharing(service, reaches_tor)
+        };
+        node.member().share_points(services.iter().map(sharing).collect());
         let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
         node.note_serves(
             services.iter().map(|service| report(service, hydra, bytes_max)).collect(),

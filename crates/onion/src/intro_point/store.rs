@@ -41,6 +41,7 @@ pub use self::files::erase_unused_points;
 pub(crate) use self::files::{PointFiles, points_directory};
 pub(crate) use self::known_point::{KnownPoint, PointPlace};
 pub(crate) use self::writer::{PointOwner, PointWriter};
+use super::authentication::PointAuthentication;
 use crate::descriptor::short_point_id;
 use crate::limits;
 
@@ -205,6 +206,29 @@ impl PointStoreHandle {
     pub(crate) fn has_open_point_of(&self, instance: u16) -> bool {
         let is_of_instance = |place: PointPlace| place.instance == instance && place.slot.is_some();
         self.all().iter().any(|point| is_of_instance(point.place()) && point.is_open())
+    }
+
+    /// Returns the published points at which a relay may acknowledge introductions. The points in
+    /// slots come first, and then the lingering points, the most recently replaced one first.
+    pub(crate) fn to_share(&self) -> Vec<PointAuthentication> {
+        let mut points = self.all();
+        points.retain(|point| {
+            point.is_inheritable() || (point.keys.is_published() && point.is_open())
+        });
+        let authentication = |point: &Arc<KnownPoint>| {
+            PointAuthentication::new(&point.keys, &point.relay, point.place().expires())
+        };
+        let mut shared = Vec::from_iter(points.iter().filter_map(authentication));
+        shared.sort_by_key(|point| std::cmp::Reverse(point.expires));
+        shared
+    }
+
+    /// Takes each published point out of its slot. The point lingers, and its slot gets a new one.
+    pub(crate) fn renew_published(&self) {
+        for point in self.all().iter().filter(|point| point.keys.is_published()) {
+            point.linger(point.place().instance);
+        }
+        self.note_change();
     }
 
     /// Ends all published points. Their circuits still answer clients until `grace_ends`.

@@ -17,7 +17,10 @@ use tokio::sync::watch;
 use super::Service;
 use super::permit::Reason;
 use crate::FileMask;
-use crate::intro_point::store::{PointFiles, PointOwner, PointWriter, points_directory};
+use crate::intro_point::authentication::PointAuthentication;
+use crate::intro_point::store::{
+    GenerationPhase, PointFiles, PointOwner, PointWriter, points_directory,
+};
 
 #[doc(hidden)]
 impl Service {
@@ -71,6 +74,21 @@ impl Service {
     /// Whether a published point of the address has its circuit in this process.
     pub fn has_open_points(&self) -> bool {
         self.point_store().has_open_point()
+    }
+
+    /// Returns the points that other nodes close if this node dies, the most important first.
+    pub fn points_to_share(&self) -> Vec<PointAuthentication> {
+        self.point_store().to_share()
+    }
+
+    /// Whether this service may change the points: no other generation or process serves them.
+    pub fn owns_points(&self) -> bool {
+        self.point_store().phase() == GenerationPhase::Active
+    }
+
+    /// Replaces each published point. The old points answer until their descriptors expire.
+    pub fn renew_published_points(&self) {
+        self.point_store().renew_published();
     }
 
     /// Erases the files in which the points are stored. Called after the service's keys were

@@ -77,7 +77,7 @@ impl RequestError {
 }
 
 /// A built circuit of either kind; arti's word for it is *tunnel*.
-enum Tunnel {
+pub(super) enum Tunnel {
     Service(ServiceOnionServiceDirTunnel),
     Client(ClientOnionServiceDirTunnel),
 }
@@ -157,7 +157,7 @@ impl CircuitPool {
 
     /// Builds a circuit to `hsdir` on a path of the planner's choice. A second attempt begins if
     /// the first fails or is late, so a relay that hangs delays a request only by seconds.
-    async fn planned_tunnel(
+    pub(super) async fn planned_tunnel(
         &self,
         planner: &PathPlanner,
         hsdir: &OwnedCircTarget,

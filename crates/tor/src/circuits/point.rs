@@ -5,6 +5,7 @@
 //! and otherwise on [`arti`]. Each INTRODUCE2 is passed to a closure, which must not block.
 
 mod arti;
+pub(super) mod closing;
 mod native;
 
 use std::future::Future;
@@ -87,17 +88,12 @@ impl BuiltPointCircuit {
         {
             details.set_extension_dos(dos);
         }
-        let encode = |binding: HsMacKey<'_>| {
-            details.sign_and_encode(session_id, binding).map_err(|error| CircuitError::Encode {
-                message: "ESTABLISH_INTRO",
-                problem: error.to_string(),
-            })
-        };
+        let encode = |binding: HsMacKey<'_>| encode_request(details, session_id, binding);
         let established = async {
             match &self.0 {
                 AnyPointCircuit::Native(point) => point.establish(encode, on_introduce).await,
                 AnyPointCircuit::Arti { tunnel, .. } => {
-                    arti::establish(tunnel, encode, on_introduce).await
+                    arti::establish(tunnel.as_ref(), encode, on_introduce).await
                 }
             }
         };
@@ -106,6 +102,18 @@ impl BuiltPointCircuit {
         established.map_err(|_| CircuitError::NoAnswer("INTRO_ESTABLISHED"))??;
         Ok(PointCircuit(self.0))
     }
+}
+
+/// Returns the body of ESTABLISH_INTRO for the circuit with the MAC key `binding`.
+fn encode_request(
+    details: EstablishIntroDetails,
+    session_id: &ed25519::Keypair,
+    binding: HsMacKey<'_>,
+) -> Result<Vec<u8>, CircuitError> {
+    details.sign_and_encode(session_id, binding).map_err(|error| CircuitError::Encode {
+        message: "ESTABLISH_INTRO",
+        problem: error.to_string(),
+    })
 }
 
 impl CircuitPool {

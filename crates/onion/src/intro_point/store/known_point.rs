@@ -27,6 +27,13 @@ pub(crate) struct PointPlace {
     pub(crate) ends: Instant,
 }
 
+impl PointPlace {
+    /// Returns the time from which no descriptor lists the point.
+    pub(super) fn expires(&self) -> Instant {
+        if self.slot.is_some() { self.ends + LINGER_TIME } else { self.ends }
+    }
+}
+
 /// A point's keys and relay, with or without a circuit.
 pub(crate) struct KnownPoint {
     pub(crate) keys: Arc<PointKeys>,
@@ -118,8 +125,7 @@ impl KnownPoint {
             return false;
         }
         let state = self.state();
-        let linger_time = if state.place.slot.is_some() { LINGER_TIME } else { Duration::ZERO };
-        !state.has_ended && !state.is_replaced && clock::now() < state.place.ends + linger_time
+        !state.has_ended && !state.is_replaced && clock::now() < state.place.expires()
     }
 
     /// Takes the point out of its slot. It keeps answering at `instance` for [`LINGER_TIME`].

@@ -479,3 +479,23 @@ fn on_a_full_disk_an_upgrade_keeps_a_point_and_a_start_does_not() {
     assert_eq!(machine.files().len(), 1);
     assert_eq!((machine.inherited(), machine.files().len()), (0, 0));
 }
+
+#[test]
+fn only_published_points_are_shared_and_renewed_and_a_renewal_outlives_the_process() {
+    let (machine, _root) = machine();
+    let process = machine.start();
+    let service = &process.service;
+    let old = process.publish(0);
+    let standby = KnownPoint::new(PointKeys::generate(), old.relay.clone(), old.place());
+    let standby = service.point_store().add(standby);
+    service.renew_published_points();
+    assert_eq!([old.place().slot, standby.place().slot], [None, Some(0)]);
+    let new = process.publish(0);
+    let id = |point: &PointClaim| crate::descriptor::short_point_id(&point.keys.session_id());
+    let shared = || Vec::from_iter(service.points_to_share().iter().map(|point| point.id));
+    assert_eq!(shared(), [id(&new), id(&old)]);
+    new.end();
+    assert_eq!(shared(), [id(&old)]);
+    let inherited = machine.take_over(&process).claim_all();
+    assert!(inherited.iter().any(|point| id(point) == id(&old) && point.place().slot.is_none()));
+}

@@ -1,12 +1,12 @@
 //! Establishes an introduction point on a circuit that arti runs, and receives its INTRODUCE2
 //! messages. `point.rs` uses this on a core that does not have RustBalance's own circuit engine.
+//! `closing.rs` always uses it.
 
 use tokio::sync::oneshot;
 use tor_cell::relaycell::msg::{AnyRelayMsg, Introduce2, Unrecognized};
 use tor_cell::relaycell::{RelayCmd, RelayMsg as _};
-use tor_circmgr::ServiceOnionServiceIntroTunnel;
 use tor_hscrypto::ops::HsMacKey;
-use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
+use tor_proto::{ClientTunnel, MetaCellDisposition, MsgHandler, TargetHop};
 
 use crate::circuits::CircuitError;
 
@@ -43,14 +43,22 @@ impl<F: FnMut(Introduce2) + Send> MsgHandler for PointHandler<F> {
 /// Send ESTABLISH_INTRO, and wait for INTRO_ESTABLISHED. `encode` builds the message's body from
 /// the MAC key that binds it to this circuit. `on_introduce` is called with each later INTRODUCE2.
 pub(super) async fn establish(
-    tunnel: &ServiceOnionServiceIntroTunnel,
+    tunnel: &ClientTunnel,
     encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,
     on_introduce: impl FnMut(Introduce2) + Send + 'static,
 ) -> Result<(), CircuitError> {
+    let unique_id = Some(tunnel.unique_id());
+    let failed = |action, error| {
+        let error = tor_circmgr::Error::Protocol { action, peer: None, error, unique_id };
+        CircuitError::Failed { action, error: Box::new(error) }
+    };
+    let cannot_bind = |error| failed("bind ESTABLISH_INTRO", error);
     let binding = tunnel
+        .as_single_circ()
+        .map_err(cannot_bind)?
         .binding_key(TargetHop::LastHop)
         .await
-        .map_err(CircuitError::after("bind ESTABLISH_INTRO"))?
+        .map_err(cannot_bind)?
         .ok_or(CircuitError::NoBindingKey)?;
     let message = Unrecognized::new(RelayCmd::ESTABLISH_INTRO, encode(binding.hs_mac())?);
     let (established, answer) = oneshot::channel();
@@ -58,7 +66,7 @@ pub(super) async fn establish(
     let _conversation = tunnel
         .start_conversation(Some(AnyRelayMsg::Unrecognized(message)), handler, TargetHop::LastHop)
         .await
-        .map_err(CircuitError::after("send ESTABLISH_INTRO"))?;
+        .map_err(|error| failed("send ESTABLISH_INTRO", error))?;
     answer.await.map_err(|_| CircuitError::Closed("INTRO_ESTABLISHED"))
 }
 

@@ -1,0 +1,271 @@
+//! Decides when this member closes the introduction points of another machine, their *owner*.
+//! `Member` keeps one `PointClosing` for each onion address. This module does no I/O.
+//!
+//! The relays of a machine without power go on acknowledging introductions, so its clients never
+//! fetch the new descriptor. Each owner therefore shares the keys that close its published points.
+//!
+//! ```text
+//!             silent for 10 s            a majority reports the same, HSDirs have replaced its
+//!   present -----------------> absent    points, and no machine with a lower key offers
+//!      ^                         |  +------------------------------------------------> closing
+//!      +------- heard again -----+--------------------------------------------------------+
+//! ```
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustbalance_types::secret::SecretText;
+
+use crate::command::Name32;
+use crate::limits;
+use crate::protocol::shared_points::ClosingReport;
+
+const ABSENCE: Duration = Duration::from_secs(limits::CLOSING_ABSENCE_SECONDS);
+const REPEAT: Duration = Duration::from_secs(limits::CLOSING_REPEAT_SECONDS);
+
+/// An introduction point that is or was published, as its owner shares it.
+#[derive(Clone, Debug)]
+pub struct SharedPoint {
+    /// The first four bytes of the point's public key.
+    pub id: u32,
+    /// The point's authentication key and relay. Only the crate `onion` parses the text.
+    pub text: Arc<SecretText>,
+    /// The time from which no descriptor lists the point.
+    pub expires: Instant,
+}
+
+impl PartialEq for SharedPoint {
+    fn eq(&self, other: &SharedPoint) -> bool {
+        self.id == other.id && self.expires == other.expires
+    }
+}
+
+/// The part that this member can take in closing the points of one onion address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClosingRole {
+    /// The service's keys are locked: the member keeps no points, and only reports absences.
+    Locked,
+    /// The member keeps the points, but is not published or cannot reach Tor.
+    Unpublished,
+    /// The member offers to close points.
+    Published,
+}
+
+/// This member's knowledge of another member.
+pub(crate) struct PeerPresence {
+    /// The time since the member was last heard, if it ever was.
+    pub(crate) silence: Option<Duration>,
+    /// Whether the member's last report has announced an upgrade or a stop.
+    pub(crate) is_leaving: bool,
+    /// The member's report; `None` if the member is silent, or runs an earlier release.
+    pub(crate) report: Option<ClosingReport>,
+}
+
+/// The input of [`PointClosing::poll`].
+pub(crate) struct ClosingView {
+    pub(crate) me: Name32,
+    pub(crate) role: ClosingRole,
+    /// The other members, by machine.
+    pub(crate) peers: BTreeMap<Name32, PeerPresence>,
+    /// The IDs of the points that HSDirs have accepted from a member that still answers. Empty
+    /// during an upload.
+    pub(crate) accepted: BTreeSet<u32>,
+}
+
+/// The other machines' points of one onion address.
+#[derive(Default)]
+pub(crate) struct PointClosing {
+    owners: BTreeMap<Name32, OwnerRecord>,
+    report: ClosingReport,
+}
+
+struct OwnerRecord {
+    heard_at: Instant,
+    /// The points in the order in which they are closed.
+    points: Vec<SharedPoint>,
+    /// The points that were closed within [`REPEAT`], in any absence.
+    closed_at: BTreeMap<u32, Instant>,
+    absence: Option<Absence>,
+}
+
+#[derive(Default)]
+struct Absence {
+    /// Whether HSDirs have accepted descriptors without the owner's points.
+    is_replaced: bool,
+    /// Whether this member closes the points.
+    is_closing: bool,
+    /// The points that any member has closed.
+    closed: BTreeSet<u32>,
+    /// The points for which this member is building a circuit.
+    under_way: BTreeSet<u32>,
+    /// The times of this member's failed attempts, by point.
+    failures: BTreeMap<u32, Vec<Instant>>,
+}
+
+impl PointClosing {
+    /// Replaces the points of `owner`. Ignores them while the keys are locked.
+    pub(crate) fn set_points(&mut self, owner: Name32, mut points: Vec<SharedPoint>, now: Instant) {
+        if self.report.request.is_some() {
+            points.retain(|point| point.text.expose().len() <= limits::CLUSTER_TEXT_BYTES_MAX);
+            points.truncate(limits::SHARED_POINTS_PER_SERVICE_MAX);
+            self.owners.entry(owner).or_insert_with(|| OwnerRecord::new(now)).points = points;
+        }
+    }
+
+    /// Updates the absences, and decides whose points this member closes.
+    pub(crate) fn poll(&mut self, view: &ClosingView, now: Instant) {
+        let is_open = view.role != ClosingRole::Locked;
+        let request = is_open.then(|| self.report.request.unwrap_or_else(rand::random));
+        self.report = ClosingReport { request, ..ClosingReport::default() };
+        for machine in view.peers.keys() {
+            self.owners.entry(*machine).or_insert_with(|| OwnerRecord::new(now));
+        }
+        // The operator may evict a dead machine before its points are closed.
+        self.owners.retain(|machine, owner| {
+            view.peers.contains_key(machine) || now < owner.heard_at + REPEAT
+        });
+        for (machine, owner) in &mut self.owners {
+            owner.points.retain(|point| is_open && now < point.expires);
+            owner.closed_at.retain(|_, closed_at| now < *closed_at + REPEAT);
+            owner.follow_presence(view.peers.get(machine), now);
+            owner.follow_reports(*machine, view, now);
+            if view.role == ClosingRole::Published && owner.remaining().next().is_some() {
+                self.report.offers.insert(*machine);
+            }
+            if let Some(absence) = &owner.absence {
+                self.report.absent.insert(*machine, absence.closed.clone());
+            }
+        }
+    }
+
+    /// Returns the report for the other members, as of the last poll.
+    pub(crate) fn report(&self) -> &ClosingReport {
+        &self.report
+    }
+
+    /// Whether this member may close the points of `owner` now.
+    pub(crate) fn is_closing(&self, owner: Name32) -> bool {
+        self.owners.get(&owner).is_some_and(OwnerRecord::is_closing)
+    }
+
+    /// Returns the number of points that this member still has to close.
+    pub(crate) fn remaining(&self) -> usize {
+        let closing = self.owners.values().filter(|owner| owner.is_closing());
+        closing.map(|owner| owner.remaining().count()).sum()
+    }
+
+    /// Begins an attempt for the next point that is due, and returns the point with its owner.
+    pub(crate) fn begin(&mut self, now: Instant) -> Option<(Name32, SharedPoint)> {
+        self.owners.iter_mut().find_map(|(machine, owner)| {
+            let absence = owner.absence.as_ref().filter(|absence| absence.is_closing)?;
+            let point = owner.remaining().find(|point| absence.is_due(point.id, now))?.clone();
+            owner.absence.as_mut()?.under_way.insert(point.id);
+            Some((*machine, point))
+        })
+    }
+
+    /// Records the end of an attempt.
+    pub(crate) fn finish(&mut self, owner: Name32, id: u32, is_closed: bool, now: Instant) {
+        let Some(owner) = self.owners.get_mut(&owner) else { return };
+        if is_closed {
+            owner.closed_at.insert(id, now);
+        }
+        let Some(absence) = &mut owner.absence else { return };
+        absence.under_way.remove(&id);
+        if is_closed {
+            absence.closed.insert(id);
+        } else {
+            absence.failures.entry(id).or_default().push(now);
+        }
+    }
+}
+
+impl OwnerRecord {
+    fn new(now: Instant) -> OwnerRecord {
+        OwnerRecord { heard_at: now, points: Vec::new(), closed_at: BTreeMap::new(), absence: None }
+    }
+
+    /// Begins or ends the absence. `peer` is `None` if the owner is no longer a member.
+    fn follow_presence(&mut self, peer: Option<&PeerPresence>, now: Instant) {
+        if let Some(heard_at) = peer.and_then(|peer| now.checked_sub(peer.silence?)) {
+            self.heard_at = heard_at;
+        }
+        let silence = now.saturating_duration_since(self.heard_at);
+        // An owner that leaves while it still answers hands its points over, or closes them itself.
+        if peer.is_none() && silence < Duration::from_millis(limits::CLUSTER_POINTS_SILENCE_MS) {
+            self.points.clear();
+        }
+        if silence < ABSENCE || peer.is_some_and(|peer| peer.is_leaving) {
+            self.absence = None;
+        } else {
+            self.absence.get_or_insert_default();
+        }
+    }
+
+    /// Records the points that other members have closed, and decides whether this member closes
+    /// the rest.
+    fn follow_reports(&mut self, owner: Name32, view: &ClosingView, now: Instant) {
+        let Some(absence) = &mut self.absence else { return };
+        let mut votes = 1;
+        let mut is_first = view.role == ClosingRole::Published;
+        for (machine, peer) in view.peers.iter().filter(|(machine, _)| **machine != owner) {
+            let Some(report) = &peer.report else { continue };
+            is_first &= view.me < *machine || !report.offers.contains(&owner);
+            let Some(closed) = report.absent.get(&owner) else { continue };
+            votes += 1;
+            for point in self.points.iter().filter(|point| closed.contains(&point.id)) {
+                if absence.closed.insert(point.id) {
+                    self.closed_at.insert(point.id, now);
+                }
+            }
+        }
+        let machines = 1 + view.peers.len() + usize::from(!view.peers.contains_key(&owner));
+        if !view.accepted.is_empty() {
+            absence.is_replaced =
+                !self.points.iter().any(|point| view.accepted.contains(&point.id));
+        }
+        absence.is_closing = is_first && absence.is_replaced && 2 * votes > machines;
+    }
+
+    fn is_closing(&self) -> bool {
+        self.absence.as_ref().is_some_and(|absence| absence.is_closing)
+    }
+
+    /// Returns the points that this member may still close.
+    fn remaining(&self) -> impl Iterator<Item = &SharedPoint> {
+        self.points.iter().filter(|point| {
+            !self.closed_at.contains_key(&point.id)
+                && self.absence.as_ref().is_none_or(|absence| !absence.is_settled(point.id))
+        })
+    }
+}
+
+impl Absence {
+    fn failures(&self, id: u32) -> &[Instant] {
+        self.failures.get(&id).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a point is closed, or has used up its attempts.
+    fn is_settled(&self, id: u32) -> bool {
+        self.closed.contains(&id) || self.failures(id).len() >= limits::CLOSING_ATTEMPTS_MAX
+    }
+
+    /// Whether an attempt may begin. The back-off is a second, and doubles with each failure.
+    fn is_due(&self, id: u32, now: Instant) -> bool {
+        let failures = self.failures(id);
+        let back_off = Duration::from_secs(1 << failures.len()) / 2;
+        !self.under_way.contains(&id) && failures.last().is_none_or(|at| *at + back_off <= now)
+    }
+}
+
+/// Returns a random pause between two of `points` closings. A relay may hold back a DESTROY that
+/// closely follows another. Many points get shorter pauses, because their clients are waiting.
+pub fn closing_gap(points: usize) -> Duration {
+    let gap_ms = (limits::CLOSING_ALL_MS / points.max(1) as u64)
+        .clamp(limits::CLOSING_GAP_MS_MIN, limits::CLOSING_GAP_MS_MAX);
+    Duration::from_millis(rand::random_range(gap_ms / 2..=gap_ms))
+}
