@@ -14,6 +14,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -132,12 +133,20 @@ impl PointClosing {
             owner.points.retain(|point| is_open && now < point.expires);
             owner.closed_at.retain(|_, closed_at| now < *closed_at + REPEAT);
             owner.follow_presence(view.peers.get(machine), now);
-            owner.follow_reports(*machine, view, now);
+            let reports = view.peers.values().filter_map(|peer| peer.report.as_ref());
+            for closed in reports.filter_map(|report| report.closed.get(machine)) {
+                owner.note_closed_by_peer(closed, now);
+            }
+            owner.decide(*machine, view);
             if view.role == ClosingRole::Published && owner.remaining().next().is_some() {
                 self.report.offers.insert(*machine);
             }
-            if let Some(absence) = &owner.absence {
-                self.report.absent.insert(*machine, absence.closed.clone());
+            if owner.absence.is_some() {
+                self.report.absent.insert(*machine);
+            }
+            // Reports end well before the records do, so that no report renews a record.
+            for (id, _) in owner.closed_at.iter().filter(|(_, at)| now < **at + REPEAT / 2) {
+                self.report.closed.entry(*machine).or_default().insert(*id);
             }
         }
     }
@@ -206,22 +215,25 @@ impl OwnerRecord {
         }
     }
 
-    /// Records the points that other members have closed, and decides whether this member closes
-    /// the rest.
-    fn follow_reports(&mut self, owner: Name32, view: &ClosingView, now: Instant) {
+    fn note_closed_by_peer(&mut self, closed: &BTreeSet<u32>, now: Instant) {
+        for point in self.points.iter().filter(|point| closed.contains(&point.id)) {
+            let Entry::Vacant(closed_at) = self.closed_at.entry(point.id) else { continue };
+            closed_at.insert(now);
+            if let Some(absence) = &mut self.absence {
+                absence.closed.insert(point.id);
+            }
+        }
+    }
+
+    /// Decides whether this member closes the remaining points.
+    fn decide(&mut self, owner: Name32, view: &ClosingView) {
         let Some(absence) = &mut self.absence else { return };
         let mut votes = 1;
         let mut is_first = view.role == ClosingRole::Published;
         for (machine, peer) in view.peers.iter().filter(|(machine, _)| **machine != owner) {
             let Some(report) = &peer.report else { continue };
             is_first &= view.me < *machine || !report.offers.contains(&owner);
-            let Some(closed) = report.absent.get(&owner) else { continue };
-            votes += 1;
-            for point in self.points.iter().filter(|point| closed.contains(&point.id)) {
-                if absence.closed.insert(point.id) {
-                    self.closed_at.insert(point.id, now);
-                }
-            }
+            votes += usize::from(report.absent.contains(&owner));
         }
         let machines = 1 + view.peers.len() + usize::from(!view.peers.contains_key(&owner));
         if !view.accepted.is_empty() {

@@ -13,7 +13,7 @@ use rustbalance_lab::{Client, wait_until};
 use rustbalance_types::clock;
 use support::nodes::{NAMES, Node, agreed, named};
 use support::rough::{Outcomes, last_for};
-use support::service::{Service, Spec, held_with_names};
+use support::service::{Service, Spec, held_with_names, sum_of_instances};
 use support::upgrading::take_over;
 use tor_checkable::Timebound as _;
 use tor_hscrypto::pk::{HsId, HsIdKey};
@@ -84,6 +84,11 @@ impl RoughCluster {
         }
         let cluster = RoughCluster { nodes, machines, visitors, _visitors_machine, _rough: rough };
         cluster.wait_for_points(points);
+        // A check of the HSDirs gets no result if the publisher changes meanwhile.
+        agreed(&cluster.nodes, "another node than the leader publishes", || {
+            let publisher = cluster.nodes.iter().find(|node| node.publishes())?;
+            (publisher.cluster()?["role"] != "leader").then_some(())
+        });
         cluster
     }
 
@@ -227,8 +232,11 @@ fn visitors_are_served_while_the_publisher_is_frozen_and_it_gets_its_points_back
     let frozen = agreed(nodes, "a node publishes", || nodes.iter().find(|node| node.publishes()));
     cluster.assert_recovery(|| frozen.service.signal(Signal::SIGSTOP));
     frozen.service.signal(Signal::SIGCONT);
-    cluster.wait_for_points(3);
-    cluster.wait_for_hsdirs(&[0, 1, 2]);
+    let streams = || sum_of_instances(&frozen.service.service_status(), "streams_total");
+    let before = streams();
+    agreed(nodes, "the node serves a visitor again", || {
+        fetch_page(&cluster.visitors[0], cluster.onion()).ok().filter(|()| streams() > before)
+    });
 }
 
 #[test]

@@ -143,13 +143,9 @@ fn an_owner_that_returns_stops_the_closing_and_loses_no_point_twice_in_ten_minut
     assert_eq!(survivors.run(11), [1, 0]);
     survivors.hear_owner();
     assert!(!survivors.all[0].closing.is_closing(OWNER));
-    survivors.run(590);
-    let attempts = |survivors: &Survivors| -> Vec<u32> {
-        survivors.all.iter().flat_map(|survivor| survivor.attempts.clone()).collect()
-    };
-    assert_eq!(attempts(&survivors), [1, 2, 3]);
-    survivors.run(60);
-    assert_eq!(attempts(&survivors), [1, 2, 3, 1]);
+    assert_eq!(survivors.run(590), [3, 0]);
+    assert_eq!(survivors.run(3000), [4, 0]);
+    assert_eq!(survivors.all[0].attempts, [1, 2, 3, 1]);
 }
 
 #[test]

@@ -24,9 +24,10 @@ pub(crate) struct ClosingReport {
     /// The number of the sender's request for points; `None` while its keys are locked. Each unlock
     /// has another number, so that the points are sent again.
     pub(crate) request: Option<u32>,
-    /// The machines that are absent for the sender, each with the IDs of the points that were
-    /// closed in this absence.
-    pub(crate) absent: BTreeMap<Name32, BTreeSet<u32>>,
+    /// The machines that are absent for the sender.
+    pub(crate) absent: BTreeSet<Name32>,
+    /// The IDs of the points that were closed recently, by owner. The owner may be back.
+    pub(crate) closed: BTreeMap<Name32, BTreeSet<u32>>,
     /// The machines whose points the sender would close.
     pub(crate) offers: BTreeSet<Name32>,
 }
