@@ -16,6 +16,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::point_recipients::PointRecipients;
 use crate::keys::transfer::KeyTransfer;
 use crate::limits;
 
@@ -42,6 +43,8 @@ pub(super) struct LocalNode {
     pub(super) keys: Arc<KeyTransfer>,
     /// Exchanges keys and lock commands with the other nodes' vaults.
     pub(super) vault: Arc<ClusterVault>,
+    /// The machines that may have the keys that close this node's points.
+    pub(super) point_recipients: Mutex<PointRecipients>,
     /// Whether another process on this machine has been the node until now. That process may still
     /// hold the listen address.
     pub(super) follows_process: AtomicBool,
