@@ -8,6 +8,7 @@ mod control_port;
 mod cpus;
 mod csr;
 mod directory;
+mod disks;
 mod hostname;
 mod library;
 mod probe;

@@ -7,8 +7,8 @@
 //!
 //! - The requests that a new process sends to the old one in an upgrade ([`upgrade`],
 //!   [`revocations`]).
-//! - Requests that carry a secret (`{"command":"unlock"}`, [`services`], [`probe`]). An HTTP
-//!   server would leave copies of the secret in its buffers.
+//! - Requests that carry a secret (`{"command":"unlock"}`, [`seal`], [`services`], [`probe`]). An
+//!   HTTP server would leave copies of the secret in its buffers.
 //! - `{"command":"status"}`, and the deprecated requests in the module `deprecated_lines`.
 //!
 //! A request's length and duration and the number of connections are bounded. The server runs on
@@ -23,6 +23,7 @@ pub mod onionbalance;
 pub mod probe;
 mod requests;
 pub mod revocations;
+pub mod seal;
 mod server;
 pub mod services;
 pub mod upgrade;
@@ -111,6 +112,15 @@ pub trait StatusSource: Send + Sync + 'static {
         command: VaultCommand,
     ) -> BoxFuture<'static, Result<VaultAnswer, VaultRefused>> {
         ready(Err(VaultRefused("no key is sealed".to_owned()))).boxed()
+    }
+
+    /// Seal the plain key files. By default the command is refused.
+    #[doc(hidden)]
+    fn seal_keys(
+        &self,
+        passphrase: Option<crate::SecretText>,
+    ) -> BoxFuture<'static, Result<seal::SealAnswer, VaultRefused>> {
+        ready(Err(VaultRefused("this process has no key files".to_owned()))).boxed()
     }
 
     /// Create, join or leave a cluster. By default the command is refused.

@@ -109,14 +109,13 @@ fn key_findings(config: &Config) -> Vec<Finding> {
     config.services.iter().zip(keys).filter_map(check_keys).collect()
 }
 
-/// Returns the warning about a node's unsealed master key, with the commands that seal it.
+/// Returns the warning about a node's unsealed master key, with the command that seals it.
 fn unsealed_key_warning(config: &Config, service: &Service) -> Finding {
     let name = &service.settings.name;
     let file = config.key_file(service);
     let text = format!(
-        "service {name:?}: the master key is on this node's disk unsealed; run `rustbalance key \
-         seal {file} {file}.sealed && shred -u {file} && mv {file}.sealed {file} && mv \
-         {file}.sealed.address {file}.address`, and restart the node",
+        "service {name:?}: the master key is on this node's disk unsealed, in {file}; run \
+         `rustbalance vault seal`",
         file = file.display()
     );
     finding(Grade::Warn, "key", text)

@@ -38,10 +38,15 @@ fn prompt_for_file(path: &Path) -> Result<Passphrase, SealedError> {
 
 /// Prompts twice for a new passphrase, and fails if the two entries differ.
 pub(crate) fn ask_new() -> anyhow::Result<Passphrase> {
+    Ok(Passphrase::from_bytes(ask_new_text()?.expose().as_bytes())?)
+}
+
+/// Like [`ask_new`], but returns text that can be sent to the running service.
+pub(crate) fn ask_new_text() -> anyhow::Result<SecretText> {
     let first = read_hidden("New passphrase: ")?;
     let second = read_hidden("Once more: ")?;
     anyhow::ensure!(*first == *second, "the passphrases differ; nothing was written");
-    Ok(Passphrase::from_bytes(first.as_bytes())?)
+    Ok(SecretText::new(first.as_str().to_owned()))
 }
 
 /// Prompts on the terminal, and reads a line without echo.

@@ -1,5 +1,5 @@
-//! `rustbalance vault`: shows the state of a running process's service keys, and locks, unlocks or
-//! wipes them. Each subcommand goes through the process's admin socket.
+//! `rustbalance vault`: shows the state of a running process's service keys, and seals, locks,
+//! unlocks or wipes them. Each subcommand goes through the process's admin socket.
 
 use std::os::fd::RawFd;
 use std::path::Path;
@@ -12,13 +12,18 @@ use rustbalance_admin::{
 };
 
 use crate::args::{EXIT_FAILED, Target, VaultArgs, VaultSubcommand};
-use crate::output::{TextTable, fail, json, show, show_and_judge, variant_name};
+use crate::output::{
+    TextTable, fail, finish, json, print_stdout, show, show_and_judge, variant_name, with_socket,
+};
 use crate::passphrase;
 
 /// Runs a subcommand of `rustbalance vault`.
 pub(crate) fn run(args: &VaultArgs) -> ExitCode {
     match &args.command {
         VaultSubcommand::Status { json: as_json, target } => show_status(target, *as_json),
+        VaultSubcommand::Seal { passphrase_fd, target } => with_socket(target, |socket| {
+            finish(seal(socket, *passphrase_fd).map_err(|error| format!("{error:#}")))
+        }),
         // `all` also erases the keys of the current time periods, which stops publishing.
         VaultSubcommand::Lock { all, target, cluster: true } => {
             send_to_cluster(target, &ClusterVaultCommand::Lock { all: *all })
@@ -64,6 +69,30 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
     };
     let ask = |socket: &Path| client::command_cluster_vault(socket, command);
     show_and_judge(target, ask, render, all_obeyed)
+}
+
+/// Has the running process seal its keys, with the passphrase from `fd` if that is given. Prompts
+/// for a passphrase only if the process answers that it needs one.
+fn seal(socket: &Path, fd: Option<RawFd>) -> anyhow::Result<()> {
+    // The text of an `AskError` includes its cause already.
+    let ask = |passphrase: Option<SecretText>| {
+        rustbalance_admin::seal::ask(socket, passphrase.as_ref())
+            .map_err(|error| anyhow::anyhow!("{error}"))
+    };
+    let mut answer = ask(fd.map(passphrase::text_from_fd).transpose()?)?;
+    if answer.wants_passphrase {
+        answer = ask(Some(passphrase::ask_new_text()?))?;
+    }
+    if !answer.sealed.is_empty() {
+        print_stdout(&(answer.sealed.join("\n") + "\n"));
+        eprintln!(
+            "warning: earlier backups and snapshots still have the plain keys, and so may an SSD \
+             or a file system that copies on write"
+        );
+    }
+    answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    anyhow::ensure!(answer.failures.is_empty(), "{}", answer.failures.join("\n"));
+    Ok(())
 }
 
 /// Unlocks the keys, with the passphrase from `fd` if that is given. Prompts for a passphrase only

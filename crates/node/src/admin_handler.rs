@@ -21,6 +21,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::probe::ProbeRefused;
 use rustbalance_admin::revocations::OldProcess;
+use rustbalance_admin::seal::SealAnswer;
 use rustbalance_admin::services::ServiceCommands;
 use rustbalance_admin::status::{
     Engine, EventStatus, FullStatus, ProcessStatus, PublishedDescriptor, PublishedStatus,
@@ -44,7 +45,7 @@ use rustbalance_onion::status::DescriptorStatus as Published;
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused};
 use rustbalance_types::redact::REDACTED;
-use rustbalance_types::secret::SecretBytes;
+use rustbalance_types::secret::{SecretBytes, SecretText};
 use rustbalance_vault::sealed::Passphrase;
 
 use self::probes::ProbeQueue;
@@ -184,6 +185,15 @@ impl StatusSource for AdminHandler {
         work.map(|done| done.unwrap_or_else(|error| Err(VaultRefused(error.to_string())))).boxed()
     }
 
+    fn seal_keys(
+        &self,
+        passphrase: Option<SecretText>,
+    ) -> BoxFuture<'static, Result<SealAnswer, VaultRefused>> {
+        let vault = Arc::clone(&self.process.components.vault);
+        let work = on_own_thread(move || vault.seal(parse(passphrase.as_ref())?.as_ref()));
+        work.map(|done| done.unwrap_or_else(|error| Err(VaultRefused(error.to_string())))).boxed()
+    }
+
     fn order_cluster(
         &self,
         command: ClusterCommand,
@@ -299,6 +309,12 @@ impl StatusSource for AdminHandler {
     }
 }
 
+/// Parse the passphrase of a request, if it has one.
+fn parse(passphrase: Option<&SecretText>) -> Result<Option<Passphrase>, VaultRefused> {
+    let parsed = passphrase.map(|text| Passphrase::from_bytes(text.expose().as_bytes()));
+    parsed.transpose().map_err(|error| VaultRefused(error.to_string()))
+}
+
 /// Carry out a vault command. Blocks.
 fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, VaultRefused> {
     let refused = |error: VaultError| VaultRefused(error.to_string());
@@ -307,11 +323,7 @@ fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, V
         // With `all`, the credentials that are derived from the master keys are dropped too.
         VaultCommand::Lock { all } => vault.lock(*all).map(answer_with).map_err(refused),
         VaultCommand::Unlock { passphrase } => {
-            let passphrase = passphrase.as_ref().map(|text| {
-                let text = text.expose().as_bytes();
-                Passphrase::from_bytes(text).map_err(|error| VaultRefused(error.to_string()))
-            });
-            match vault.unlock(passphrase.transpose()?.as_ref()) {
+            match vault.unlock(parse(passphrase.as_ref())?.as_ref()) {
                 Err(VaultError::WantsPassphrase(_)) => {
                     Ok(VaultAnswer { wants_passphrase: true, ..VaultAnswer::default() })
                 }

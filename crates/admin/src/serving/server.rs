@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, watch};
 use zeroize::Zeroizing;
 
 use super::http::local;
-use super::requests::VaultCommand;
+use super::requests::{VaultCommand, VaultRefused};
 use super::{StatusSource, deprecated_lines, revocations, services, upgrade};
 use crate::{SecretText, limits};
 
@@ -69,6 +69,11 @@ enum RequestLine {
     Unlock {
         /// The length of the passphrase, which follows the line.
         bytes: usize,
+    },
+    /// Seal the plain key files.
+    Seal {
+        /// The length of the passphrase, if one follows the line.
+        bytes: Option<usize>,
     },
     /// Begin an upgrade: the hand-over to the new process that sends this request.
     Handover {
@@ -340,13 +345,12 @@ async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Resul
     }
     let text = match serde_json::from_slice(&line) {
         Ok(RequestLine::Status) => serde_json::to_vec(&source.full_status())?,
-        Ok(RequestLine::Unlock { bytes }) if bytes > limits::ADMIN_REQUEST_BYTES_MAX => {
-            error_json("the passphrase is too long")?
-        }
         Ok(RequestLine::Unlock { bytes }) => {
-            let mut passphrase = Zeroizing::new(vec![0; bytes]);
-            with_timeout(read.read_exact(&mut passphrase)).await?;
-            unlock(source, &passphrase).await?
+            let unlock = |passphrase| source.order_vault(VaultCommand::Unlock { passphrase });
+            with_passphrase(&mut read, Some(bytes), unlock).await?
+        }
+        Ok(RequestLine::Seal { bytes }) => {
+            with_passphrase(&mut read, bytes, |passphrase| source.seal_keys(passphrase)).await?
         }
         // `succession` returns the component that acts as the old process of an upgrade.
         Ok(RequestLine::Handover { links }) => match source.succession() {
@@ -404,16 +408,24 @@ async fn read_line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
     Ok(line)
 }
 
-/// Unlock the encrypted keys with this passphrase; returns the answer as JSON.
-async fn unlock(source: &dyn StatusSource, passphrase: &[u8]) -> serde_json::Result<Vec<u8>> {
-    let Ok(text) = str::from_utf8(passphrase) else {
-        return error_json("the passphrase is not valid UTF-8");
-    };
-    let passphrase = Some(SecretText::new(text.to_owned()));
-    match source.order_vault(VaultCommand::Unlock { passphrase }).await {
-        Ok(answer) => serde_json::to_vec(&answer),
-        Err(refused) => error_json(&refused.to_string()),
+/// Read a passphrase, if its length is given, and run `command`; returns the answer as JSON.
+async fn with_passphrase<T: serde::Serialize, F: Future<Output = Result<T, VaultRefused>>>(
+    read: &mut OwnedReadHalf,
+    length: Option<usize>,
+    command: impl FnOnce(Option<SecretText>) -> F,
+) -> io::Result<Vec<u8>> {
+    if length > Some(limits::ADMIN_REQUEST_BYTES_MAX) {
+        return Ok(error_json("the passphrase is too long")?);
     }
+    let mut bytes = Zeroizing::new(vec![0; length.unwrap_or(0)]);
+    with_timeout(read.read_exact(&mut bytes)).await?;
+    let Ok(text) = str::from_utf8(&bytes) else {
+        return Ok(error_json("the passphrase is not valid UTF-8")?);
+    };
+    Ok(match command(length.map(|_| SecretText::new(text.to_owned()))).await {
+        Ok(answer) => serde_json::to_vec(&answer)?,
+        Err(refused) => error_json(&refused.to_string())?,
+    })
 }
 
 /// Write an answer and end the connection.

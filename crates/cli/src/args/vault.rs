@@ -12,13 +12,13 @@ use super::target::Target;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance vault status\n  \
+        rustbalance vault seal          encrypt the key files, and keep serving\n  \
         rustbalance vault lock          wipe the keys from memory, and keep serving\n  \
         rustbalance vault unlock        asks for the passphrase\n  \
         rustbalance vault wipe --yes    remove the sealed files as well\n\n\
-        Only keys and credentials that are sealed (`rustbalance key seal`) can be locked. While \
-        they are locked, the service keeps serving clients and publishing the descriptors of \
-        current time periods. A new time period, which begins once a day, waits until the keys are \
-        open.")]
+        Only keys and credentials that are sealed can be locked. While they are locked, the \
+        service keeps serving clients and publishing the descriptors of current time periods. A \
+        new time period, which begins once a day, waits until the keys are open.")]
 pub(crate) struct VaultArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -33,6 +33,16 @@ pub(crate) enum VaultSubcommand {
         /// Print JSON
         #[arg(long)]
         json: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Encrypt the key files of the running service with a passphrase; the keys stay open
+    Seal {
+        /// Read the passphrase from this file descriptor; else it is asked for twice
+        #[arg(long, value_name = "N")]
+        passphrase_fd: Option<std::os::fd::RawFd>,
 
         /// Which running service is meant.
         #[command(flatten)]

@@ -64,14 +64,29 @@ pub(crate) struct KeyTransfer {
     cluster_vault: OnceLock<Weak<ClusterVault>>,
 }
 
-impl VaultObserver for Weak<ClusterVault> {
+impl VaultObserver for Weak<KeyTransfer> {
     fn locked(&self, wipes: bool) {
-        self.upgrade().inspect(|vault| vault.note_lock(wipes));
+        cluster_vault(self).inspect(|vault| vault.note_lock(wipes));
     }
 
     fn unlocked(&self) -> bool {
-        self.upgrade().is_some_and(|vault| vault.note_unlock())
+        cluster_vault(self).is_some_and(|vault| vault.note_unlock())
     }
+
+    #[cfg(feature = "admin")]
+    fn resends_keys(&self, service: &ServiceShared) -> bool {
+        self.upgrade().is_some_and(|keys| keys.receiving_service(service.name()).is_some())
+            && cluster_vault(self).is_some_and(|vault| vault.has_own_grant(&service.onion))
+    }
+
+    #[cfg(feature = "admin")]
+    fn nodes_with_plain_keys(&self) -> Vec<String> {
+        cluster_vault(self).map(|vault| vault.nodes_with_plain_keys()).unwrap_or_default()
+    }
+}
+
+fn cluster_vault(keys: &Weak<KeyTransfer>) -> Option<Arc<ClusterVault>> {
+    keys.upgrade()?.vault()
 }
 
 impl std::fmt::Debug for KeyTransfer {
@@ -312,9 +327,9 @@ impl KeyTransfer {
     }
 
     /// Connect this process's vault to the other nodes' vaults.
-    pub(crate) fn connect_vaults(&self, cluster_vault: &Arc<ClusterVault>) {
+    pub(crate) fn connect_vaults(self: &Arc<Self>, cluster_vault: &Arc<ClusterVault>) {
         self.cluster_vault.get_or_init(|| Arc::downgrade(cluster_vault));
-        self.vault.observer.get_or_init(|| Box::new(Arc::downgrade(cluster_vault)));
+        self.vault.observer.get_or_init(|| Box::new(Arc::downgrade(self)));
     }
 
     /// Returns the service with this name, if it has `key = "cluster"`.

@@ -14,7 +14,10 @@
 
 #[cfg(feature = "cluster")]
 mod cluster;
+mod disk;
 pub mod renewal;
+#[cfg(feature = "admin")]
+mod seal;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -44,7 +47,7 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 #[derive(Debug, thiserror::Error)]
 pub enum VaultError {
     /// No key is sealed.
-    #[error("no key is sealed: `rustbalance key seal` seals one")]
+    #[error("no key is sealed: `rustbalance vault seal` seals the keys")]
     NothingSealed,
     /// No key is locked.
     #[error("nothing is locked")]
@@ -91,6 +94,14 @@ pub(crate) trait VaultObserver: Send + Sync {
 
     /// `vault unlock` has succeeded on this node. Returns whether another node's keys were locked.
     fn unlocked(&self) -> bool;
+
+    /// Whether another node sends this service's credentials again after a restart.
+    #[cfg(feature = "admin")]
+    fn resends_keys(&self, service: &ServiceShared) -> bool;
+
+    /// Returns the names of the other nodes that are not known to be without plain keys.
+    #[cfg(feature = "admin")]
+    fn nodes_with_plain_keys(&self) -> Vec<String>;
 }
 
 /// Opens, locks and wipes the keys of this process's services.
@@ -107,8 +118,8 @@ pub struct Vault {
     attempts: Mutex<Vec<Instant>>,
     /// The number of time periods for which a service with sealed keys stores credentials.
     stored_periods: watch::Sender<u32>,
-    /// The number of times that keys were locked. The mutex is held while open keys are put in use,
-    /// and while credentials derived from them are written.
+    /// The number of times that keys were locked or sealed. The mutex is held while open keys are
+    /// put in use, and while credentials derived from them are written.
     lock_count: Mutex<u64>,
     change_lock: Arc<ChangeLock>,
     registry: Arc<ServiceRegistry>,

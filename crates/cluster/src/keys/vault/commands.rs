@@ -122,6 +122,19 @@ impl ClusterVault {
         self.poll_again.notify_one();
     }
 
+    /// Whether this node is in a cluster, and has a valid grant for the keys of `onion`.
+    pub fn has_own_grant(&self, onion: &str) -> bool {
+        let kind = KeysKind::Credentials;
+        let applicant = Applicant { machine: self.me(), address: self.host.address, onion, kind };
+        self.state().record.check_grant(applicant).is_ok()
+    }
+
+    /// Returns the names of the other nodes that have reported plain keys, or nothing.
+    pub fn nodes_with_plain_keys(&self) -> Vec<String> {
+        let may_have = |peer: &&VaultPeer| peer.report.as_ref().is_none_or(|it| it.has_plain_keys);
+        self.state().peers.values().filter(may_have).map(|peer| peer.name.clone()).collect()
+    }
+
     /// Returns when a command last locked this node, or `None` if it was unlocked since.
     pub fn locked_ms(&self) -> Option<u64> {
         self.state().record.locked_ms

@@ -57,7 +57,7 @@ pub(super) fn store(
         }
         (KeysKind::Master, false) => format!(
             "the master key is stored UNSEALED in {path}, as on the other node; `rustbalance \
-             doctor` says how to seal it"
+             vault seal` seals it"
         ),
         (KeysKind::Credentials, true) => "the credentials are in memory only".to_owned(),
         (KeysKind::Credentials, false) => format!("the credentials are stored unsealed in {path}"),
