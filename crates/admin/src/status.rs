@@ -12,6 +12,7 @@
 
 mod capacity;
 mod cluster;
+mod disk_key;
 mod full;
 mod hydra;
 mod merged;
@@ -39,6 +40,7 @@ pub use self::cluster::{
     ClusterDescriptor, ClusterStatus, ClusterStatusExtension, NodeRole, NodeState, NodeStatus,
     NodeStatusExtension,
 };
+pub use self::disk_key::KeyOnDisk;
 pub use self::full::{
     ConsensusStatus, DiskStatus, FullStatus, LinkStatusExtension, RecentStatus,
     ServiceStatusExtension, StatusExtension,

@@ -6,16 +6,24 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::VaultStatus;
+use rustbalance_admin::status::{KeyOnDisk, VaultStatus};
 use rustbalance_admin::{
     ClusterVaultAnswer, ClusterVaultCommand, SecretText, VaultAnswer, VaultCommand,
 };
 
 use crate::args::{EXIT_FAILED, Target, VaultArgs, VaultSubcommand};
 use crate::output::{
-    TextTable, fail, finish, json, print_stdout, show, show_and_judge, variant_name, with_socket,
+    TextTable, fail, finish, json, or_dash, print_stdout, show, show_and_judge, variant_name,
+    with_socket,
 };
 use crate::passphrase;
+
+/// One service in `vault status`.
+struct KeysRow<'a> {
+    name: &'a str,
+    vault: &'a VaultStatus,
+    key_on_disk: Option<KeyOnDisk>,
+}
 
 /// Runs a subcommand of `rustbalance vault`.
 pub(crate) fn run(args: &VaultArgs) -> ExitCode {
@@ -57,7 +65,7 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
             (&answer.nodes, outcome),
             // A key is *sealed* if its file is encrypted. Only such keys are locked or wiped.
             (&answer.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
-            (&answer.files_left, "locked, but a FILE IS LEFT; its log names the file"),
+            (&answer.files_left, "locked, but NOT STORED, or a FILE IS LEFT; see its log"),
             (&answer.unreached, "NOT REACHED; the node obeys when it hears of this"),
         ];
         let lines =
@@ -144,9 +152,18 @@ fn format_removed_files(answer: &VaultAnswer) -> String {
 /// Prints the state of each service's keys, as a table or as JSON.
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
     show(target, client::status, |status| {
-        let vaults = status.services.iter().map(|service| (service.name.as_str(), &service.vault));
+        let services = status.services.iter().zip(&status.extension.services);
+        let vaults = services.map(|(service, extension)| KeysRow {
+            name: &service.name,
+            vault: &service.vault,
+            key_on_disk: extension.key_on_disk,
+        });
         if as_json {
-            let by_name = vaults.map(|(name, vault)| (name, serde_json::json!(vault)));
+            let by_name = vaults.map(|row| {
+                let mut fields = serde_json::json!(row.vault);
+                fields["key_on_disk"] = serde_json::json!(row.key_on_disk);
+                (row.name, fields)
+            });
             json(&by_name.collect::<serde_json::Value>())
         } else {
             format_table(&vaults.collect::<Vec<_>>())
@@ -155,18 +172,19 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
 }
 
 /// Formats a row for each service. The column END says when the service's keys expire.
-fn format_table(services: &[(&str, &VaultStatus)]) -> String {
+fn format_table(services: &[KeysRow<'_>]) -> String {
     let mut text = TextTable::new(services)
-        .column("SERVICE", |(name, _)| name)
-        .column("KEYS", |(_, vault)| variant_name(vault.kind))
-        .column("STATE", |(_, vault)| variant_name(vault.state))
-        .column("MEMORY", |(_, vault)| variant_name(vault.memory))
-        .column("END", |(_, vault)| match (&vault.until, vault.days_left) {
+        .column("SERVICE", |row| row.name)
+        .column("KEYS", |row| variant_name(row.vault.kind))
+        .column("STATE", |row| variant_name(row.vault.state))
+        .column("MEMORY", |row| variant_name(row.vault.memory))
+        .column("DISK", |row| or_dash(row.key_on_disk.map(variant_name)))
+        .column("END", |row| match (&row.vault.until, row.vault.days_left) {
             (Some(until), Some(days)) => format!("{until}, {days} days left"),
             _ => "none".to_owned(),
         })
         .render();
-    for (name, vault) in services {
+    for KeysRow { name, vault, .. } in services {
         if let Some(reason) = &vault.reason {
             text.push_str(&format!("{name}: {reason}\n"));
         }
@@ -178,7 +196,7 @@ fn format_table(services: &[(&str, &VaultStatus)]) -> String {
 mod tests {
     use rustbalance_admin::status::VaultStatus;
 
-    use super::format_table;
+    use super::{KeysRow, format_table};
 
     #[test]
     fn each_service_has_a_line_and_a_reason_if_there_is_one() {
@@ -186,7 +204,8 @@ mod tests {
         let reason = Some("they are locked".to_owned());
         let locked = VaultStatus { reason, ..VaultStatus::default() };
         let ending = VaultStatus { until, days_left: Some(29), ..VaultStatus::default() };
-        let text = format_table(&[("a", &locked), ("b", &ending)]);
+        let row = |name, vault| KeysRow { name, vault, key_on_disk: None };
+        let text = format_table(&[row("a", &locked), row("b", &ending)]);
         assert!(text.contains("29 days left") && text.ends_with("a: they are locked\n"), "{text}");
     }
 }

@@ -9,19 +9,22 @@
 //! A new machine needs a *ticket*, a one-time text, to join a cluster. With `cluster.json`, a
 //! restarted process rejoins without a ticket.
 
+mod membership_file;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rustbalance_types::file_version;
+use rustbalance_types::{file_version, whole_file};
 use rustbalance_vault::{KeyError, file};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+pub(crate) use self::membership_file::MembershipFile;
 use crate::command::{Name32, NamedMachine};
 use crate::link::{ClusterId, Identity, pkcs8};
 use crate::ticket::PeerEndpoint;
@@ -160,7 +163,8 @@ impl StoredMembership {
     /// [`FileError`].
     pub fn forget(state_dir: &Path) -> Result<(), FileError> {
         let path = membership_path(state_dir);
-        file_version::remove(&path).map_err(FileError::io("remove", &path))
+        let removed = file_version::remove(&path).and_then(|()| whole_file::sync_name(&path));
+        removed.map_err(FileError::io("remove", &path))
     }
 }
 

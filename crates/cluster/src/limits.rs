@@ -124,9 +124,11 @@ pub const CLUSTER_OTHERS_SECONDS: u64 = 10;
 /// How often a node checks the state of its keys. Also the interval of its calls while it waits for
 /// keys, or after a failed call.
 pub(crate) const VAULT_POLL_MS: u64 = 1000;
-/// How often two idle vaults exchange reports. Also how long a command that locks or wipes the keys
-/// of all nodes waits for their confirmations.
+/// How often two idle vaults exchange reports. Also how long an operator's command waits for the
+/// other nodes to confirm it.
 pub(crate) const VAULT_REPORT_SECONDS: u64 = 5;
+/// How long a node that has begun to leave signs no new grant for itself.
+pub(crate) const VAULT_LEAVE_SECONDS_MAX: u64 = 60;
 /// How long a call between two vaults may take.
 pub(crate) const VAULT_CALL_SECONDS_MAX: u64 = 10;
 /// How long a process that starts with locked keys waits for the first report of every other node.

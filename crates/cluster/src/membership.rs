@@ -22,14 +22,11 @@ use std::time::Duration;
 
 use rustbalance_policy::roulette::Level;
 use rustbalance_types::clock;
-use rustbalance_types::sync::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::storage::{
-    NameCache, StoringEnded, store_at_end, store_membership, store_on_change, sync_rounds,
-};
+use self::storage::{away_machines, store_at_end, store_membership, store_on_change, sync_rounds};
 use crate::command::{DocumentName, Name32, Rejection};
-use crate::files::{FileError, StoredMembership};
+use crate::files::{FileError, MembershipFile};
 use crate::keys::{Handed, NotGiven};
 use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
@@ -142,14 +139,18 @@ pub struct Membership {
     /// The *rounds*: the record of recently published descriptors. This machine passes it on to the
     /// next cluster that it joins. [`Membership::run`] writes it to disk.
     rounds: watch::Sender<Rounds>,
-    /// Caches the names of the machines that are absent and may rejoin.
-    names: Mutex<NameCache>,
+    /// The cluster's machines, which the vault reads too.
+    file: Arc<MembershipFile>,
 }
 
 impl Membership {
     /// Creates the membership, which does nothing until [`Membership::run`] is polled.
     pub fn new(host: Host, waits: Waits, state_dir: PathBuf) -> Membership {
         let (commands, receiver) = mpsc::channel(1);
+        let file = match host.keeper.vault() {
+            Some(vault) => Arc::clone(&vault.membership),
+            None => MembershipFile::new(state_dir.clone()),
+        };
         Membership {
             host,
             waits,
@@ -160,7 +161,7 @@ impl Membership {
             isolations: AtomicU64::new(0),
             is_leaving: AtomicBool::new(false),
             rounds: watch::Sender::default(),
-            names: Mutex::default(),
+            file,
         }
     }
 
@@ -199,9 +200,11 @@ impl Membership {
         // may still be writing the file.
         let stored = Rounds::load(&self.state_dir);
         self.rounds.send_modify(|rounds| rounds.merge(stored));
+        self.file.reread();
         tokio::select! {
             end = self.run_members(listener) => end,
             () = self.write_rounds() => Ok(()),
+            () = self.file.keep_writing() => Ok(()),
         }
     }
 
@@ -220,7 +223,7 @@ impl Membership {
     async fn run_members(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
         let mut receiver = self.receiver.lock().await;
         loop {
-            let member = match StoredMembership::load(&self.state_dir)? {
+            let member = match self.file.get()? {
                 None => {
                     self.stage.send_replace(MembershipStage::Outside);
                     let Some(command) = receiver.recv().await else { return Ok(()) };
@@ -231,7 +234,7 @@ impl Membership {
                     let listener_and_timeout = (listener, self.waits.refound);
                     tokio::select! {
                         found = rediscover(&self.host, &membership, listener_and_timeout) => {
-                            self.finish_rediscovery(found)?
+                            self.finish_rediscovery(found)
                         }
                         Some(command) = receiver.recv() => {
                             self.run_command(command, listener).await
@@ -240,29 +243,26 @@ impl Membership {
                 }
             };
             if let Some(member) = member {
-                Box::pin(self.run_member(member, &mut receiver)).await?;
+                Box::pin(self.run_member(member, &mut receiver)).await;
             }
         }
     }
 
     /// Returns the member that a rediscovery has produced, if any. Deletes the stored membership if
     /// the cluster has evicted this machine.
-    fn finish_rediscovery(
-        &self,
-        found: Result<Member, MemberError>,
-    ) -> Result<Option<Member>, CommandError> {
+    fn finish_rediscovery(&self, found: Result<Member, MemberError>) -> Option<Member> {
         match found {
-            Ok(member) => Ok(Some(member)),
+            Ok(member) => Some(member),
             Err(error @ MemberError::Refused(Rejection::Stranger)) => {
                 tracing::warn!(
                     "this node was removed from its cluster, and needs a ticket: {error}"
                 );
-                StoredMembership::forget(&self.state_dir)?;
-                Ok(None)
+                self.file.set(None);
+                None
             }
             Err(error) => {
                 tracing::warn!("cannot look for the other nodes: {error}");
-                Ok(None)
+                None
             }
         }
     }
@@ -293,7 +293,7 @@ impl Membership {
         listener: &std::net::TcpListener,
     ) -> Result<Option<Member>, CommandError> {
         let member = match command {
-            MembershipCommand::Found if StoredMembership::load(&self.state_dir)?.is_some() => {
+            MembershipCommand::Found if self.file.get()?.is_some() => {
                 return Err(CommandError::Lost);
             }
             MembershipCommand::Found => {
@@ -301,19 +301,19 @@ impl Membership {
                     .await?
             }
             MembershipCommand::Refound => {
-                let before =
-                    StoredMembership::load(&self.state_dir)?.ok_or(CommandError::Outside)?;
+                let before = self.file.get()?.ok_or(CommandError::Outside)?;
                 let me = self.identity();
                 let founding = founding_without_absent(&before, |entry| entry.machine == me);
                 Member::found(self.host.clone(), founding, clone_listener(listener)?).await?
             }
             MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
             MembershipCommand::Forget => {
-                StoredMembership::forget(&self.state_dir)?;
+                self.file.set(None);
+                self.file.flush()?;
                 return Ok(None);
             }
         };
-        match store_membership(&member, &self.state_dir) {
+        match store_membership(&member, &self.file) {
             Ok(()) => Ok(Some(member)),
             Err(error) => {
                 member.end().await;
@@ -335,11 +335,7 @@ impl Membership {
     }
 
     /// Run this member until it ends.
-    async fn run_member(
-        &self,
-        member: Member,
-        receiver: &mut mpsc::Receiver<PendingCommand>,
-    ) -> Result<(), CommandError> {
+    async fn run_member(&self, member: Member, receiver: &mut mpsc::Receiver<PendingCommand>) {
         let node = Arc::new(Node::new(member, self.waits));
         tracing::info!("this node is member {} of its cluster", node.member().id());
         self.stage.send_replace(MembershipStage::Member(Arc::clone(&node)));
@@ -349,20 +345,18 @@ impl Membership {
             }
             std::future::pending().await
         };
-        let storing_ended = StoringEnded::default();
         let end = tokio::select! {
             end = node.run() => end,
-            () = store_on_change(&node, &self.state_dir, &storing_ended) => End::Failed,
+            () = store_on_change(&node, &self.file) => End::Failed,
             () = sync_rounds(&node, &self.rounds) => End::Failed,
             () = refuse_commands => End::Failed,
             () = find_better_cluster(&self.host, node.member(), || self.endpoints()) => End::Merges,
         };
         self.stage.send_replace(MembershipStage::Gathering);
-        *storing_ended.lock() = true;
-        store_at_end(&node, &self.state_dir);
+        store_at_end(&node, &self.file);
         node.member().end().await;
         if self.is_leaving.swap(false, Ordering::Relaxed) && end == End::Removed {
-            StoredMembership::forget(&self.state_dir)?;
+            self.file.set(None);
         }
         match end {
             End::Removed => tracing::info!("this node is no longer a member of its cluster"),
@@ -380,12 +374,11 @@ impl Membership {
             }
             End::Failed => tracing::error!("the cluster's log has failed on this node: rejoining"),
         }
-        Ok(())
     }
 
     /// Returns the stored endpoints of all machines of the cluster, including absent machines.
     fn endpoints(&self) -> Vec<PeerEndpoint> {
-        let stored = StoredMembership::load(&self.state_dir).ok().flatten();
+        let stored = self.file.get().ok().flatten();
         stored.map(|stored| stored.doors).unwrap_or_default()
     }
 
@@ -405,7 +398,7 @@ impl Membership {
     /// key. A machine that was not a voter gets its index among all machines. In a network
     /// partition, a machine with a lower rank probes the HSDirs earlier.
     pub fn rank(&self) -> u64 {
-        let Ok(Some(stored)) = StoredMembership::load(&self.state_dir) else { return 0 };
+        let Ok(Some(stored)) = self.file.get() else { return 0 };
         let me = self.identity();
         let machines = stored.doors.iter().map(|endpoint| endpoint.machine);
         let ranked =
@@ -515,6 +508,14 @@ impl Membership {
         Ok(left?)
     }
 
+    /// Waits until this machine is outside after [`Self::leave`], and stores that.
+    #[doc(hidden)]
+    pub async fn confirm_leave(&self) -> Result<(), CommandError> {
+        // The sender is in `self`, so the wait cannot fail.
+        drop(self.stage().wait_for(|stage| !matches!(stage, MembershipStage::Member(_))).await);
+        self.send_command(MembershipCommand::Forget).await
+    }
+
     /// Leaves the cluster to make room for this machine's next process, which can rejoin without a
     /// ticket. Another machine publishes meanwhile, if possible.
     ///
@@ -553,7 +554,7 @@ impl Membership {
     /// Returns the names of the machines that are absent and may rejoin without a ticket. Omits the
     /// machines that were absent at a refounding. [`Self::evict`] accepts each of the names.
     pub fn away(&self, state: &State) -> Vec<String> {
-        self.names.lock().away_machines(&self.state_dir, state)
+        away_machines(&self.file, state)
     }
 
     /// Takes a node's introduction points out of the descriptors, and lists those of a standby node

@@ -10,6 +10,8 @@ use rustbalance_config::{Config, Service};
 use rustbalance_onion::service::clients::ClientList;
 use rustbalance_vault::client_keys::{read_directory, read_private};
 
+use crate::change_lock::ChangeLock;
+use crate::command::ChangeKind;
 use crate::registry::ServiceRegistry;
 
 /// Checks the files of a service's client authorization: the directory of authorized clients, the
@@ -44,6 +46,20 @@ pub fn read_all(registry: &ServiceRegistry) {
         if let Err(error) = shared.service.read_clients(&shared.directory) {
             tracing::error!(service = shared.name(), "{error}");
         }
+    }
+}
+
+/// Whether the authorized clients of all services are on the disk as they are in memory.
+pub fn are_stored(registry: &ServiceRegistry) -> bool {
+    registry.served().iter().all(|shared| shared.service.are_clients_stored())
+}
+
+/// Repeat the failed writes of authorized clients, unless another process owns the files. Blocks.
+pub fn store_again(registry: &ServiceRegistry, change_lock: &ChangeLock) {
+    let Ok(_guard) = change_lock.begin_change(ChangeKind::Clients) else { return };
+    for shared in registry.served() {
+        // The first failure was reported.
+        let _ = shared.service.store_clients_again();
     }
 }
 
@@ -99,7 +115,7 @@ pub fn command(
     match changed {
         // The change is in effect, but the list of clients could not be stored.
         Err(error @ ClientsError::List(..)) => {
-            warnings.push(format!("{error}; a restart may undo this"))
+            warnings.push(format!("{error}; until a write succeeds, a restart may undo this"))
         }
         changed => changed.map_err(|error| refused(&error))?,
     }

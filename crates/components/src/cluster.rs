@@ -58,6 +58,7 @@ mod local_node;
 mod peers;
 mod protections;
 mod referrals;
+mod removals;
 mod report;
 mod selection;
 mod status;

@@ -96,6 +96,15 @@ impl Cluster {
             .boxed()
     }
 
+    /// Succeeds at once: no other node has to store the removal of a client.
+    pub async fn confirm_removal(
+        &self,
+        _: String,
+        _: String,
+    ) -> Result<Option<String>, ClusterRefused> {
+        Ok(None)
+    }
+
     /// Returns `None`: no keys are expected from other nodes.
     pub fn key_advice(&self, _: &ServiceShared) -> Option<String> {
         None

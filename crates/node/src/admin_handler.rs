@@ -215,8 +215,12 @@ impl StatusSource for AdminHandler {
         let registry = Arc::clone(&self.process.components.registry);
         let change_lock = Arc::clone(&self.process.components.change_lock);
         let refused = |error: &dyn std::error::Error| ClientsRefused(error.to_string());
-        let is_removal = matches!(command, ClientsCommand::Remove { .. });
-        let old_process = self.old_process().filter(|_| is_removal);
+        let removed = match &command {
+            ClientsCommand::Remove { name, .. } => Some(name.clone()),
+            _ => None,
+        };
+        let old_process = self.old_process();
+        let process = Arc::clone(&self.process);
         let work = on_own_thread({
             let registry = Arc::clone(&registry);
             move || {
@@ -227,7 +231,8 @@ impl StatusSource for AdminHandler {
             }
         });
         async move {
-            let answer = work.await.map_err(|error| refused(&error))??;
+            let mut answer = work.await.map_err(|error| refused(&error))??;
+            let Some(name) = removed else { return Ok(answer) };
             if let Some(old_process) = old_process {
                 let sent = revocations::send_clients(old_process, &registry, &answer.onion).await;
                 sent.map_err(|error| {
@@ -236,6 +241,16 @@ impl StatusSource for AdminHandler {
                          client until it ends, which two SIGTERMs make it do at once"
                     ))
                 })?;
+            }
+            let confirmed = process.components.cluster.confirm_removal(answer.onion.clone(), name);
+            answer.warnings.extend(confirmed.await.map_err(|error| refused(&error))?);
+            let generations = registry.generations(&answer.onion);
+            if generations.iter().any(|shared| !shared.service.are_clients_stored()) {
+                return Err(ClientsRefused(format!(
+                    "the client is removed, but that is NOT STORED on this machine, which keeps \
+                     trying: {}",
+                    answer.warnings.join("; ")
+                )));
             }
             Ok(answer)
         }

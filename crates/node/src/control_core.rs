@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
+use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::{clients, link_ports, outages};
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
@@ -161,6 +162,7 @@ impl ControlCore {
     fn spawn_tasks_without_tor(&self) {
         self.watch_backends();
         self.watch_deadlines();
+        self.repeat_failed_writes();
         let Components { hostname_files, registry, .. } = self.process.components.clone();
         runtime::spawn(async move { hostname_files.run(&registry).await });
         let components = self.process.components.clone();
@@ -201,6 +203,28 @@ impl ControlCore {
                 clients::disconnect_due(&registry, clock::now());
                 vault.unlocker().expire_handed_over(clock::now());
                 runtime::sleep_aligned(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;
+            }
+        });
+    }
+
+    /// Repeat the writes of the commands that hold in memory only: a wipe, or a client's removal.
+    fn repeat_failed_writes(&self) {
+        let registry = Arc::clone(&self.process.components.registry);
+        let vault = Arc::clone(&self.process.components.vault);
+        let change_lock = Arc::clone(&self.process.components.change_lock);
+        runtime::spawn(async move {
+            loop {
+                // A thread that cannot be started is tried again too.
+                if vault.has_files_left() {
+                    let vault = Arc::clone(&vault);
+                    let _ = on_own_thread(move || vault.remove_files_left()).await;
+                }
+                if !clients::are_stored(&registry) {
+                    let registry = Arc::clone(&registry);
+                    let lock = Arc::clone(&change_lock);
+                    let _ = on_own_thread(move || clients::store_again(&registry, &lock)).await;
+                }
+                runtime::sleep_aligned(Duration::from_millis(limits::WRITE_RETRY_MS)).await;
             }
         });
     }

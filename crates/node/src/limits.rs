@@ -118,6 +118,9 @@ const _: () = assert!(ANSWERS_WAITING_MAX as u64 >= 2 * HSDIRS_OF_A_SERVICE);
 /// old process of an upgrade reads the stored client lists.
 pub const DISCONNECT_POLL_MS: u64 = 1_000;
 
+/// How often the write of a command that could not be stored is repeated.
+pub(crate) const WRITE_RETRY_MS: u64 = 1_000;
+
 /// A core counts as hung after it has failed to answer this many checks in a row. If the whole
 /// process was paused (SIGSTOP, a frozen cgroup), its cores miss only one check.
 pub const CORE_HUNG_POLLS: u32 = 6;

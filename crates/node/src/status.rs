@@ -61,6 +61,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.extension.consensus = components.stacks.consensus_times().map(consensus_status);
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.tightened = admission::limits(shared);
+        service.key_on_disk = components.vault.key_on_disk(shared);
         service.added = shared.is_added;
         service.needs_unlock = components.cluster.needs_unlock(shared);
         service.hostname_file_error = components.hostname_files.error(shared.name());

@@ -228,6 +228,18 @@ impl Service {
         self.clients.with(|address| address.entries())
     }
 
+    /// Whether the client list is on the disk as it is in memory.
+    #[doc(hidden)]
+    pub fn are_clients_stored(&self) -> bool {
+        self.clients.with(|address| address.is_stored())
+    }
+
+    /// Repeats a failed write of the client list. Blocks.
+    #[doc(hidden)]
+    pub fn store_clients_again(&self) -> Result<(), ClientsError> {
+        self.clients.with(|address| address.store_again())
+    }
+
     /// Merges another node's entries into the client list. Blocks.
     pub fn merge_clients(&self, theirs: &ClientEntries) -> Result<(), ClientsError> {
         self.clients.with(|address| address.merge(theirs))

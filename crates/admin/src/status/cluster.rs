@@ -178,6 +178,10 @@ pub struct NodeStatus {
 #[serde(default)]
 #[non_exhaustive]
 pub struct NodeStatusExtension {
+    /// The service keys on the node's disk, as it has last reported them; `None` if unknown.
+    pub key_on_disk: Option<super::KeyOnDisk>,
+    /// Whether the node holds a change in memory that it has failed to write to its disk.
+    pub unstored: bool,
     /// Whether the node is the publisher. Unlike its name, this tells two nodes of one name apart.
     pub publishes: bool,
 }

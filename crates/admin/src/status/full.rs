@@ -76,6 +76,9 @@ pub struct ServiceStatusExtension {
     /// Whether the service runs on credentials while no node of its cluster has the sealed master
     /// key open. The operator then has to run `vault unlock` before the time in `vault.until`.
     pub needs_unlock: bool,
+    /// The service's keys on this machine's disk. `None` for a service that was added at run time,
+    /// or if the status comes from an earlier release.
+    pub key_on_disk: Option<super::KeyOnDisk>,
     /// The setting `hostname_file` names a file that should contain the onion address. If the file
     /// does not contain the address, this is the reason.
     pub hostname_file_error: Option<String>,

@@ -29,6 +29,7 @@ mod commands;
 mod credentials;
 mod exchange;
 pub mod record;
+mod storage;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -52,13 +53,16 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub use self::commands::{CommandResults, LockOrWipe};
 use self::record::VaultRecord;
+pub use self::storage::Unconfirmed;
 use crate::command::Name32;
-use crate::files::StoredMembership;
+use crate::files::{MembershipFile, StoredMembership};
 use crate::keys::{Handed, NotGiven};
 use crate::limits::{VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS};
 use crate::link::Identity;
 use crate::protections::{ComparedNode, PointSupply, ServiceProtections};
-use crate::protocol::vault::{GrantTerms, KeysRefusal, VaultKeyRequest, VaultReport};
+use crate::protocol::vault::{
+    DiskReport, GrantTerms, KeysRefusal, VaultKeyRequest, VaultReport, WriteState,
+};
 use crate::ticket::Grant;
 
 /// A service of this node.
@@ -94,7 +98,7 @@ impl LocalService {
     }
 }
 
-/// Access to this node's keys. All methods but `local_services` and `is_strict` may block.
+/// Access to this node's keys. All methods but `local_services`, `is_strict` and `disk` may block.
 pub trait LocalKeys: Send + Sync {
     /// Returns the cluster's services, each with this node's keys for it.
     fn local_services(&self) -> Vec<LocalService>;
@@ -122,9 +126,12 @@ pub trait LocalKeys: Send + Sync {
     /// Merges another node's list of authorized clients for an onion address into this node's list.
     fn merge_clients(&self, onion: &str, theirs: &ClientEntries);
 
-    /// Locks or wipes the sealed keys, if there are any. Returns `false` if the keys are locked but
-    /// a file could not be removed.
-    fn obey(&self, command: LockOrWipe) -> Result<bool, NotGiven>;
+    /// Locks or wipes the sealed keys, if there are any. A file that cannot be removed is no error,
+    /// but shows in [`Self::disk`].
+    fn obey(&self, command: LockOrWipe) -> Result<(), NotGiven>;
+
+    /// Returns the state of the key files and of the stored authorized clients.
+    fn disk(&self) -> DiskReport;
 }
 
 /// This node's identity, address and files.
@@ -145,8 +152,10 @@ pub struct ClusterVault {
     /// This node's keys. Never call their methods while `state` is locked.
     keys: Arc<dyn LocalKeys>,
     state: Mutex<VaultState>,
-    /// The record as it is on the disk. The mutex stays locked while the file is written.
-    stored: Mutex<VaultRecord>,
+    /// The cluster's machines, as `Membership` keeps them.
+    pub(crate) membership: Arc<MembershipFile>,
+    /// Held while the record is written.
+    writing: Mutex<()>,
     /// Rate-limits the warning about a failed write, because each poll tries the write again.
     store_failures: Repeats,
     /// Wakes [`ClusterVault::run`] when the keys or the record may have changed.
@@ -160,6 +169,10 @@ struct VaultState {
     /// The grants, evictions and operator's commands that this node knows. `record.known` lists the
     /// cluster's machines, and is empty outside a cluster. Only `record` is stored on disk.
     record: VaultRecord,
+    /// The record as it is on the disk.
+    stored: VaultRecord,
+    /// Whether the last write of the record has failed.
+    has_write_failed: bool,
     peers: BTreeMap<Name32, VaultPeer>,
     /// This node's request for keys, and the key that decrypts the answer.
     request: Option<(VaultKeyRequest, Arc<ReceiverKey>)>,
@@ -169,10 +182,10 @@ struct VaultState {
     hand_overs: VecDeque<(u64, String)>,
     /// The latest timestamp that this node has issued or another node has reported.
     latest_ms: u64,
-    /// When `cluster.json` was last read. A long gap shows that the process was suspended.
+    /// When the membership was last read. A long gap shows that the process was suspended.
     polled_ms: Option<u64>,
-    /// Whether the last lock or wipe could not remove a file.
-    has_files_left: bool,
+    /// Until this [`clock::boot_time`], the node is leaving, and signs no grant for itself.
+    leaves_until: Option<Duration>,
     vouched: VouchedCredentials,
     /// When this process began to call the other nodes, by [`clock::boot_time`].
     started_at: Duration,
@@ -217,6 +230,17 @@ impl VouchedCredentials {
 }
 
 impl VaultState {
+    /// Returns whether the record is on the disk.
+    fn write_state(&self) -> WriteState {
+        if self.stored == self.record {
+            WriteState::Stored
+        } else if self.has_write_failed {
+            WriteState::Failed
+        } else {
+            WriteState::Pending
+        }
+    }
+
     /// Returns a timestamp for a new event: the current time, raised above every known timestamp.
     fn timestamp(&mut self) -> u64 {
         let latest_ms = self.record.latest_ms().max(self.latest_ms);
@@ -268,15 +292,19 @@ impl ClusterVault {
     /// # Errors
     /// As [`VaultRecord::load`].
     pub fn new(host: VaultHost, keys: Arc<dyn LocalKeys>) -> std::io::Result<ClusterVault> {
-        let record = VaultRecord::load(&host.state_dir)?;
-        let stored = Mutex::new(record.clone());
-        let record = VaultRecord { is_informed: false, ..record };
+        let stored = VaultRecord::load(&host.state_dir)?;
+        let record = VaultRecord { is_informed: false, ..stored.clone() };
         let started_at = clock::boot_time();
-        let state = Mutex::new(VaultState { record, started_at, ..VaultState::default() });
-        let poll_again = Notify::new();
-        let report_arrived = watch::Sender::default();
-        let store_failures = Repeats::new();
-        Ok(ClusterVault { host, keys, state, stored, store_failures, poll_again, report_arrived })
+        Ok(ClusterVault {
+            membership: MembershipFile::new(host.state_dir.clone()),
+            host,
+            keys,
+            state: Mutex::new(VaultState { record, stored, started_at, ..VaultState::default() }),
+            writing: Mutex::default(),
+            store_failures: Repeats::new(),
+            poll_again: Notify::new(),
+            report_arrived: watch::Sender::default(),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, VaultState> {
@@ -324,15 +352,21 @@ impl ClusterVault {
     fn reload_record(&self, follows_process: bool) {
         let is_open = |service: &LocalService| service.is_sealed && service.master().is_some();
         let was_opened = self.keys.local_services().iter().any(is_open);
+        self.membership.reread();
         let record = VaultRecord::load(&self.host.state_dir);
         let mut state = self.state();
         match record {
-            Ok(record) => state.record = record,
+            // The file is unchanged, and lacks commands that this process could not store.
+            Ok(record) if state.has_write_failed && record == state.stored => {}
+            Ok(record) => {
+                state.stored = record.clone();
+                state.record = record;
+            }
             Err(error) => tracing::warn!("{error}"),
         }
         // Locks and wipes from before a node's join do not apply to the node. Earlier releases did
         // not store the join time: assume 0, so that every lock and wipe applies.
-        if StoredMembership::load(&self.host.state_dir).is_ok_and(|stored| stored.is_some()) {
+        if self.membership.get().is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
         }
         if !follows_process {
@@ -344,9 +378,8 @@ impl ClusterVault {
         }
     }
 
-    /// Updates the peers and the record from `cluster.json`. Returns the other machines.
+    /// Updates the peers and the record from the membership. Returns the other machines.
     fn reload_membership(&self) -> BTreeSet<Name32> {
-        let stored = StoredMembership::load(&self.host.state_dir);
         let me = self.me();
         let state = &mut *self.state();
         let now_ms = clock::unix_ms();
@@ -354,13 +387,14 @@ impl ClusterVault {
         if now_ms.abs_diff(before_ms) > 1000 * VAULT_PAUSE_SECONDS_MAX {
             state.forget_reports();
         }
-        match stored {
+        match self.membership.get() {
             Ok(Some(membership)) => {
                 let known = membership.known();
                 state.record.joined_ms.get_or_insert_with(clock::unix_ms);
                 if state.record.known != known {
                     let at_ms = state.timestamp();
                     state.record.set_known(known.clone(), at_ms);
+                    self.poll_again.notify_one();
                 }
                 state.peers.retain(|machine, _| known.contains(machine));
                 state.record.protections.retain(|machine, _| known.contains(machine));
@@ -369,11 +403,12 @@ impl ClusterVault {
                 }
                 state.update_is_informed();
             }
-            // There is no file: this node has left or was evicted. Avoid `set_known`, which would
-            // record all other machines as evicted.
+            // This node has left or was evicted. Avoid `set_known`, which would record all other
+            // machines as evicted.
             Ok(None) => {
                 state.forget_reports();
                 state.peers.clear();
+                state.leaves_until = None;
                 let record = &mut state.record;
                 record.joined_ms = None;
                 record.known.clear();
@@ -397,7 +432,7 @@ impl ClusterVault {
         let machine = self.me();
         let address = self.host.address;
         let state = &mut *self.state();
-        if state.record.known.is_empty() {
+        if state.record.known.is_empty() || state.leaves_until > Some(clock::boot_time()) {
             state.request = None;
             return;
         }
@@ -473,11 +508,13 @@ impl ClusterVault {
     }
 
     /// Records that the operator has evicted `machine` by a command that was entered on this node.
-    pub(crate) fn note_evicted(&self, machine: Name32) {
+    /// Returns the time of the eviction.
+    pub(crate) fn note_evicted(&self, machine: Name32) -> u64 {
         let mut state = self.state();
         let at_ms = state.timestamp();
         state.record.evict(machine, at_ms);
         self.poll_again.notify_one();
+        at_ms
     }
 
     /// Returns the data that accompanies keys for a joining `machine`: its grant, and how it must
@@ -539,39 +576,9 @@ impl ClusterVault {
         state.record.locked_ms = None;
         state.record.is_informed |= terms.is_informed;
         drop(state);
-        self.store();
+        // `run` repeats and logs a failed write.
+        let _ = self.store();
         self.poll_again.notify_one();
-    }
-
-    /// Writes the record, if it has changed. Blocks.
-    fn store(&self) {
-        let mut stored = self.stored.lock();
-        let record = self.state().record.clone();
-        if *stored == record {
-            return;
-        }
-        match record.store(&self.host.state_dir) {
-            Ok(()) => *stored = record,
-            Err(error) => {
-                if let Some(more) = self.store_failures.say() {
-                    let path = VaultRecord::path(&self.host.state_dir);
-                    tracing::warn!(
-                        "cannot write {}: {error}; after a restart this node may need an \
-                         approval{more}",
-                        path.display()
-                    );
-                }
-            }
-        }
-    }
-
-    /// Runs [`Self::store`] on another thread, so that a slow disk delays no Raft heartbeat.
-    async fn store_in_background(self: &Arc<Self>) {
-        let is_stored = self.stored.try_lock().is_some_and(|stored| *stored == self.state().record);
-        if !is_stored {
-            let vault = Arc::clone(self);
-            let _ = tokio::task::spawn_blocking(move || vault.store()).await;
-        }
     }
 }
 

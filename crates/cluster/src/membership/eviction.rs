@@ -5,7 +5,13 @@
 
 use super::{CommandError, Membership};
 use crate::command::{Command, MemberId, Name32, NamedMachine};
-use crate::files::StoredMembership;
+
+/// An eviction that is not committed yet.
+pub struct NodeEviction {
+    /// The machine's identity key.
+    pub machine: Name32,
+    command: Command,
+}
 
 impl Membership {
     /// Evicts another machine, which then needs a ticket to rejoin. `name` is the machine's name,
@@ -14,6 +20,12 @@ impl Membership {
     /// # Errors
     /// [`CommandError`].
     pub async fn evict(&self, name: &str) -> Result<(), CommandError> {
+        self.commit_eviction(self.eviction(name)?).await
+    }
+
+    /// Finds the machine that [`Self::evict`] would evict.
+    #[doc(hidden)]
+    pub fn eviction(&self, name: &str) -> Result<NodeEviction, CommandError> {
         let node = self.node()?;
         let state = node.member().current();
         let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
@@ -22,8 +34,7 @@ impl Membership {
         let is_match =
             |entry: &&NamedMachine| entry.name == name || String::from(entry.machine) == name;
         // The stored names include those of the members.
-        let stored_names =
-            StoredMembership::load(&self.state_dir)?.map(|stored| stored.names).unwrap_or_default();
+        let stored_names = self.file.get()?.map(|stored| stored.names).unwrap_or_default();
         let is_away = |machine: &Name32| state.is_known(*machine) && !state.has_machine(*machine);
         // Collect the matching machines that are not members. Machines that are away are searched
         // only if no member and no lost machine matches.
@@ -36,24 +47,31 @@ impl Membership {
             let by_identity = Name32::try_from(name.to_owned()).ok().filter(is_away);
             absent.extend(by_identity.filter(|machine| !absent.contains(machine)));
         }
-        let command = match (&by_name[..], by_number, &absent[..]) {
-            ([id], _, []) => Command::Evict { member: *id },
-            ([], Some(id), []) => Command::Evict { member: id },
+        let of_member = |member: MemberId| NodeEviction {
+            machine: state.members()[&member].machine,
+            command: Command::Evict { member },
+        };
+        match (&by_name[..], by_number, &absent[..]) {
+            ([id], _, []) => Ok(of_member(*id)),
+            ([], Some(id), []) => Ok(of_member(id)),
             // `GiveUp` evicts a machine that is not a member.
-            ([], _, [machine]) => Command::GiveUp { machine: *machine },
-            ([], None, []) => return Err(CommandError::NoNode(name.to_owned())),
-            _ => return Err(CommandError::SeveralNodes(name.to_owned())),
-        };
-        node.member().propose(&command).await?;
+            ([], _, &[machine]) => {
+                Ok(NodeEviction { machine, command: Command::GiveUp { machine } })
+            }
+            ([], None, []) => Err(CommandError::NoNode(name.to_owned())),
+            _ => Err(CommandError::SeveralNodes(name.to_owned())),
+        }
+    }
+
+    /// Commits an eviction to the Raft log.
+    #[doc(hidden)]
+    pub async fn commit_eviction(&self, eviction: NodeEviction) -> Result<(), CommandError> {
+        self.node()?.member().propose(&eviction.command).await?;
         // The vault hands keys to other nodes, so notify it at once. Otherwise it could miss the
-        // eviction: any member could readmit the machine before the vault next reads the stored
+        // eviction: any member could readmit the machine before the vault next reads the
         // membership.
-        let machine = match command {
-            Command::Evict { member } => state.members().get(&member).map(|record| record.machine),
-            _ => absent.first().copied(),
-        };
-        if let Some((vault, machine)) = self.host.keeper.vault().zip(machine) {
-            vault.note_evicted(machine);
+        if let Some(vault) = self.host.keeper.vault() {
+            vault.note_evicted(eviction.machine);
         }
         Ok(())
     }

@@ -4,23 +4,20 @@
 //!   machines that are *away*: absent, but free to rejoin without a ticket.
 //! * The *rounds* record the recently published descriptors and their revision counters.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use rustbalance_types::repeats::Repeats;
-use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::command::{Name32, NamedMachine};
-use crate::files::{FileError, StoredMembership};
+use crate::files::{FileError, MembershipFile, StoredMembership};
 use crate::ledger::Rounds;
 use crate::member::{Member, MemberError, RETRY_PAUSE};
 use crate::node::Node;
 use crate::state::{MemberRecord, State};
 
 /// Writes the membership file from the current state of `member`.
-pub(super) fn store_membership(member: &Member, state_dir: &Path) -> Result<(), FileError> {
-    write_membership(current_membership(member), state_dir)
+pub(super) fn store_membership(member: &Member, file: &MembershipFile) -> Result<(), FileError> {
+    file.set_if_stored(with_away_machines(current_membership(member), file))
 }
 
 /// Returns the membership as `member` sees it. It lacks the addresses and names of the machines
@@ -41,10 +38,9 @@ fn current_membership(member: &Member) -> StoredMembership {
     }
 }
 
-/// Writes the membership file. The addresses and names of machines that are away are copied from
-/// the previous file.
-fn write_membership(mut membership: StoredMembership, state_dir: &Path) -> Result<(), FileError> {
-    let before = StoredMembership::load(state_dir)?;
+/// Adds the addresses and names of the machines that are away, from the previous membership.
+fn with_away_machines(mut membership: StoredMembership, file: &MembershipFile) -> StoredMembership {
+    let before = file.get().ok().flatten();
     let (old_endpoints, old_names) =
         before.map(|stored| (stored.doors, stored.names)).unwrap_or_default();
     let endpoints = &mut membership.doors;
@@ -57,54 +53,43 @@ fn write_membership(mut membership: StoredMembership, state_dir: &Path) -> Resul
         }
     }
     names.append(&mut membership.names);
-    StoredMembership { names, ..membership }.store(state_dir)
+    StoredMembership { names, ..membership }
 }
 
-/// Caches the machine names from the membership file, until the members change.
-#[derive(Debug, Default)]
-pub(super) struct NameCache {
-    /// The Raft log index of the last change of members before the file was read.
-    changed: u64,
-    names: Vec<NamedMachine>,
-}
-
-impl NameCache {
-    /// Returns the names of the machines that are away, except the *lost* ones, which were absent
-    /// when the cluster was founded anew. A machine whose name is unknown or not unique is listed
-    /// by its identity key.
-    pub(super) fn away_machines(&mut self, state_dir: &Path, state: &State) -> Vec<String> {
-        let is_away = |machine: &Name32| {
-            !state.has_machine(*machine) && state.lost().iter().all(|lost| lost.machine != *machine)
-        };
-        let away: Vec<Name32> = state.known().filter(is_away).collect();
-        if away.is_empty() {
-            return Vec::new();
-        }
-        if self.changed != state.changed() {
-            let stored = StoredMembership::load(state_dir).ok().flatten();
-            self.names = stored.map(|stored| stored.names).unwrap_or_default();
-            self.changed = state.changed();
-        }
-        let name_of = |machine: &Name32| {
-            let stored = self.names.iter().find(|stored| stored.machine == *machine);
-            stored.map(|stored| stored.name.clone())
-        };
-        let members = state.members().values().map(|member| member.name.clone());
-        let names = members.chain(state.lost().iter().map(|lost| lost.name.clone()));
-        let names: Vec<String> = names.chain(away.iter().filter_map(name_of)).collect();
-        let is_unique = |name: &String| names.iter().filter(|other| *other == name).count() == 1;
-        away.iter()
-            .map(|id| name_of(id).filter(is_unique).unwrap_or_else(|| String::from(*id)))
-            .collect()
+/// Returns the names of the machines that are away, except the *lost* ones, which were absent
+/// when the cluster was founded anew. A machine whose name is unknown or not unique is listed
+/// by its identity key.
+pub(super) fn away_machines(file: &MembershipFile, state: &State) -> Vec<String> {
+    let is_away = |machine: &Name32| {
+        !state.has_machine(*machine) && state.lost().iter().all(|lost| lost.machine != *machine)
+    };
+    let away: Vec<Name32> = state.known().filter(is_away).collect();
+    if away.is_empty() {
+        return Vec::new();
     }
+    let stored = file.get().ok().flatten().map(|stored| stored.names).unwrap_or_default();
+    let name_of = |machine: &Name32| {
+        let stored = stored.iter().find(|stored| stored.machine == *machine);
+        stored.map(|stored| stored.name.clone())
+    };
+    let members = state.members().values().map(|member| member.name.clone());
+    let names = members.chain(state.lost().iter().map(|lost| lost.name.clone()));
+    let names: Vec<String> = names.chain(away.iter().filter_map(name_of)).collect();
+    let is_unique = |name: &String| names.iter().filter(|other| *other == name).count() == 1;
+    away.iter()
+        .map(|id| name_of(id).filter(is_unique).unwrap_or_else(|| String::from(*id)))
+        .collect()
 }
 
 /// Stores the membership once more when this member ends, because the Raft voters may have changed
 /// since the last write.
-pub(super) fn store_at_end(node: &Node, state_dir: &Path) {
+pub(super) fn store_at_end(node: &Node, file: &MembershipFile) {
     let member = node.member();
-    let should_store = is_worth_storing(member, &member.current());
-    if should_store && let Err(error) = store_membership(member, state_dir) {
+    file.set_current(false);
+    if is_worth_storing(member, &member.current()) {
+        file.set(Some(with_away_machines(current_membership(member), file)));
+    }
+    if let Err(error) = file.flush() {
         tracing::warn!("{error}: this node remembers an earlier state of its cluster");
     }
 }
@@ -115,17 +100,12 @@ pub(super) fn store_at_end(node: &Node, state_dir: &Path) {
 /// then the file must keep the previous cluster's voters, because it takes a majority of those
 /// voters to found the cluster anew.
 fn is_worth_storing(member: &Member, state: &State) -> bool {
-    !state.lacks_members() && !state.has_removed(member.id()) && !member.voters().is_empty()
+    !state.lacks_members() && member.is_in(state) && !member.voters().is_empty()
 }
 
-/// A flag that stops the writes of [`store_on_change`]; set when the member ends. Each write holds
-/// the mutex, so setting the flag waits for a write that is still running on a slow disk.
-pub(super) type StoringEnded = Arc<Mutex<bool>>;
-
-/// Store the membership each time it changes, until `ended` is set. Never returns.
-pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &StoringEnded) {
+/// Passes the membership to `file` each time it changes. Never returns.
+pub(super) async fn store_on_change(node: &Node, file: &MembershipFile) {
     let mut last_stored = None;
-    let failures = Repeats::new();
     let mut state = node.member().state();
     loop {
         // Wake up periodically too, because the set of voters is not part of the watched state.
@@ -134,27 +114,11 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
         let current = Arc::clone(&state.borrow_and_update());
         let should_store = is_worth_storing(member, &current);
         let version = (current.changed(), member.voters());
-        if !should_store || last_stored.as_ref() == Some(&version) {
-            continue;
+        if should_store && last_stored.as_ref() != Some(&version) {
+            file.set(Some(with_away_machines(current_membership(member), file)));
+            last_stored = Some(version);
         }
-        // Write on a blocking thread, so that a slow disk does not delay heartbeats.
-        let membership = current_membership(member);
-        let state_dir = state_dir.to_owned();
-        let ended = Arc::clone(ended);
-        let write = move || {
-            let ended = ended.lock();
-            if *ended { Ok(()) } else { write_membership(membership, &state_dir) }
-        };
-        match tokio::task::spawn_blocking(write).await {
-            Ok(Ok(())) => last_stored = Some(version),
-            Ok(Err(error)) => {
-                if let Some(more) = failures.say() {
-                    tracing::warn!("{error}: after a restart this node may need a ticket{more}");
-                }
-            }
-            // The process is shutting down.
-            Err(_) => {}
-        }
+        file.set_current(should_store && node.has_quorum());
     }
 }
 

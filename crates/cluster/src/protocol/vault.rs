@@ -41,7 +41,8 @@ pub(crate) struct VaultReport {
     pub(crate) is_locked: bool,
     /// Whether the node stores the keys of a service unencrypted, so that they cannot be locked.
     pub(crate) has_plain_keys: bool,
-    /// Whether the node's last `vault lock` or `vault wipe` has failed to remove a file.
+    /// Whether the node's last `vault lock` or `vault wipe` has still to remove a file, or
+    /// another write has failed. Only earlier releases need this besides `disk`.
     pub(crate) has_files_left: bool,
     /// The latest time of any grant, eviction or command that the node has recorded.
     pub(crate) latest_ms: u64,
@@ -64,9 +65,58 @@ pub(crate) struct VaultReport {
     /// The keys that the node can hand on, by onion address. `None` from an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<BTreeMap<String, HeldKeys>>,
+    /// The machines that the node counts as its cluster. Empty from an earlier release.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) known: BTreeSet<Name32>,
+    /// The state of the node's disk. `None` from an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) disk: Option<DiskReport>,
+}
+
+/// The state of a node's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskReport {
+    /// The least protected service keys on the disk.
+    pub keys: StoredKeys,
+    /// Whether the disk has the node's members, evictions, locks, wipes and authorized clients.
+    pub write: WriteState,
+}
+
+/// The protection of the keys on a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StoredKeys {
+    /// There are none.
+    None,
+    /// All are encrypted.
+    Sealed,
+    /// One is not encrypted.
+    Plain,
+}
+
+/// Whether a change in memory has reached the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WriteState {
+    /// The change is on the disk.
+    Stored,
+    /// The write has not ended yet.
+    Pending,
+    /// The write has failed, and will be repeated.
+    Failed,
+}
+
+impl WriteState {
+    /// Returns the state of two changes together.
+    pub(crate) fn and(self, other: WriteState) -> WriteState {
+        if self == WriteState::Stored || other == WriteState::Failed { other } else { self }
+    }
 }
 
 impl VaultReport {
+    /// Returns whether the node has stored what it reports. An earlier release does not say so.
+    pub(crate) fn write_state(&self) -> WriteState {
+        self.disk.map_or(WriteState::Stored, |disk| disk.write)
+    }
+
     /// Returns the keys of an onion address that the node can hand on. A node of an earlier release
     /// hands keys on only while its master key is open.
     pub(crate) fn held_keys(&self, onion: &str) -> HeldKeys {

@@ -19,6 +19,7 @@ use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::ticket::{Grant, Ticket};
 
 use super::local_node::{LocalNode, POLL};
+use super::removals::ClusterCommandError;
 use super::{Cluster, selection};
 use crate::keys::transfer::NotTaken;
 use crate::limits;
@@ -58,6 +59,21 @@ impl Cluster {
         })
     }
 
+    /// Wait until the nodes have stored the removal of the authorized client `name` of `onion`.
+    /// Returns a warning if a node was not reached.
+    ///
+    /// # Errors
+    /// If a node could not store the removal.
+    pub fn confirm_removal(&self, onion: String, name: String) -> PendingAnswer<Option<String>> {
+        if self.0.is_none() {
+            return futures::future::ready(Ok(None)).boxed();
+        }
+        self.on_cluster_thread(|local_node| async move {
+            let nodes = local_node.vault.confirm_client(&onion, &name).await;
+            super::removals::judge("the client is removed", nodes).map_err(refused)
+        })
+    }
+
     /// Run `work` on the cluster's thread, within the time limit of a command.
     fn on_cluster_thread<T, F>(&self, work: impl FnOnce(Arc<LocalNode>) -> F) -> PendingAnswer<T>
     where
@@ -82,7 +98,10 @@ impl Cluster {
 
 impl LocalNode {
     /// Carry out a command. Must run on the cluster's thread.
-    async fn carry_out(&self, command: ClusterCommand) -> Result<ClusterAnswer, CommandError> {
+    async fn carry_out(
+        &self,
+        command: ClusterCommand,
+    ) -> Result<ClusterAnswer, ClusterCommandError> {
         let needs_address = matches!(
             command,
             ClusterCommand::Init | ClusterCommand::Refound | ClusterCommand::Join { .. }
@@ -94,7 +113,7 @@ impl LocalNode {
             let _ = tokio::time::timeout(POLL, listen_error.wait_for(Option::is_some)).await;
         }
         if let Some(why) = listen_error.borrow().clone().filter(|_| needs_address) {
-            return Err(MemberError::NotLetIn(why).into());
+            return Err(CommandError::Member(MemberError::NotLetIn(why)).into());
         }
         let text = match command {
             ClusterCommand::Init => self.membership.found_cluster().await.map(|()| None)?,
@@ -112,8 +131,8 @@ impl LocalNode {
                 (!lines.is_empty())
                     .then(|| format!("this node is in the cluster\n{}", lines.join("\n")))
             }
-            ClusterCommand::Leave => self.membership.leave().await.map(|()| None)?,
-            ClusterCommand::Evict { node } => self.membership.evict(&node).await.map(|()| None)?,
+            ClusterCommand::Leave => self.leave().await?,
+            ClusterCommand::Evict { node } => self.evict(&node).await?,
             ClusterCommand::Swap { node } => self.swap(&node).await.map(|()| None)?,
             ClusterCommand::Roulette { level } => {
                 self.membership.set_level(selection::level_of(level)).await?;
@@ -168,7 +187,13 @@ impl LocalNode {
                 if matches!(result, Ok(_) | Err(NotTaken::NoLaterExpiry)) {
                     vault.note_granted(&terms);
                 }
-                result.map_err(|error| format!("service {:?}: {error}", received.service))
+                let service = &received.service;
+                match result {
+                    Err(why @ NotTaken::NoLaterExpiry) => {
+                        Ok(Some(format!("service {service:?} keeps its credentials: {why}")))
+                    }
+                    result => result.map_err(|error| format!("service {service:?}: {error}")),
+                }
             };
             granted.into_iter().map(store_keys).collect::<Vec<_>>()
         });

@@ -20,12 +20,14 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use rustbalance_admin::ClusterGrant;
+use rustbalance_admin::status::KeyOnDisk;
 use rustbalance_cluster::keys::join::HostServices;
+use rustbalance_cluster::keys::vault::record::VaultRecord;
 use rustbalance_cluster::keys::vault::{ClusterVault, LocalKeys, LocalService, LockOrWipe};
 use rustbalance_cluster::keys::{Handed, NotGiven};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::membership::CommandError;
-use rustbalance_cluster::protocol::vault::GrantTerms;
+use rustbalance_cluster::protocol::vault::{DiskReport, GrantTerms, StoredKeys, WriteState};
 use rustbalance_cluster::services::Configured;
 use rustbalance_cluster::ticket::Grant;
 use rustbalance_onion::ServiceSettings;
@@ -34,7 +36,7 @@ use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;
 use rustbalance_vault::{
-    Credentials, KeysKind, Locked, MasterKey, NoCredentials, ServiceKeys, Window,
+    Credentials, KeyError, KeysKind, Locked, MasterKey, NoCredentials, ServiceKeys, Window,
 };
 use zeroize::Zeroizing;
 
@@ -67,6 +69,16 @@ pub(crate) struct KeyTransfer {
 impl VaultObserver for Weak<KeyTransfer> {
     fn locked(&self, wipes: bool) {
         cluster_vault(self).inspect(|vault| vault.note_lock(wipes));
+    }
+
+    fn store(&self) -> Result<(), KeyError> {
+        let Some(keys) = self.upgrade() else { return Ok(()) };
+        keys.vault().map_or(Ok(()), |vault| vault.store()).map_err(|source| KeyError::Io {
+            action: "write it",
+            path: VaultRecord::path(&keys.registry.common().state_dir),
+            source,
+            fix: "make the disk writable before a restart",
+        })
     }
 
     fn unlocked(&self) -> bool {
@@ -241,7 +253,22 @@ impl LocalKeys for KeyTransfer {
         }
     }
 
-    fn obey(&self, command: LockOrWipe) -> Result<bool, NotGiven> {
+    fn disk(&self) -> DiskReport {
+        let services = self.registry.cluster_wide();
+        let found: Vec<_> =
+            services.iter().filter_map(|shared| self.vault.key_on_disk(shared)).collect();
+        let keys = if found.contains(&KeyOnDisk::Plain) {
+            StoredKeys::Plain
+        } else if found.contains(&KeyOnDisk::Sealed) {
+            StoredKeys::Sealed
+        } else {
+            StoredKeys::None
+        };
+        let is_stored = !self.vault.has_files_left() && crate::clients::are_stored(&self.registry);
+        DiskReport { keys, write: if is_stored { WriteState::Stored } else { WriteState::Failed } }
+    }
+
+    fn obey(&self, command: LockOrWipe) -> Result<(), NotGiven> {
         self.vault.obey(command).map_err(|error| NotGiven(error.to_string()))
     }
 }
@@ -438,9 +465,13 @@ impl KeyTransfer {
             _ => {}
         }
         let before = existing.map(|existing| Arc::clone(&existing.keys.borrow()));
+        let replaces_plain =
+            terms.is_from_sealed && existing.is_some_and(|shared| !self.vault.is_sealed(shared));
         match before.as_deref() {
             // The service already has the master key, which may have just arrived.
             Some(ServiceKeys::Master(_)) => return Ok(None),
+            // The key was sealed since these credentials were stored, so they leave the disk.
+            Some(before) if replaces_plain && received.until() == before.until() => {}
             Some(before @ ServiceKeys::Credentials(_))
                 if received.until().is_some_and(|until| Some(until) <= before.until()) =>
             {
@@ -459,6 +490,7 @@ impl KeyTransfer {
             (_, received) => store(&self.vault, receiver.as_ref(), handed, terms, &received)?,
         };
         let Some((keys, how)) = installed else { return Ok(None) };
+        self.vault.cancel_removal(name);
         tracing::info!(service = name, "keys have come from another node: {how}");
         // While a service is reconfigured, the registry has its old and its new generation.
         let generations = self.registry.generations(&onion);

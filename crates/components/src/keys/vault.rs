@@ -15,11 +15,12 @@
 #[cfg(feature = "cluster")]
 mod cluster;
 mod disk;
+mod removal;
 pub mod renewal;
 #[cfg(feature = "admin")]
 mod seal;
 
-use std::io::ErrorKind;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -31,12 +32,15 @@ use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_types::whole_file;
-use rustbalance_vault::file::{self, sealed_address_file};
+use rustbalance_vault::config::Unlock;
+use rustbalance_vault::file::sealed_address_file;
 use rustbalance_vault::sealed::Passphrase;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
 use rustbalance_vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
 use tokio::sync::watch;
 
+use self::disk::InspectedFiles;
+use self::removal::PendingRemoval;
 use crate::change_lock::ChangeLock;
 use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
@@ -50,7 +54,10 @@ pub enum VaultError {
     #[error("no key is sealed: `rustbalance vault seal` seals the keys")]
     NothingSealed,
     /// No key is locked.
-    #[error("nothing is locked")]
+    #[error(
+        "nothing is locked that this machine can open; in a cluster, run this on a node that has \
+         the sealed master key"
+    )]
     NothingLocked,
     /// Too many passphrases were tried in the last minute.
     #[error("{UNLOCK_TRIES_A_MINUTE} tries a minute are allowed; try again in a minute")]
@@ -82,8 +89,11 @@ pub enum VaultError {
     /// The keys were locked while they were being opened.
     #[error("the keys were locked meanwhile: try again")]
     LockedMeanwhile,
-    /// All sealed keys are locked, but a file could not be removed.
-    #[error("everything is locked, but a file is left: {0}")]
+    /// All sealed keys are locked, but a file could not be removed or written. The process keeps
+    /// trying.
+    #[error(
+        "everything is locked, but that is NOT STORED on this machine, which keeps trying: {0}"
+    )]
     Left(#[source] KeyError),
 }
 
@@ -92,7 +102,10 @@ pub(crate) trait VaultObserver: Send + Sync {
     /// The keys are about to be locked. If `wipes` is set, their files are removed too.
     fn locked(&self, wipes: bool);
 
-    /// `vault unlock` has succeeded on this node. Returns whether another node's keys were locked.
+    /// Store the lock, so that it outlives a restart. Blocks.
+    fn store(&self) -> Result<(), KeyError>;
+
+    /// `vault unlock` has succeeded on this node. Returns whether that opens another node.
     fn unlocked(&self) -> bool;
 
     /// Whether another node sends this service's credentials again after a restart.
@@ -121,6 +134,10 @@ pub struct Vault {
     /// The number of times that keys were locked or sealed. The mutex is held while open keys are
     /// put in use, and while credentials derived from them are written.
     lock_count: Mutex<u64>,
+    /// The files that a lock or a wipe could not remove yet.
+    pending_removal: Mutex<Option<PendingRemoval>>,
+    /// The last result of [`Self::key_on_disk`], by service.
+    inspected: Mutex<BTreeMap<String, InspectedFiles>>,
     change_lock: Arc<ChangeLock>,
     registry: Arc<ServiceRegistry>,
 }
@@ -283,6 +300,8 @@ impl Vault {
             attempts: Mutex::default(),
             stored_periods: watch::channel(stored_periods).0,
             lock_count: Mutex::default(),
+            pending_removal: Mutex::default(),
+            inspected: Mutex::default(),
             change_lock: Arc::clone(change_lock),
             registry: Arc::clone(registry),
         };
@@ -339,6 +358,7 @@ impl Vault {
     /// [`Self::lock_count`].
     pub fn reconfigure(&self, config: &Config) {
         *self.sources.lock() = sources(config);
+        self.inspected.lock().clear();
         self.stored_periods.send_replace(config.vault.stored_periods);
         self.requires_approval.store(config.vault.requires_approval, Ordering::Relaxed);
         self.remove_unused_credentials();
@@ -365,25 +385,35 @@ impl Vault {
     /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
     /// keys are locked despite the error.
     pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
-        self.notify_and_lock(all, &|| {
+        let locked = self.notify_and_lock(all, &|| {
             self.observer.get().into_iter().for_each(|observer| observer.locked(false))
-        })
+        })?;
+        self.store_lock().map(|()| locked)
+    }
+
+    /// Store a node's lock. Without that, another node would open its keys after a restart.
+    fn store_lock(&self) -> Result<(), VaultError> {
+        self.observer.get().map_or(Ok(()), |observer| observer.store()).map_err(VaultError::Left)
     }
 
     /// As [`Self::lock`], but calls `notify` in place of the observer, before the keys are dropped.
     fn notify_and_lock(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
-        let locked = self.drop_open_keys(all, notify)?;
+        let mut locks = self.lock_count();
+        let locked = self.drop_open_keys(&mut locks, all, notify)?;
         if all {
-            stored_credentials::remove_except(self.state_dir(), |_| false)
-                .map_err(VaultError::Left)?;
+            self.remove_files(&[]).map_err(VaultError::Left)?;
         }
         Ok(locked)
     }
 
     /// Drop the keys of sealed files from memory, and leave all files alone. `all` is as in
-    /// [`Self::lock`].
-    fn drop_open_keys(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
-        let mut locks = self.lock_count();
+    /// [`Self::lock`], and `locks` is behind the guard of [`Self::lock_count`].
+    fn drop_open_keys(
+        &self,
+        locks: &mut u64,
+        all: bool,
+        notify: &dyn Fn(),
+    ) -> Result<Vec<String>, VaultError> {
         if !self.change_lock.allows(ChangeKind::KeyLock) {
             return Err(VaultError::HandingOver);
         }
@@ -444,6 +474,9 @@ impl Vault {
             // from a sealed file, and another node's keys were locked.
             let sealed = self.registry.served().into_iter().filter(|shared| self.is_sealed(shared));
             let open: Vec<String> = sealed.map(|shared| shared.name().to_owned()).collect();
+            if let Some(passphrase) = passphrase.filter(|_| self.observer.get().is_some()) {
+                self.check_passphrase(&open, passphrase)?;
+            }
             return (!open.is_empty() && notify()).then_some(open).ok_or(VaultError::NothingLocked);
         }
         if passphrase.is_some() {
@@ -470,6 +503,25 @@ impl Vault {
         }
     }
 
+    /// Check that `passphrase` opens the file of one of these services, whose keys are open.
+    fn check_passphrase(
+        &self,
+        services: &[String],
+        passphrase: &Passphrase,
+    ) -> Result<(), VaultError> {
+        self.count_attempt()?;
+        let unlocker = Unlocker::new(Unlock::Wait).with_passphrase(passphrase.clone());
+        let mut error = VaultError::NothingLocked;
+        for name in services {
+            match self.source(name).map(|source| unlocker.load(&source)) {
+                Some(Ok(Found::Keys(_))) => return Ok(()),
+                Some(Err(source)) => error = VaultError::Key { service: name.clone(), source },
+                Some(Ok(Found::Sealed(_))) | None => {}
+            }
+        }
+        Err(error)
+    }
+
     /// Open one service's keys. `locks_before` is the value of [`Self::lock_count`] when the unlock
     /// began. Fails if keys were locked since then.
     fn open(
@@ -491,6 +543,7 @@ impl Vault {
                 let address = keys.onion_address();
                 save_address(self.state_dir(), service.name(), source.path(), address);
                 service.set_keys(keys);
+                self.cancel_removal(service.name());
                 tracing::info!(service = service.name(), "its keys are open");
                 Ok(())
             }
@@ -523,39 +576,17 @@ impl Vault {
     /// # Errors
     /// [`VaultError`]; with [`VaultError::Left`] all other files were removed.
     pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
-        self.notify_and_wipe(&|| {
+        let removed = self.notify_and_wipe(&|| {
             self.observer.get().into_iter().for_each(|observer| observer.locked(true))
-        })
+        })?;
+        self.store_lock().map(|()| removed)
     }
 
     /// As [`Self::wipe`], but calls `notify` in place of the observer, before the keys are dropped.
     fn notify_and_wipe(&self, notify: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
-        let services = self.drop_open_keys(true, notify)?;
-        let mut first_error = stored_credentials::remove_except(self.state_dir(), |_| false).err();
-        for shared in self.registry.all().iter().filter(|shared| self.is_sealed(shared)) {
-            let erased = shared.service.erase_stored_points();
-            first_error = first_error.or(erased.err().map(|source| KeyError::Io {
-                action: "erase the introduction points in it",
-                path: self.state_dir().to_owned(),
-                source,
-                fix: "remove its directory `points` yourself",
-            }));
-        }
-        let mut removed = Vec::new();
-        // A service that was removed from the configuration, but still has open streams, has no key
-        // file any more.
-        let sources = services.iter().filter_map(|name| Some((name, self.source(name)?)));
-        for (service, source) in sources {
-            match file::wipe_sealed(source.path()) {
-                Err(KeyError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
-                Ok(()) => {
-                    tracing::warn!(service, "the operator has removed its sealed keys");
-                    removed.push(source.path().to_owned());
-                }
-                Err(error) => first_error = first_error.or(Some(error)),
-            }
-        }
-        first_error.map_or(Ok(removed), |error| Err(VaultError::Left(error)))
+        let mut locks = self.lock_count();
+        let services = self.drop_open_keys(&mut locks, true, notify)?;
+        self.remove_files(&services).map_err(VaultError::Left)
     }
 }
 

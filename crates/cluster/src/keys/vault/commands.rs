@@ -19,11 +19,12 @@ use rustbalance_vault::grant::{MasterSigned, Unlocked};
 
 use super::exchange::is_plausible;
 use super::record::Applicant;
+use super::storage::NodeOutcome;
 use super::{ClusterVault, LocalService, VaultPeer, VaultState};
 use crate::command::Name32;
 use crate::keys::NotGiven;
-use crate::limits::{VAULT_CALL_SECONDS_MAX, VAULT_REPORT_SECONDS};
-use crate::protocol::vault::{Commands, VaultReport};
+use crate::limits::VAULT_CALL_SECONDS_MAX;
+use crate::protocol::vault::{Commands, VaultReport, WriteState};
 
 /// A command that makes keys unavailable: a lock or a wipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ pub struct CommandResults {
     pub unreached: Vec<String>,
     /// Nodes with keys that are not encrypted on disk. The command does not affect such keys.
     pub unsealed: Vec<String>,
-    /// Nodes that have locked their keys, but could not remove one of the files with keys.
+    /// Nodes that have locked their keys, but could not store that, or could not remove a file.
     pub files_left: Vec<String>,
 }
 
@@ -108,7 +109,7 @@ impl VaultState {
 
 impl ClusterVault {
     /// Records that the operator has locked or wiped the keys of this node alone. A wipe also voids
-    /// this node's grants, because otherwise the other nodes would send it the keys again. Blocks.
+    /// this node's grants, because otherwise the other nodes would send it the keys again.
     pub fn note_lock(&self, is_wipe: bool) {
         let mut state = self.state();
         let at_ms = state.timestamp();
@@ -117,8 +118,6 @@ impl ClusterVault {
             state.record.evict(self.me(), at_ms);
         }
         state.note_locked(at_ms);
-        drop(state);
-        self.store();
         self.poll_again.notify_one();
     }
 
@@ -131,7 +130,8 @@ impl ClusterVault {
 
     /// Returns the names of the other nodes that have reported plain keys, or nothing.
     pub fn nodes_with_plain_keys(&self) -> Vec<String> {
-        let may_have = |peer: &&VaultPeer| peer.report.as_ref().is_none_or(|it| it.has_plain_keys);
+        let may_have =
+            |peer: &&VaultPeer| peer.report.as_ref().is_none_or(|report| report.has_plain_keys);
         self.state().peers.values().filter(may_have).map(|peer| peer.name.clone()).collect()
     }
 
@@ -141,7 +141,7 @@ impl ClusterVault {
     }
 
     /// Records that the operator has unlocked this node, which lifts the locks of all nodes.
-    /// Returns whether another node was locked.
+    /// Returns whether that opens another node, which takes the master key.
     pub fn note_unlock(&self) -> bool {
         let services = self.keys.local_services();
         let mut state = self.state();
@@ -151,7 +151,9 @@ impl ClusterVault {
             state.record.note_unlock(&MasterSigned::new(master, Unlocked { at_ms }));
         }
         self.poll_again.notify_one();
-        state.peers.values().any(|peer| peer.report.as_ref().is_some_and(|report| report.is_locked))
+        let mut reports = state.peers.values().filter_map(|peer| peer.report.as_ref());
+        services.iter().any(|service| service.master().is_some())
+            && reports.any(|report| report.is_locked)
     }
 
     /// Carries out the locks and wipes in a machine's report that are new to this node. A command
@@ -196,8 +198,7 @@ impl ClusterVault {
             let obeyed = vault.keys.obey(command);
             let mut state = vault.state();
             match obeyed {
-                Ok(has_removed_all) => {
-                    state.has_files_left = !has_removed_all;
+                Ok(()) => {
                     // Record the lock again: a concurrent `obey` may have failed and reset it.
                     state.note_locked(at_ms);
                     state.note_command(command, at_ms);
@@ -211,10 +212,8 @@ impl ClusterVault {
                 }
                 Err(_) => {}
             }
-            drop(state);
-            vault.store();
             vault.poll_again.notify_one();
-            obeyed.map(drop)
+            obeyed
         });
         obeyed.await.unwrap_or_else(|error| Err(NotGiven(error.to_string())))
     }
@@ -249,20 +248,19 @@ impl ClusterVault {
         let has_obeyed = |report: &VaultReport| {
             report.commands.last_ms(command) >= Some(at_ms) && report.locked_ms >= Some(at_ms)
         };
-        let is_done = |peer: &VaultPeer| peer.report.as_ref().is_some_and(has_obeyed);
-        self.wait_until(VAULT_REPORT_SECONDS, |state| state.peers.values().all(is_done)).await;
-        let own_report = self.report(self.me());
-        let state = self.state();
         let mut results = CommandResults::default();
-        let others = state.peers.values().map(|peer| (&peer.name, peer.report.as_ref()));
-        for (name, report) in [(&own_report.name, Some(&own_report))].into_iter().chain(others) {
-            let list = match report.filter(|report| has_obeyed(report)) {
+        for NodeOutcome { name, report } in self.outcomes(has_obeyed).await {
+            let list = match report {
                 Some(report) if report.has_plain_keys => &mut results.unsealed,
-                Some(report) if report.has_files_left => &mut results.files_left,
+                Some(report)
+                    if report.has_files_left || report.write_state() != WriteState::Stored =>
+                {
+                    &mut results.files_left
+                }
                 Some(_) => &mut results.obeyed,
                 None => &mut results.unreached,
             };
-            list.push(name.clone());
+            list.push(name);
         }
         Ok(results)
     }

@@ -36,7 +36,8 @@ use crate::limits::{
 use crate::link::LinkError;
 use crate::protocol::Request;
 use crate::protocol::vault::{
-    GrantTerms, HandOver, KeysRefusal, SealedKeys, VaultCall, VaultKeyRequest, VaultReport,
+    DiskReport, GrantTerms, HandOver, KeysRefusal, SealedKeys, VaultCall, VaultKeyRequest,
+    VaultReport, WriteState,
 };
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
@@ -61,11 +62,12 @@ impl ClusterVault {
         let is_strict = self.keys.is_strict();
         let me = self.me();
         let state = self.state();
+        let write = state.write_state().and(self.membership.write_state());
         let record = &state.record;
         let now = clock::wall();
         let own_grants = record.grants.iter().filter(|grant| grant.says.machine == me.0);
         let held = |service: &LocalService| (service.onion.clone(), state.held_keys(service));
-        VaultReport {
+        let report = VaultReport {
             name: self.host.name.clone(),
             address: self.host.address,
             is_strict,
@@ -73,7 +75,7 @@ impl ClusterVault {
                 .iter()
                 .any(|service| service.is_locked() && !service.keys.has_borrowed_credentials(now)),
             has_plain_keys: services.iter().any(|service| !service.is_sealed),
-            has_files_left: state.has_files_left,
+            has_files_left: write == WriteState::Failed,
             latest_ms: record.latest_ms(),
             grants: own_grants.cloned().collect(),
             evicted: record.evicted.clone(),
@@ -87,6 +89,16 @@ impl ClusterVault {
             request: state.request.as_ref().map(|(request, _)| request.clone()),
             refusal: state.peers.get(&machine).and_then(|peer| peer.refusal),
             held: Some(services.iter().map(held).collect()),
+            known: record.known.clone(),
+            disk: None,
+        };
+        drop(state);
+        // Ask last, so that the answer covers every command that the report shows.
+        let disk = self.keys.disk();
+        VaultReport {
+            has_files_left: report.has_files_left || disk.write == WriteState::Failed,
+            disk: Some(DiskReport { write: write.and(disk.write), ..disk }),
+            ..report
         }
     }
 
@@ -105,7 +117,7 @@ impl ClusterVault {
         machine: Name32,
         call: VaultCall,
     ) -> Result<Option<VaultReport>, LinkError> {
-        if !self.is_peer(machine) {
+        if !self.reload_membership().contains(&machine) {
             return Err(LinkError::not_connected());
         }
         match call {
@@ -169,10 +181,8 @@ impl ClusterVault {
         let ours = Request::Vault(VaultCall::Report(Box::new(self.report(machine))));
         let theirs: Option<VaultReport> = client.ask(&ours, CALL_TIMEOUT).await?;
         let theirs = theirs.ok_or(LinkError::Astray)?;
-        if self.state().is_new_report(machine, &theirs) {
-            // The machine may have been evicted or replaced since the membership was last read.
-            self.reload_membership();
-        }
+        // The machine may have been evicted or replaced during the call.
+        self.reload_membership();
         if self.address_of(machine) != Some(address) {
             return Err(LinkError::Silent);
         }
@@ -198,7 +208,8 @@ impl ClusterVault {
     }
 
     /// Processes the report with which a machine has answered our call to `answered_at`. Ignores
-    /// the report's commands and authorized clients if the machine's grant names another address.
+    /// the report's commands and authorized clients if the machine may have been evicted, or if its
+    /// grant names another address.
     async fn process_report(
         self: &Arc<Self>,
         machine: Name32,
@@ -207,7 +218,10 @@ impl ClusterVault {
     ) {
         let services = self.keys.local_services();
         let is_new = self.state().note_report(machine, report, &services);
-        if !self.state().has_moved(machine, answered_at, &services) {
+        // Without a majority, this node hears of an eviction only through the reports.
+        if !self.membership.is_current() && self.state().record.is_evicted(machine) {
+            tracing::debug!("ignoring the clients and locks of an evicted node");
+        } else if !self.state().has_moved(machine, answered_at, &services) {
             self.apply_changes(machine, report, answered_at, services).await;
         } else if is_new {
             tracing::warn!(

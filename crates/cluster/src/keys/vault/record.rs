@@ -121,6 +121,12 @@ impl VaultRecord {
         evicted_ms.max(self.forgotten_ms).is_some_and(|void_until_ms| grant.at_ms <= void_until_ms)
     }
 
+    /// Whether a machine was evicted, and has got no grant since.
+    pub(super) fn is_evicted(&self, machine: Name32) -> bool {
+        let mut grants = self.grants.iter().filter(|grant| grant.says.machine == machine.0);
+        self.evicted.contains_key(&machine) && grants.all(|grant| self.is_void(&grant.says))
+    }
+
     /// Stores a grant, if it is authentic and newer than the stored grant.
     pub(super) fn note_grant(&mut self, grant: &MasterSigned<NodeGrant>) {
         let before = self.grant(Name32(grant.says.machine), &grant.onion);

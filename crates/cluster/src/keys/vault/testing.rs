@@ -21,7 +21,8 @@ use crate::keys::join::tests::Shop;
 use crate::keys::{Handed, NotGiven};
 use crate::protocol::Request;
 use crate::protocol::vault::{
-    GrantTerms, HandOver, SealedKeys, VaultCall, VaultKeyRequest, VaultReport,
+    DiskReport, GrantTerms, HandOver, SealedKeys, StoredKeys, VaultCall, VaultKeyRequest,
+    VaultReport, WriteState,
 };
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
@@ -83,9 +84,13 @@ impl LocalKeys for TestKeys {
         self.clients.lock().extend(theirs.clone());
     }
 
-    fn obey(&self, command: LockOrWipe) -> Result<bool, NotGiven> {
+    fn obey(&self, command: LockOrWipe) -> Result<(), NotGiven> {
         self.events.lock().push(Some(command));
-        Ok(true)
+        Ok(())
+    }
+
+    fn disk(&self) -> DiskReport {
+        DiskReport { keys: StoredKeys::Sealed, write: WriteState::Stored }
     }
 }
 
@@ -135,7 +140,7 @@ impl TestVault {
     pub(crate) fn poll(&self) {
         self.vault.reload_membership();
         self.vault.refresh_grants_and_request();
-        self.vault.store();
+        self.vault.store().expect("there is room");
     }
 
     /// Sends a message to `receiver`, and lets `receiver` call this vault back. Returns whether

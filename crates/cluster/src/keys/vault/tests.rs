@@ -19,7 +19,9 @@ use crate::files::StoredMembership;
 use crate::keys::{Handed, NotGiven};
 use crate::limits::{VAULT_START_KEYS_SECONDS_MAX, VAULT_START_REPORTS_SECONDS_MAX};
 use crate::link::tests::identity;
-use crate::protocol::vault::{GrantTerms, HeldKeys, KeysRefusal, VaultReport};
+use crate::protocol::vault::{
+    DiskReport, GrantTerms, HeldKeys, KeysRefusal, StoredKeys, VaultReport, WriteState,
+};
 use crate::ticket::{Grant, PeerEndpoint};
 
 /// The keys of one service, which come from a sealed file.
@@ -100,8 +102,12 @@ impl LocalKeys for MemoryKeys {
 
     fn merge_clients(&self, _: &str, _: &ClientEntries) {}
 
-    fn obey(&self, _: LockOrWipe) -> Result<bool, NotGiven> {
-        Ok(true)
+    fn obey(&self, _: LockOrWipe) -> Result<(), NotGiven> {
+        Ok(())
+    }
+
+    fn disk(&self) -> DiskReport {
+        DiskReport { keys: StoredKeys::Sealed, write: WriteState::Stored }
     }
 }
 
@@ -183,7 +189,7 @@ impl TestNode {
     fn poll(&self) {
         self.vault.reload_membership();
         self.vault.refresh_grants_and_request();
-        self.vault.store();
+        self.vault.store().expect("there is room");
     }
 
     /// Starts a new process, whose keys are locked.

@@ -40,9 +40,9 @@ impl Vault {
     }
 
     /// Carry out a cluster-wide command to lock keys (drop them from memory) or to wipe them (also
-    /// remove their files). Keys whose file is not encrypted are not affected. Returns `false` if
-    /// the keys were locked but a file could not be removed.
-    pub(crate) fn obey(&self, command: LockOrWipe) -> Result<bool, VaultError> {
+    /// remove their files). Keys whose file is not encrypted are not affected. A file that cannot
+    /// be removed is no error, but shows in [`Self::has_files_left`].
+    pub(crate) fn obey(&self, command: LockOrWipe) -> Result<(), VaultError> {
         // The command came from the cluster, so the empty closures do not pass it on.
         let result = match command {
             // `all` is the option of `vault lock --all`, which also stops publishing.
@@ -50,11 +50,11 @@ impl Vault {
             LockOrWipe::Wipe => self.notify_and_wipe(&|| ()).map(drop),
         };
         match result {
-            Ok(()) | Err(VaultError::NothingSealed) => Ok(true),
+            Ok(()) | Err(VaultError::NothingSealed) => Ok(()),
             // The keys are locked, but a file is left on the disk.
             Err(error @ VaultError::Left(_)) => {
                 tracing::error!("{error}");
-                Ok(false)
+                Ok(())
             }
             Err(error) => Err(error),
         }

@@ -33,6 +33,8 @@ pub(crate) struct AddressClients {
     state_dir: Option<PathBuf>,
     /// The client list. For a public service, it has the clients that other nodes authorize.
     list: ClientList,
+    /// While the list's file cannot be written: the entries from before the first failed write.
+    last_stored: Option<ClientEntries>,
     /// For a public service: when another node last sent its clients.
     peer_list_received_at: Option<Instant>,
     /// The generations that serve the address. Generations that have ended are dropped when one is
@@ -154,6 +156,22 @@ impl AddressClients {
         if self.descriptor_readers() == before { Ok(()) } else { Err(ClientsError::Off) }
     }
 
+    pub(crate) fn is_stored(&self) -> bool {
+        self.last_stored.is_none()
+    }
+
+    /// Repeats a failed write of the list, and then brings the client directory up to date.
+    pub(crate) fn store_again(&mut self) -> Result<(), ClientsError> {
+        let Some(before) = &self.last_stored else { return Ok(()) };
+        let (directory, path) = self.paths().ok_or(ClientsError::Off)?;
+        self.write_list(&path)?;
+        self.list.write_files(&directory, before);
+        // The list records which files the directory has.
+        self.write_list(&path)?;
+        self.last_stored = None;
+        Ok(())
+    }
+
     pub(crate) fn revocations(&self) -> u64 {
         self.revocations
     }
@@ -269,6 +287,7 @@ impl AddressClients {
             self.directory = directory;
             self.list = ClientList::default();
             self.peer_list_received_at = None;
+            self.last_stored = None;
         }
     }
 
@@ -296,13 +315,21 @@ impl AddressClients {
     }
 
     /// Makes `list` the current client list, and writes it to disk. If the write fails, the change
-    /// stays in effect until the process ends: a full disk must not prevent a revocation.
+    /// stays in effect in memory: a full disk must not prevent a revocation.
     fn store(&mut self, list: ClientList) -> Result<(), ClientsError> {
         let (directory, path) = self.paths().ok_or(ClientsError::Off)?;
         let before = std::mem::replace(&mut self.list, list);
         self.list.write_files(&directory, &before.entries);
+        if let Err(error) = self.write_list(&path) {
+            self.last_stored.get_or_insert(before.entries);
+            return Err(error);
+        }
+        self.store_again()
+    }
+
+    fn write_list(&self, path: &Path) -> Result<(), ClientsError> {
         let text = serde_json::to_vec_pretty(&self.list).map_err(io::Error::from);
-        let written = text.and_then(|text| file_version::replace(&path, &text));
-        written.map_err(|error| ClientsError::List(path, error))
+        let written = text.and_then(|text| file_version::replace(path, &text));
+        written.map_err(|error| ClientsError::List(path.to_owned(), error))
     }
 }

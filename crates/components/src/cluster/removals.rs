@@ -1,0 +1,77 @@
+//! The commands that take a right away: `cluster evict`, `cluster leave` and `client remove`. Each
+//! holds in memory at once, and succeeds only if every node that answers has stored it.
+
+use rustbalance_cluster::keys::vault::Unconfirmed;
+use rustbalance_cluster::membership::CommandError;
+
+use super::local_node::LocalNode;
+
+/// Why a command about the cluster has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ClusterCommandError {
+    #[error(transparent)]
+    Membership(#[from] CommandError),
+    #[error(
+        "{effect}, but that is NOT STORED on {nodes}; make the disk writable there before a \
+         restart, and the node stores it by itself{}",
+        .warning.as_ref().map(|text| format!("; {text}")).unwrap_or_default()
+    )]
+    NotStored { effect: String, nodes: String, warning: Option<String> },
+}
+
+impl LocalNode {
+    /// Evicts a machine. Returns a text for the operator if a node was not reached.
+    pub(super) async fn evict(&self, name: &str) -> Result<Option<String>, ClusterCommandError> {
+        let eviction = self.membership.eviction(name)?;
+        let machine = eviction.machine;
+        if machine == self.membership.identity() {
+            return self.leave().await;
+        }
+        self.membership.commit_eviction(eviction).await?;
+        answer(&format!("{name} is out of the cluster"), self.vault.confirm_eviction(machine).await)
+    }
+
+    /// Leaves the cluster. Returns a text for the operator if a node was not reached.
+    pub(super) async fn leave(&self) -> Result<Option<String>, ClusterCommandError> {
+        let mut nodes = match self.membership.node() {
+            Ok(node) if node.has_quorum() => self.vault.give_up_grants().await,
+            // The command will fail, or only forget the other nodes.
+            _ => Unconfirmed::default(),
+        };
+        let left = async {
+            self.membership.leave().await?;
+            self.membership.confirm_leave().await
+        };
+        match left.await {
+            Err(CommandError::File(_)) => nodes.unstored.push(self.membership.name().to_owned()),
+            left => left?,
+        }
+        answer("this node has left its cluster", nodes)
+    }
+}
+
+/// Returns a command's text, if it has a warning.
+fn answer(effect: &str, nodes: Unconfirmed) -> Result<Option<String>, ClusterCommandError> {
+    Ok(judge(effect, nodes)?.map(|warning| format!("{effect}\nwarning: {warning}")))
+}
+
+/// Fails if a node has not stored a command. Returns a warning if a node was not reached.
+pub(super) fn judge(
+    effect: &str,
+    nodes: Unconfirmed,
+) -> Result<Option<String>, ClusterCommandError> {
+    let list = |mut names: Vec<String>| {
+        names.sort();
+        names.dedup();
+        (!names.is_empty()).then(|| names.join(", ").replace(char::is_control, "?"))
+    };
+    let warning = list(nodes.unreached).map(|nodes| {
+        format!("NOT REACHED: {nodes}; a node goes on as before until it hears of this")
+    });
+    match list(nodes.unstored) {
+        Some(nodes) => {
+            Err(ClusterCommandError::NotStored { effect: effect.to_owned(), nodes, warning })
+        }
+        None => Ok(warning),
+    }
+}
