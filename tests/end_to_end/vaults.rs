@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 use rustbalance_lab::Lab;
 use serde_json::Value;
 use support::nodes::{Node, aggregated, agreed, publisher_of};
+use support::upgrading::{process, serving, upgrade};
 
 use crate::clients::PRIVATE;
 use crate::sealed::{PASSPHRASE, vault, with_passphrase};
@@ -212,6 +213,62 @@ fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
             assert_eq!((files_with(node, half), memory_has(node, half) == Some(true)), (0, false));
         }
     }
+}
+
+#[test]
+fn a_running_cluster_is_sealed_node_by_node() {
+    let (lab, _) = crate::lab();
+    // The second node gets credentials, and the third one the master key.
+    let (mut nodes, kept) = support::nodes::cluster(lab, 3, support::nodes::Keys::Granted);
+    let secret = std::fs::read(kept.path().join("main.key")).expect("it was made")[32..].to_vec();
+
+    // A node that returns on the same day has the newest credentials already.
+    assert_eq!(nodes[1].order(&["leave"]), "this node has left its cluster\n");
+    let identity = nodes[1].order(&["identity"]);
+    let ticket = nodes[0].order(&["ticket", "--grant", "credentials", "--for", identity.trim()]);
+    nodes[1].order(&["join", ticket.trim()]);
+
+    let (code, said) = vault(&nodes[0].service, Some(PASSPHRASE), &["seal"]);
+    assert!(code == 0 && said.contains("node-b") && said.contains("node-c"), "{said}");
+    let (code, said) = run(&nodes[1], &["vault", "seal"]);
+    assert!(code == 0 && said.contains("in memory only"), "{said}");
+    assert_eq!(files_with(&nodes[2], &secret), 1);
+    assert_eq!(vault(&nodes[2].service, Some(PASSPHRASE), &["seal"]).0, 0);
+    agreed(&nodes, "no disk has a plain key", || {
+        let table = run(&nodes[0], &["cluster", "status"]).1;
+        (table.matches(" sealed").count() == 2 && table.contains(" none")).then_some(())
+    });
+    assert_eq!(files_with(&nodes[1], b"rustbalance credentials\n"), 0);
+    assert_eq!(files_with(&nodes[2], &secret), 0);
+
+    kill(&mut nodes[1]);
+    start(lab, &mut nodes[1]);
+    wait_for(&nodes, ["open"; 3]);
+    assert_eq!(run(&nodes[2], &["vault", "lock"]).0, 0);
+    agreed(&nodes, "the lock is known", || {
+        run(&nodes[1], &["cluster", "status"]).1.contains("locked").then_some(())
+    });
+    for passphrase in [Some("wrong"), None] {
+        let (code, said) = vault(&nodes[1].service, passphrase, &["unlock"]);
+        assert!(code == 1 && said.contains("the sealed master key"), "{said}");
+    }
+}
+
+#[test]
+fn an_upgrade_keeps_a_key_open_that_was_sealed_while_it_served() {
+    let (lab, client) = crate::lab();
+    let service =
+        Service::start(lab, &Spec { top_lines: "drain_s = 1".to_owned(), ..Spec::default() });
+    assert_eq!(vault(&service, Some(PASSPHRASE), &["seal"]).0, 0);
+    let upgraded = upgrade(lab, &service);
+    let table = vault(&service, None, &["status"]).1;
+    let page = client.fetch_fresh(&service.onion, 80, "/");
+    // The new process is no child of this test.
+    let new = process(serving(&service).expect("it answers"));
+    nix::sys::signal::kill(new, Signal::SIGKILL).expect("it runs");
+    upgraded.expect("the new process serves");
+    assert!(table.contains(" open ") && table.contains(" sealed "), "{table}");
+    page.expect("the page arrives");
 }
 
 /// Restart a node as `systemctl restart` does, which returns at `READY=1`.

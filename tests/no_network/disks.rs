@@ -1,6 +1,8 @@
 //! Commands about keys, members and clients, also on disks that are full or read-only. A command
 //! that exits with 0 is on the disk. Any other holds in memory, and is stored when the disk allows.
 
+mod alone;
+mod cluster;
 mod seal;
 
 use std::fs::File;
@@ -12,6 +14,8 @@ use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
 
 const PASSPHRASE: &str = "correct horse";
+
+const PRIVATE: &str = "[service.clients]\ndirectory = \"state/clients\"";
 
 /// Why a disk takes no write.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -81,6 +85,9 @@ impl Server {
         };
         match fault {
             DiskFault::Full => {
+                // The removal of a file that is open frees no block, so the disk stays full.
+                let _open = ["main.key", "cluster.json", "clients/alice.auth"]
+                    .map(|name| File::open(self.disk.path().join(name)));
                 let filling = self.disk.fill();
                 work();
                 std::fs::remove_file(filling).expect("it is there");
@@ -96,6 +103,14 @@ impl Server {
     }
 }
 
+/// Waits for a condition, and prints the server's log if it does not come.
+#[track_caller]
+fn wait(server: &Server, condition: impl Fn() -> bool) {
+    let waited = rustbalance_lab::wait_until("a condition", 60, || condition().then_some(()));
+    let log = || std::fs::read_to_string(server.place.path("err")).expect("it has run");
+    assert!(waited.is_ok(), "{}", log());
+}
+
 /// Asserts the exit code 0, and returns the standard output.
 #[track_caller]
 fn succeeds(answer: Answer) -> String {
@@ -106,6 +121,6 @@ fn succeeds(answer: Answer) -> String {
 /// Asserts the exit code 1, and that the command has printed `text`.
 #[track_caller]
 fn fails(answer: Answer, text: &str) {
-    let printed = support::unfolded(&format!("{}{}", answer.out, answer.err));
+    let printed = format!("{}{}", answer.out, answer.err).replace('\n', " ");
     assert!(answer.code == 1 && printed.contains(text), "{text:?} in {answer:?}");
 }

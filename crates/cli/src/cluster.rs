@@ -13,8 +13,8 @@ use std::process::ExitCode;
 
 use rustbalance_admin::status::view::{node_flood_label, node_label};
 use rustbalance_admin::status::{
-    ClusterStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
-    RouletteState, RouletteStatus,
+    ClusterStatus, FullStatus, HydraState, KeysState, NodeRole, NodeStatus, NodeStatusExtension,
+    NodesHydraStatus, RouletteLevel, RouletteState, RouletteStatus,
 };
 use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 
@@ -24,7 +24,7 @@ use crate::args::{
 };
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
-use crate::output::{TextTable, fail, json, show, show_and_judge};
+use crate::output::{TextTable, fail, json, or_dash, show, show_and_judge, variant_name};
 use crate::target::socket;
 use crate::vault;
 
@@ -157,19 +157,19 @@ fn read_ticket(fd: RawFd) -> std::io::Result<String> {
 /// Runs `cluster status`. Exits with 1 if this process is not a cluster node, if the cluster has no
 /// quorum, or if it cannot publish for lack of keys.
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
-    let is_healthy = |status: &Option<ClusterStatus>| {
-        status.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
+    let is_healthy = |status: &FullStatus| {
+        status.cluster.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
     };
-    let ask = |socket: &Path| client::status(socket).map(|status| status.process.cluster);
-    let render = |status: &Option<ClusterStatus>| match status {
-        _ if as_json => json(status),
+    let render = |full: &FullStatus| match &full.cluster {
+        _ if as_json => json(&serde_json::json!(full)["cluster"]),
         Some(status) => {
+            let fields = full.extension.cluster.as_ref().map(|cluster| &cluster.members[..]);
             let problems = status.problems().into_iter().map(|text| text + "\n");
-            problems.collect::<String>() + &format_status(status)
+            problems.collect::<String>() + &format_status(status, fields.unwrap_or_default())
         }
         None => "this process is not a cluster node: [cluster] is not enabled\n".to_owned(),
     };
-    show_and_judge(target, ask, render, is_healthy)
+    show_and_judge(target, client::status, render, is_healthy)
 }
 
 /// Whether the cluster has no publisher, and no node can sign descriptors ([`KeysState::Open`]).
@@ -182,7 +182,7 @@ fn lacks_keys(status: &ClusterStatus) -> bool {
 }
 
 /// Formats the cluster's status as text.
-fn format_status(status: &ClusterStatus) -> String {
+fn format_status(status: &ClusterStatus, fields: &[NodeStatusExtension]) -> String {
     let ClusterStatus { node, publisher, next_draw_at, members, .. } = status;
     let state = match status.role {
         NodeRole::Outside => {
@@ -222,11 +222,17 @@ fn format_status(status: &ClusterStatus) -> String {
     let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
     let reason = |peer: &NodeStatus| Some(format!("{}: {}\n", peer.node, peer.reason.as_ref()?));
     let reasons: String = members.iter().filter_map(reason).collect();
-    state + &missing + &lost + &away + &node_table(status) + &reasons + &format_hydra(&status.hydra)
+    let table = node_table(status, fields);
+    state + &missing + &lost + &away + &table + &reasons + &format_hydra(&status.hydra)
 }
 
 /// Formats a table of the cluster's nodes.
-fn node_table(status: &ClusterStatus) -> String {
+fn node_table(status: &ClusterStatus, fields: &[NodeStatusExtension]) -> String {
+    let disk = |node: &NodeStatus| {
+        let fields = fields.get(status.members.iter().position(|other| other == node)?)?;
+        let unstored = if fields.unstored { ", NOT STORED" } else { "" };
+        Some(format!("{}{unstored}", variant_name(fields.key_on_disk?)))
+    };
     TextTable::new(&status.members)
         .column("NODE", |node| &node.node)
         .column("MEMBER", |node| node.member)
@@ -236,6 +242,7 @@ fn node_table(status: &ClusterStatus) -> String {
             format!("{}{standby}{flooded}", node_label(status, node).word)
         })
         .column("POINTS", |node| node.points)
+        .column("DISK", |node| or_dash(disk(node)))
         .column("HEARD", |node| match node.heard_ms {
             _ if Some(node.member) == status.member => "this node".to_owned(),
             Some(ms @ 0..10_000) => format!("{ms} ms ago"),
@@ -292,7 +299,7 @@ mod tests {
             members,
             ..ClusterStatus::default()
         };
-        let text = format_status(&cluster);
+        let text = format_status(&cluster, &[]);
         assert!(
             text.starts_with("a publishes\n1 of 2 nodes answer; b was last heard 9 s"),
             "{text}"
@@ -302,9 +309,9 @@ mod tests {
         assert!(!text.contains("swaps"), "{text}");
         let state = HydraState::Exhausted;
         let hydra = NodesHydraStatus { state, swaps_total: 12, ..NodesHydraStatus::default() };
-        let text = format_status(&ClusterStatus { hydra, ..cluster.clone() });
+        let text = format_status(&ClusterStatus { hydra, ..cluster.clone() }, &[]);
         assert!(text.ends_with("too many swaps already; 12 swaps\n"), "{text}");
-        let outside = format_status(&ClusterStatus { role: NodeRole::Outside, ..cluster });
+        let outside = format_status(&ClusterStatus { role: NodeRole::Outside, ..cluster }, &[]);
         assert!(outside.contains("cluster init"), "{outside}");
     }
 }

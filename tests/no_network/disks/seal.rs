@@ -18,6 +18,7 @@ fn a_running_service_is_sealed_once_its_disk_allows_and_starts_locked() {
         fails(server.run("vault lock"), "no key is sealed");
     }
     fails(server.vault("seal", "two\nlines"), "several lines");
+    assert_eq!(server.keys()["key_on_disk"], "plain");
 
     // A link under the temporary name is replaced, and not followed.
     let other = server.place.path("other");
@@ -54,6 +55,19 @@ fn a_file_of_tor_and_a_link_are_not_sealed() {
         fails(server.run("vault seal"), reason);
         assert_eq!(server.read(name), plain);
     }
+}
+
+#[test]
+fn a_plain_copy_beside_the_sealed_key_is_named() {
+    let server = Server::new("key = \"state/other.key\"");
+    succeeds(server.place.rustbalance(&["key", "new", "state/other.key"]));
+    let copy = server.place.path("state/main.key");
+    std::fs::copy(server.place.path("state/other.key"), &copy).expect("there is room");
+    let _process = server.start();
+    fails(server.vault("seal", PASSPHRASE), "main.key still has plain keys");
+    assert_eq!(server.keys()["key_on_disk"], "plain");
+    std::fs::remove_file(copy).expect("it is there");
+    assert!(succeeds(server.run("vault status")).contains(" sealed "));
 }
 
 #[test]

@@ -29,7 +29,7 @@ mod commands;
 mod credentials;
 mod exchange;
 pub mod record;
-mod storage;
+pub mod storage;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -53,7 +53,6 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub use self::commands::{CommandResults, LockOrWipe};
 use self::record::VaultRecord;
-pub use self::storage::Unconfirmed;
 use crate::command::Name32;
 use crate::files::{MembershipFile, StoredMembership};
 use crate::keys::{Handed, NotGiven};

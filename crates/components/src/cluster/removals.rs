@@ -1,7 +1,7 @@
 //! The commands that take a right away: `cluster evict`, `cluster leave` and `client remove`. Each
 //! holds in memory at once, and succeeds only if every node that answers has stored it.
 
-use rustbalance_cluster::keys::vault::Unconfirmed;
+use rustbalance_cluster::keys::vault::storage::Unconfirmed;
 use rustbalance_cluster::membership::CommandError;
 
 use super::local_node::LocalNode;

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use rustbalance_admin::status::{
-    ClusterDescriptor, ClusterStatus, ClusterStatusExtension, KeysState, NodeRole, NodeState,
-    NodeStatus, NodeStatusExtension,
+    ClusterDescriptor, ClusterStatus, ClusterStatusExtension, KeyOnDisk, KeysState, NodeRole,
+    NodeState, NodeStatus, NodeStatusExtension,
 };
 use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::keys::vault::LocalKeys as _;
@@ -17,6 +17,7 @@ use rustbalance_cluster::member::Serves;
 use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::Unable;
+use rustbalance_cluster::protocol::vault::{StoredKeys, WriteState};
 use rustbalance_cluster::state::{MemberRecord, State};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
@@ -168,6 +169,14 @@ impl LocalNode {
         let lease = state.publisher().filter(|_| status.publisher.is_some());
         for (member, fields) in status.members.iter().zip(&mut extension.members) {
             fields.publishes = lease.is_some_and(|lease| lease.holder == member.member);
+            let record = state.members().get(&member.member);
+            let disk = record.and_then(|record| self.vault.disk_of(record.machine));
+            fields.unstored = disk.is_some_and(|disk| disk.write == WriteState::Failed);
+            fields.key_on_disk = disk.map(|disk| match disk.keys {
+                StoredKeys::None => KeyOnDisk::None,
+                StoredKeys::Sealed => KeyOnDisk::Sealed,
+                StoredKeys::Plain => KeyOnDisk::Plain,
+            });
         }
         extension
     }

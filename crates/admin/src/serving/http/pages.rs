@@ -259,7 +259,7 @@ fn content(
         div .columns {
             div { (process::events(view.events)) }
             div {
-                (without_green_if(is_down, cluster::nodes(view.status)))
+                (without_green_if(is_down, cluster::nodes(view.status, extension)))
                 (process::attack_signs(view))
                 (process::links(view.status, &extension.links))
                 (process::details(view.status))

@@ -19,7 +19,6 @@ use rustbalance_vault::grant::{MasterSigned, Unlocked};
 
 use super::exchange::is_plausible;
 use super::record::Applicant;
-use super::storage::NodeOutcome;
 use super::{ClusterVault, LocalService, VaultPeer, VaultState};
 use crate::command::Name32;
 use crate::keys::NotGiven;
@@ -249,8 +248,8 @@ impl ClusterVault {
             report.commands.last_ms(command) >= Some(at_ms) && report.locked_ms >= Some(at_ms)
         };
         let mut results = CommandResults::default();
-        for NodeOutcome { name, report } in self.outcomes(has_obeyed).await {
-            let list = match report {
+        for outcome in self.outcomes(has_obeyed).await {
+            let list = match outcome.report {
                 Some(report) if report.has_plain_keys => &mut results.unsealed,
                 Some(report)
                     if report.has_files_left || report.write_state() != WriteState::Stored =>
@@ -260,7 +259,7 @@ impl ClusterVault {
                 Some(_) => &mut results.obeyed,
                 None => &mut results.unreached,
             };
-            list.push(name);
+            list.push(outcome.name);
         }
         Ok(results)
     }

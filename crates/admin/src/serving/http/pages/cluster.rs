@@ -6,13 +6,17 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use super::parts::table_head;
+use super::service::key_on_disk;
 use super::words::{UNKNOWN, byte_rate, count, duration, label, truncate};
 use crate::status::view::node_label;
-use crate::status::{ClusterStatus, NodeState, NodeStatus, ProcessStatus};
+use crate::status::{
+    ClusterStatus, NodeState, NodeStatus, NodeStatusExtension, ProcessStatus, StatusExtension,
+};
 
 /// Renders the table; empty if this process is not a member of a cluster.
-pub(super) fn nodes(status: &ProcessStatus) -> Markup {
+pub(super) fn nodes(status: &ProcessStatus, extension: &StatusExtension) -> Markup {
     let Some(cluster) = &status.cluster else { return html! {} };
+    let fields = |index: usize| extension.cluster.as_ref()?.members.get(index);
     let sum = |rate: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(rate).sum();
     html! {
         @if !cluster.members.is_empty() {
@@ -20,13 +24,17 @@ pub(super) fn nodes(status: &ProcessStatus) -> Markup {
             div .scroll {
                 table {
                     (table_head(
-                        &["Node", "State"],
+                        &["Node", "State", "Key on disk"],
                         &["Points", "To clients", "From clients", "Last heard"],
                     ))
-                    tbody { @for node in &cluster.members { (node_row(cluster, node)) } }
+                    tbody {
+                        @for (index, node) in cluster.members.iter().enumerate() {
+                            (node_row(cluster, node, fields(index)))
+                        }
+                    }
                     tfoot {
                         tr {
-                            th scope="row" colspan="3" { "All nodes" }
+                            th scope="row" colspan="4" { "All nodes" }
                             td .n { (byte_rate(Some(sum(|node| node.bytes_out_per_second)))) }
                             td .n { (byte_rate(Some(sum(|node| node.bytes_in_per_second)))) }
                             td {}
@@ -39,7 +47,11 @@ pub(super) fn nodes(status: &ProcessStatus) -> Markup {
 }
 
 /// Renders a row of the table of nodes.
-fn node_row(cluster: &ClusterStatus, node: &NodeStatus) -> Markup {
+fn node_row(
+    cluster: &ClusterStatus,
+    node: &NodeStatus,
+    fields: Option<&NodeStatusExtension>,
+) -> Markup {
     let last_heard = match node.heard_ms {
         Some(ms @ 10_000..) => format!("{} ago", duration(Duration::from_millis(ms))),
         Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
@@ -55,6 +67,12 @@ fn node_row(cluster: &ClusterStatus, node: &NodeStatus) -> Markup {
                 @if !node.named { span .why { "standby" } }
                 @if node.flooded { span .why { "flooded" } }
                 @if let Some(reason) = &node.reason { span .why { (truncate(reason)) } }
+            }
+            td {
+                (key_on_disk(fields.and_then(|fields| fields.key_on_disk)))
+                @if fields.is_some_and(|fields| fields.unstored) {
+                    span .why { "cannot store changes" }
+                }
             }
             td .n { (count(node.points)) }
             td .n { (byte_rate(node.bytes_out_per_second)) }

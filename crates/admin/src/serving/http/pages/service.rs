@@ -21,7 +21,7 @@ use crate::status::view::{
 };
 use crate::status::{
     AnswersStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
-    KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
+    KeyOnDisk, KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
     ServiceStatusExtension, StatusExtension, VaultStatus,
 };
 
@@ -70,7 +70,7 @@ fn section(
                     div {
                         (descriptor::section(view, service, now))
                         @if let Some(status) = &service.pow { (pow(status, now)) }
-                        (keys(&service.vault, now))
+                        (keys(&service.vault, extension.key_on_disk, now))
                     }
                 }
             }
@@ -134,7 +134,7 @@ fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
 
 /// Renders the state of the service's keys, and when they expire. The keys are either the master
 /// key or *credentials*, which allow publishing for a limited number of time periods.
-fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
+fn keys(vault: &VaultStatus, on_disk: Option<KeyOnDisk>, now: SystemTime) -> Markup {
     let (grade, word) = match vault.state {
         KeysState::Open => (StateGrade::Good, "open"),
         KeysState::Locked => (StateGrade::Warn, "locked"),
@@ -158,7 +158,18 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
             @if let Some(until) = &vault.until { ". Publishing ends " (time_until(until, now)) }
             "."
         }
+        @if on_disk.is_some() { p { "Key on disk: " (key_on_disk(on_disk)) } }
         @if let Some(reason) = &vault.reason { p .why { (truncate(reason)) } }
+    }
+}
+
+/// Renders the keys that a disk holds. A plain key has the colour of a warning.
+pub(super) fn key_on_disk(key: Option<KeyOnDisk>) -> Markup {
+    match key {
+        Some(KeyOnDisk::Plain) => state_label(StateGrade::Warn, "plain"),
+        Some(KeyOnDisk::Sealed) => state_label(StateGrade::Good, "sealed"),
+        Some(KeyOnDisk::None) => html! { "none" },
+        None => html! { (super::words::UNKNOWN) },
     }
 }
 
