@@ -62,6 +62,7 @@ mod peers;
 mod point_recipients;
 mod protections;
 mod referrals;
+mod removals;
 mod report;
 mod selection;
 mod shared_points;
