@@ -3,6 +3,7 @@
 
 mod lost_tor;
 mod partition;
+mod tutorial;
 
 use std::process::Command;
 use std::time::Duration;

@@ -47,7 +47,9 @@ pub use self::backend::{BackendArgs, BackendCommandArgs, BackendSubcommand};
 pub(crate) use self::check::CheckArgs;
 pub use self::circuit::{CircuitArgs, CircuitSubcommand, VerdictArgs};
 pub(crate) use self::client::{ClientArgs, ClientSubcommand, ClientTarget};
-pub(crate) use self::cluster::{ClusterArgs, ClusterSubcommand};
+#[cfg(feature = "cluster")]
+pub(crate) use self::cluster::NodeArgs;
+pub(crate) use self::cluster::{ClusterArgs, ClusterSubcommand, InitArgs, JoinArgs};
 pub use self::cluster::{Grant as ClusterGrant, RouletteSubcommand};
 pub use self::completions::CompletionsArgs;
 pub use self::ctor::{CtorArgs, CtorSubcommand, GenerateArgs};

@@ -5,12 +5,19 @@
 //! Otherwise it is a *standby*. *Roulette* changes the published nodes by a random *draw* after
 //! each interval (*epoch*). *Hydra* detects that a node is flooded, and *swaps* it for a standby.
 
+#[cfg(feature = "cluster")]
+mod setup;
+#[cfg(not(feature = "cluster"))]
+#[path = "cluster/no_setup.rs"]
+mod setup;
+
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{Read as _, read_to_string, stdin};
 use std::os::fd::RawFd;
 use std::path::Path;
 use std::process::ExitCode;
 
+use anyhow::Context as _;
 use rustbalance_admin::status::view::{node_flood_label, node_label};
 use rustbalance_admin::status::{
     ClusterStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
@@ -19,29 +26,29 @@ use rustbalance_admin::status::{
 use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 
 use crate::args::{
-    ClusterArgs, ClusterGrant as Grant, ClusterSubcommand, EXIT_FAILED, EXIT_USAGE,
-    RouletteSubcommand, Target,
+    ClusterArgs, ClusterGrant as Grant, ClusterSubcommand, EXIT_FAILED, EXIT_USAGE, InitArgs,
+    JoinArgs, RouletteSubcommand, Target,
 };
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
-use crate::output::{TextTable, fail, json, show, show_and_judge};
+use crate::output::{
+    TextTable, error_text, fail, finish, json, print_stdout, show, show_and_judge,
+};
 use crate::target::socket;
 use crate::vault;
 
 /// Runs `rustbalance cluster`.
 pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
     match &args.command {
-        ClusterSubcommand::Init { refound: true, target } => {
+        ClusterSubcommand::Init { refound: true, target, .. } => {
             let confirmation = "this node continues without the lost nodes; remove each one that \
                 will not return with `rustbalance cluster evict NODE`\n";
             send(target, &ClusterCommand::Refound, confirmation)
         }
-        ClusterSubcommand::Init { target, .. } => {
-            let confirmation = "this node is the first of its cluster; `rustbalance cluster \
-                ticket` lets another node join\n";
-            send(target, &ClusterCommand::Init, confirmation)
+        ClusterSubcommand::Init { setup, target, .. } => run_init(setup, target),
+        ClusterSubcommand::Identity { target } => {
+            setup::identity(target).unwrap_or_else(|| send(target, &ClusterCommand::Identity, ""))
         }
-        ClusterSubcommand::Identity { target } => send(target, &ClusterCommand::Identity, ""),
         ClusterSubcommand::Ticket { holder, ttl, grant, target } => {
             let grant = match grant {
                 Grant::None => ClusterGrant::None,
@@ -52,13 +59,11 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
             let ticket = ClusterCommand::Ticket { holder: holder.clone(), seconds, grant };
             send(target, &ticket, "")
         }
-        ClusterSubcommand::Join { ticket, ticket_fd, target } => {
-            let ticket = match ticket_fd.map(read_ticket).transpose() {
-                Ok(read) => read.or_else(|| ticket.clone()).unwrap_or_default(),
-                Err(error) => return fail(EXIT_FAILED, format!("--ticket-fd: {error}")),
-            };
-            let join = ClusterCommand::Join { ticket: SecretText::new(ticket.trim().to_owned()) };
-            send(target, &join, "this node is in the cluster\n")
+        ClusterSubcommand::Join { ticket, ticket_fd, setup, target } => {
+            match read_ticket(ticket.as_deref(), *ticket_fd) {
+                Ok(ticket) => run_join(ticket.trim(), setup, target),
+                Err(error) => fail(EXIT_FAILED, format!("{error:#}")),
+            }
         }
         ClusterSubcommand::Leave { target } => {
             send(target, &ClusterCommand::Leave, "this node has left its cluster\n")
@@ -80,6 +85,26 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
             vault::send_to_cluster(target, &ClusterVaultCommand::Approve { code: code.clone() })
         }
     }
+}
+
+/// Runs `cluster init`, without `--refound`.
+fn run_init(args: &InitArgs, target: &Target) -> ExitCode {
+    let confirmation = "this node is the first of its cluster; `rustbalance cluster ticket` lets \
+        another node join\n";
+    if args.node.listen.is_none() {
+        return send(target, &ClusterCommand::Init, confirmation);
+    }
+    finish(setup::init(args, target).map(|()| print_stdout(confirmation)).map_err(error_text))
+}
+
+/// Runs `cluster join`.
+fn run_join(ticket: &str, args: &JoinArgs, target: &Target) -> ExitCode {
+    if args.node.listen.is_none() {
+        let join = ClusterCommand::Join { ticket: SecretText::new(ticket.to_owned()) };
+        return send(target, &join, "this node is in the cluster\n");
+    }
+    let status = setup::join(ticket, args, target).map_err(error_text);
+    finish(status.map(|status| print_stdout(&format_status(&status))))
 }
 
 /// Whether the running process is in a cluster in which `node` is neither a node's name nor its
@@ -146,12 +171,18 @@ fn send(target: &Target, command: &ClusterCommand, confirmation: &str) -> ExitCo
     })
 }
 
-/// Reads a ticket from an inherited file descriptor.
-fn read_ticket(fd: RawFd) -> std::io::Result<String> {
-    let mut text = String::new();
-    let file = File::open(format!("/proc/self/fd/{fd}"))?;
-    file.take(CLUSTER_TICKET_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
-    Ok(text)
+/// Returns the ticket from the argument, from standard input, or from an inherited descriptor.
+fn read_ticket(argument: Option<&str>, fd: Option<RawFd>) -> anyhow::Result<String> {
+    // A mail program may have wrapped the ticket, which makes it longer.
+    let bytes_max = 2 * CLUSTER_TICKET_BYTES_MAX as u64;
+    if let Some(fd) = fd {
+        let file = File::open(format!("/proc/self/fd/{fd}"));
+        return file.and_then(|file| read_to_string(file.take(bytes_max))).context("--ticket-fd");
+    }
+    match argument {
+        Some("-") | None => read_to_string(stdin().take(bytes_max)).context("standard input"),
+        Some(ticket) => Ok(ticket.to_owned()),
+    }
 }
 
 /// Runs `cluster status`. Exits with 1 if this process is not a cluster node, if the cluster has no

@@ -10,6 +10,7 @@
 //! | `local_backends` | try the backends on this machine, for `check` and `doctor` |
 //! | `output` | error messages, tables and other output that subcommands share |
 //! | `target`, `procfs` | find the running process that a command addresses |
+//! | `service_user` | makes root the service's user before it works in the state directory |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
 //! | [`compat`] | argument types of earlier releases, for the library's public API only |
 //!
@@ -55,6 +56,8 @@ mod procfs;
 pub mod run;
 mod secret_output;
 mod service;
+#[cfg(feature = "cluster")]
+mod service_user;
 mod signals;
 mod speed;
 pub mod status;

@@ -82,3 +82,19 @@ pub(crate) const STATUS_COLUMNS_MAX: usize = 100;
 
 /// The widest address in that output's table of backends.
 pub(crate) const STATUS_ADDRESS_CHARS_MAX: usize = 36;
+
+/// The longest result that a command reads from its child process, in bytes.
+#[cfg(feature = "cluster")]
+pub(crate) const CHILD_ANSWER_BYTES_MAX: u64 = 1 << 20;
+
+/// The most symbolic links on the way to a file, as in path_resolution(7).
+#[cfg(feature = "cluster")]
+pub(crate) const PATH_LINKS_MAX: usize = 40;
+
+/// How long `cluster init` and `cluster join` wait for the node that they have started.
+#[cfg(feature = "cluster")]
+pub(crate) const NODE_START_SECONDS_MAX: u64 = 60;
+
+/// The longest answer to a question on the terminal: a line, as termios(3) limits it.
+#[cfg(feature = "cluster")]
+pub(crate) const CONFIRMATION_BYTES_MAX: u64 = 4096;

@@ -67,24 +67,44 @@ pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
     }
 }
 
+/// Checks that the process on `socket` can be upgraded now.
+#[cfg(feature = "cluster")]
+pub(crate) fn check_possible(socket: &std::path::Path) -> anyhow::Result<()> {
+    check_old_process(ProcessId::listening_on(socket)?)
+}
+
+/// Upgrades the process on `socket`, as `rustbalance upgrade` does.
+#[cfg(feature = "cluster")]
+pub(crate) fn replace(socket: &std::path::Path) -> anyhow::Result<()> {
+    let upgrade = Upgrade::start(ProcessId::listening_on(socket)?, Some(socket.to_owned()))?;
+    // Wait until the old process has given up too, so that an error is final.
+    upgrade.wait_for_outcome(limits::HANDOVER_SECONDS_MAX + limits::NODE_START_SECONDS_MAX)
+}
+
+/// Fails if SIGUSR2 would harm the old process, or would start no upgrade.
+fn check_old_process(old: ProcessId) -> anyhow::Result<()> {
+    ensure!(old.0 > 0, "the service runs outside of this PID namespace; run the command there");
+    ensure!(old.is_alive(), "there is no process {old}, or /proc hides it from this user");
+    ensure!(
+        old.run_args().is_some() && old.catches(Signal::SIGUSR2),
+        "process {old} is not `rustbalance run`, and was left alone; a program that embeds \
+         RustBalance is upgraded by starting its new version with `Launch::take_over`"
+    );
+    ensure!(
+        !old.is_init(),
+        "process {old} is the main process of a container, which would end with it; start a \
+         second container with `run --take-over` instead"
+    );
+    if let Some(new) = find_successor(old) {
+        bail!("an upgrade is under way: process {new} is taking over from process {old}");
+    }
+    Ok(())
+}
+
 impl Upgrade {
     /// Sends SIGUSR2 to the old process, unless the signal would harm that process.
     fn start(old: ProcessId, socket: Option<PathBuf>) -> anyhow::Result<Upgrade> {
-        ensure!(old.0 > 0, "the service runs outside of this PID namespace; run the command there");
-        ensure!(old.is_alive(), "there is no process {old}, or /proc hides it from this user");
-        ensure!(
-            old.run_args().is_some() && old.catches(Signal::SIGUSR2),
-            "process {old} is not `rustbalance run`, and was left alone; a program that embeds \
-             RustBalance is upgraded by starting its new version with `Launch::take_over`"
-        );
-        ensure!(
-            !old.is_init(),
-            "process {old} is the main process of a container, which would end with it; start a \
-             second container with `run --take-over` instead"
-        );
-        if let Some(new) = find_successor(old) {
-            bail!("an upgrade is under way: process {new} is taking over from process {old}");
-        }
+        check_old_process(old)?;
         let events = socket.as_ref().and_then(|socket| client::events(socket, 0).ok());
         let last_event = events.unwrap_or_default().last().map_or(0, |event| event.number);
         let status = socket.as_ref().and_then(|socket| client::status_of_any_version(socket).ok());

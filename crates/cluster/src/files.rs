@@ -164,6 +164,20 @@ impl StoredMembership {
     }
 }
 
+/// Returns the membership of a cluster that has only `machine`. A node that starts with it founds
+/// that cluster at once.
+pub fn sole_membership(machine: Name32, addresses: Vec<String>) -> StoredMembership {
+    StoredMembership {
+        cluster: rand::random(),
+        changed: 0,
+        doors: vec![PeerEndpoint { machine, addresses }],
+        known: vec![machine],
+        voters: vec![machine],
+        names: Vec::new(),
+        lost: Vec::new(),
+    }
+}
+
 fn membership_path(state_dir: &Path) -> PathBuf {
     state_dir.join("cluster.json")
 }

@@ -6,7 +6,7 @@
 //! 3. The new machine connects to any member that the ticket lists, and that member checks it.
 //!
 //! A ticket lists the members' public keys and addresses. It contains no secret that opens the
-//! vault, where the services' keys are kept.
+//! vault, where the services' keys are kept. It may carry [`settings`] for the new machine.
 
 use std::time::{Duration, SystemTime};
 
@@ -69,6 +69,15 @@ pub struct Ticket {
     /// this index cannot use the ticket.
     #[serde(default)]
     pub after: u64,
+}
+
+/// All that a ticket's signature covers. Earlier releases read it as a [`Ticket`].
+#[derive(Serialize, Deserialize)]
+struct TicketContents {
+    #[serde(flatten)]
+    ticket: Ticket,
+    /// The settings for the new machine, which this crate does not interpret.
+    settings: Option<serde_json::Value>,
 }
 
 /// Why a ticket is refused.
@@ -164,19 +173,7 @@ impl Ticket {
     /// # Errors
     /// [`TicketError::NoTicket`], [`TicketError::Altered`].
     pub fn read(text: &str) -> Result<Ticket, TicketError> {
-        let text = Ticket::unwrapped(text);
-        let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
-        let (contents, signature) =
-            parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
-        let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
-        let contents = decode(contents)?;
-        let signature = decode(signature)?;
-        let ticket: Ticket = serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
-        if is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
-            Ok(ticket)
-        } else {
-            Err(TicketError::Altered)
-        }
+        read_contents(text).map(|contents| contents.ticket)
     }
 
     /// Checks, on a member, the ticket that `machine` presents. Whether the ticket was used before
@@ -214,13 +211,61 @@ impl Ticket {
     }
 }
 
+/// Adds `settings` to the ticket `text`, which `identity` has signed, and signs it again.
+///
+/// # Errors
+/// If `text` is no ticket of `identity`, or the new ticket would be too long to be read.
+pub fn add_settings(
+    text: &str,
+    settings: &impl Serialize,
+    identity: &Identity,
+) -> std::io::Result<String> {
+    let ticket = Ticket::read(text).map_err(std::io::Error::other)?;
+    if ticket.signer != identity.public() {
+        return Err(std::io::Error::other("node.key has changed since the start"));
+    }
+    let contents = TicketContents { ticket, settings: Some(serde_json::to_value(settings)?) };
+    let text = Ticket::signed_text(&serde_json::to_vec(&contents)?, identity)?;
+    if text.len() > CLUSTER_TICKET_BYTES_MAX {
+        let reason = format!("the settings do not fit into {CLUSTER_TICKET_BYTES_MAX} bytes");
+        return Err(std::io::Error::other(reason));
+    }
+    Ok(text)
+}
+
+/// Returns the settings that the ticket `text` carries, if any.
+///
+/// # Errors
+/// As [`Ticket::read`].
+pub fn settings(text: &str) -> Result<Option<serde_json::Value>, TicketError> {
+    read_contents(text).map(|contents| contents.settings)
+}
+
+/// Parses a ticket's text, and verifies its signature.
+fn read_contents(text: &str) -> Result<TicketContents, TicketError> {
+    let text = Ticket::unwrapped(text);
+    let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
+    let (contents, signature) =
+        parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
+    let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
+    let contents = decode(contents)?;
+    let signature = decode(signature)?;
+    let parsed: TicketContents =
+        serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
+    if is_signed(parsed.ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
+        Ok(parsed)
+    } else {
+        Err(TicketError::Altered)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use rustbalance_types::clock;
 
-    use super::{Grant, PeerEndpoint, Ticket, TicketError};
+    use super::{Grant, PeerEndpoint, Ticket, TicketError, add_settings, settings};
     use crate::command::{Command, Name32};
     use crate::link::tests::identity;
     use crate::state::State;
@@ -275,6 +320,10 @@ mod tests {
         let now = clock::wall();
         let ticket = Ticket::new(whose, MINUTES, (Grant::None, None), (Vec::new(), 0), now);
         let text = ticket.expect("it grants nothing").sign(&signer).expect("it can sign");
+        assert_eq!(settings(&text), Ok(None));
+        add_settings(&text, &"x".repeat(16 << 10), &signer).expect_err("it would be too long");
+        let text = add_settings(&text, &"backends", &signer).expect("it is short");
+        assert_eq!(settings(&text), Ok(Some("backends".into())));
         for at in 0..text.len() {
             for other in [b'A', b'B', b'.', b'-'] {
                 let mut bytes = text.clone().into_bytes();

@@ -36,6 +36,7 @@ mod kinds;
 pub mod limits;
 mod load;
 pub mod memory;
+pub mod node_settings;
 pub mod place;
 mod raw;
 mod reader;

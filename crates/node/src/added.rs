@@ -148,6 +148,11 @@ impl AddedServices {
         *current = Some(Arc::new(config));
     }
 
+    /// Returns the configuration in force, if the process was started with one.
+    pub(crate) fn config(&self) -> Option<Arc<FullConfig>> {
+        self.config.lock().clone()
+    }
+
     /// Serve the services that another process has exported. Call it before the threads of this
     /// process are started. Blocks.
     pub(crate) fn import(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
@@ -161,7 +166,7 @@ impl AddedServices {
     pub(crate) fn add(&self, service: NewService) -> Result<AddedService, ServiceError> {
         let NewService { mut table, key, clients, is_bound } = service;
         let _one_at_a_time = self.lock_changes()?;
-        let config = self.config.lock().clone().ok_or(ServiceError::NoInstance)?;
+        let config = self.config().ok_or(ServiceError::NoInstance)?;
         let common = self.registry.common();
         let id = RandomState::new().hash_one(());
         let directory = files::directory(&common.state_dir, id);
@@ -215,7 +220,7 @@ impl AddedServices {
         let removed = self.take_out(service)?;
         removed.finishes_streams.store(true, Ordering::Relaxed);
         drain(&removed);
-        let config = self.config.lock().clone();
+        let config = self.config();
         let count_max = config.map_or(0, |config| config.extension.added_services_max());
         let services = self.registry.all();
         let waiting =

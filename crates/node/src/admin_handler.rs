@@ -12,6 +12,8 @@
 mod dashboard;
 mod probes;
 mod services;
+#[cfg(feature = "cluster")]
+mod tickets;
 
 use std::future::pending;
 use std::sync::Arc;
@@ -188,6 +190,9 @@ impl StatusSource for AdminHandler {
         &self,
         command: ClusterCommand,
     ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
+        #[cfg(feature = "cluster")]
+        return tickets::command(&self.process.components, command);
+        #[cfg(not(feature = "cluster"))]
         self.process.components.cluster.command(command)
     }
 

@@ -2,8 +2,8 @@
 //! checks before it writes anything. The subcommands `check` and `doctor` make them to report the
 //! same problems.
 //!
-//! The checks start nothing, write nothing and keep nothing open. They connect to no socket either,
-//! since a connection could activate a systemd socket unit.
+//! The checks start nothing, write nothing and keep nothing open. They connect to no listener
+//! either, since a connection could activate a systemd socket unit.
 //!
 //! The checks run in stages, and each stage relies on the earlier stages:
 //!

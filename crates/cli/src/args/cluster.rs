@@ -5,6 +5,7 @@
 //! it is a *standby*. *Roulette* changes the published nodes by a random *draw* after each interval
 //! (*epoch*). *Credentials* let a node publish for some time periods without the master key.
 
+use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::limits::CLUSTER_TICKET_SECONDS_MAX;
 /// The description at the top of `cluster --help`.
 pub(super) const LONG: &str = "Several machines serve one onion address, and any of them may die. \
     One of them publishes at a time, with the introduction points of all.\n\nEach machine has \
-    [cluster] in its configuration, and the same services with the same keys.";
+    [cluster] in its configuration, and the same services with the same keys. With --listen, \
+    `init` and `join` write that configuration.";
 
 /// The keys that a ticket grants to the joining node.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -64,17 +66,77 @@ fn parse_identity(text: &str) -> Result<String, &'static str> {
     }
 }
 
+/// Parses `--draw` into the value of its configuration key, whose check knows the range.
+fn parse_draw(text: &str) -> Result<toml::Value, &'static str> {
+    match text {
+        "auto" => Ok(text.into()),
+        _ => text.parse::<u8>().map(Into::into).map_err(|_| "give a number of nodes, or auto"),
+    }
+}
+
+// The keys of `[cluster]` that describe this machine.
+#[derive(Debug, Default, Args)]
+pub(crate) struct NodeArgs {
+    /// Write the configuration, with this address for the other nodes. The file is that of
+    /// --config, or else /etc/rustbalance/rustbalance.toml
+    #[arg(long, value_name = "IP:PORT", conflicts_with_all = ["socket", "onionbalance"])]
+    pub listen: Option<SocketAddr>,
+
+    /// The address that the other nodes dial, if it differs from --listen, as behind NAT
+    #[arg(long, value_name = "IP:PORT", requires = "listen")]
+    pub advertise: Option<SocketAddr>,
+
+    /// This node's name [default: the host's name]
+    #[arg(long, requires = "listen")]
+    pub name: Option<String>,
+}
+
+// The flags with which `cluster init` writes the configuration.
+#[derive(Debug, Default, Args)]
+pub(crate) struct InitArgs {
+    #[command(flatten)]
+    pub node: NodeArgs,
+
+    /// Whether a standby replaces a flooded node by itself [default: auto]
+    #[arg(long, value_name = "MODE", requires = "listen", value_parser = ["auto", "manual", "off"])]
+    pub hydra: Option<String>,
+
+    /// The number of standby nodes while Roulette is off [default: 1]
+    #[arg(long, value_name = "N", requires = "listen")]
+    pub standby: Option<u8>,
+
+    /// The number of nodes that Roulette publishes at a time [default: auto]
+    #[arg(long, value_name = "N", requires = "listen", value_parser = parse_draw)]
+    pub draw: Option<toml::Value>,
+
+    /// The network between the nodes: wan for round trips above 50 ms [default: lan]
+    #[arg(long, requires = "listen", value_parser = ["lan", "wan"])]
+    pub profile: Option<String>,
+}
+
+// The flags with which `cluster join` writes the configuration.
+#[derive(Debug, Default, Args)]
+pub(crate) struct JoinArgs {
+    #[command(flatten)]
+    pub node: NodeArgs,
+
+    /// Take the ticket's settings and backends without asking
+    #[arg(long, requires = "listen")]
+    pub yes: bool,
+
+    /// Join a cluster in single onion mode, which reveals where this machine is
+    #[arg(long, requires = "listen")]
+    pub location_is_public: bool,
+}
+
 /// Arguments of `cluster`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-        rustbalance cluster init                    on the first machine\n  \
-        rustbalance cluster ticket                  there, once for each further machine\n  \
-        rustbalance cluster join rbt1.eyJjb...      on that machine\n  \
-        rustbalance cluster status\n\n\
-        To give a machine the keys as well:\n  \
-        rustbalance cluster identity                on that machine\n  \
-        rustbalance cluster ticket --grant credentials --for IDENTITY\n\n\
-        Each command asks the process that runs on this machine.")]
+        rustbalance cluster init --listen 10.0.0.1:7400           where the service runs\n  \
+        rustbalance cluster identity                              on a fresh machine\n  \
+        rustbalance cluster ticket --grant master --for IDENTITY  on the first machine\n  \
+        rustbalance cluster join TICKET --listen 10.0.0.2:7400    on the fresh machine\n  \
+        rustbalance cluster status")]
 pub(crate) struct ClusterArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -86,19 +148,27 @@ pub(crate) struct ClusterArgs {
 pub(crate) enum ClusterSubcommand {
     /// Create a cluster with this node as its only member
     ///
+    /// With --listen, the command adds [cluster] to the configuration of the running service, and
+    /// upgrades its process without a gap. If that fails, it restores the file.
+    ///
     /// A node that has lost more than half of the others looks for them, and goes on without them
     /// after some minutes (`refound_after_s`). With --refound it does so at once.
     Init {
         /// Re-create the cluster without the lost nodes. They may still be running, so until they
         /// return or are evicted, this node publishes only where clients find no descriptor
-        #[arg(long)]
+        #[arg(long, conflicts_with = "listen")]
         refound: bool,
+
+        #[command(flatten)]
+        setup: InitArgs,
 
         /// Which running service is meant.
         #[command(flatten)]
         target: Target,
     },
     /// Print this node's public identity key, for `ticket --for`
+    ///
+    /// The service need not run. The key is made if the machine has none.
     Identity {
         /// Which running service is meant.
         #[command(flatten)]
@@ -107,7 +177,8 @@ pub(crate) enum ClusterSubcommand {
     /// Print a single-use ticket with which another node can join
     ///
     /// A ticket holds the nodes' addresses and public keys, and no key of a service. This node
-    /// sends granted keys to the joining node, so it has to be running then.
+    /// sends granted keys to the joining node, so it has to be running then. A ticket that grants
+    /// keys also holds the services' settings and backends, for `join --listen`.
     Ticket {
         /// The only node that may use it, by its identity
         #[arg(long = "for", value_name = "IDENTITY", value_parser = parse_identity)]
@@ -133,15 +204,21 @@ pub(crate) enum ClusterSubcommand {
     },
     /// Join a cluster with a ticket
     ///
+    /// With --listen, the command writes the ticket's settings to the configuration of a fresh
+    /// machine, and enables and starts the service first. It can be repeated.
+    ///
     /// With a ticket that grants keys, a node that is in the cluster already gets new ones.
     Join {
-        /// The ticket
+        /// The ticket, or - to read it from standard input
         #[arg(value_name = "TICKET", required_unless_present = "ticket_fd")]
         ticket: Option<String>,
 
         /// Read the ticket from this file descriptor
         #[arg(long, value_name = "N", conflicts_with = "ticket")]
         ticket_fd: Option<RawFd>,
+
+        #[command(flatten)]
+        setup: JoinArgs,
 
         /// Which running service is meant.
         #[command(flatten)]

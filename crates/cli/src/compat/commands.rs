@@ -13,8 +13,8 @@ use std::time::{Duration, SystemTime};
 use super::conversion::{Released, implement, released_parent, released_subcommands};
 use crate::args::{
     CheckArgs, ClusterArgs, ClusterGrant, ClusterSubcommand, DoctorArgs, ImportArgs,
-    ImportSubcommand, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy, RouletteSubcommand, Target,
-    VaultArgs, VaultSubcommand,
+    ImportSubcommand, InitArgs, JoinArgs, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy,
+    RouletteSubcommand, Target, VaultArgs, VaultSubcommand,
 };
 
 /// Arguments of `check`, without `--state-dir`.
@@ -134,7 +134,7 @@ released_parent! {
 }
 
 released_subcommands!(ReleasedClusterCommand from ClusterSubcommand {
-    "init" => Init { refound: bool, target: Target },
+    "init" => Init { refound: bool, target: Target } with { setup: InitArgs::default() },
     "identity" => Identity { target: Target },
     "ticket" => Ticket {
         holder: Option<String>,
@@ -142,7 +142,8 @@ released_subcommands!(ReleasedClusterCommand from ClusterSubcommand {
         grant: ClusterGrant,
         target: Target,
     },
-    "join" => Join { ticket: Option<String>, ticket_fd: Option<RawFd>, target: Target },
+    "join" => Join { ticket: Option<String>, ticket_fd: Option<RawFd>, target: Target }
+        with { setup: JoinArgs::default() },
     "leave" => Leave { target: Target },
     "evict" => Evict { node: String, target: Target },
     "swap" => Swap { node: String, target: Target },

@@ -2,6 +2,8 @@
 //!
 //! Compiled with the feature `admin`; otherwise `no_admin_sockets.rs` replaces it.
 
+use std::path::Path;
+
 use rustbalance_admin::{AdminError, http};
 use rustbalance_config::Config;
 use rustbalance_types::socket_file;
@@ -25,11 +27,18 @@ pub(crate) fn running_process_problem(config: &Config) -> Option<String> {
     let in_state_dir = is_socket_in_state_dir(config);
     match rustbalance_admin::check(&socket, in_state_dir) {
         Err(error @ AdminError::InUse { .. }) => Some(error.to_string()),
-        Ok(()) if in_state_dir && socket_file::is_listened_on(&socket) => {
+        Ok(()) if in_state_dir && has_listener(&socket) => {
             Some(StateDirError::InUse { path: config.state_dir.clone() }.to_string())
         }
         _ => None,
     }
+}
+
+/// Whether a process listens at the admin socket. The kernel's list has only the text of a path,
+/// which may be that of another container in this network, so a connection confirms it.
+fn has_listener(socket: &Path) -> bool {
+    socket_file::is_listened_on(socket)
+        && socket_file::is_in_use(socket).unwrap_or_else(|_| socket.exists())
 }
 
 /// Returns the reason why the dashboard cannot bind its address, if there is one.

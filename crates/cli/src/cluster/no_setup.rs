@@ -1,0 +1,25 @@
+//! Replaces `setup.rs` in a build without the feature `cluster`, which cannot be a node.
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use rustbalance_admin::status::ClusterStatus;
+
+use crate::args::{InitArgs, JoinArgs, Target};
+
+const REFUSAL: &str = "this program was built without the feature `cluster`";
+
+/// Returns `None`: only a running process can answer.
+pub(super) fn identity(_: &Target) -> Option<ExitCode> {
+    None
+}
+
+/// Refuses.
+pub(super) fn init(_: &InitArgs, _: &Target) -> anyhow::Result<()> {
+    bail!(REFUSAL)
+}
+
+/// Refuses.
+pub(super) fn join(_: &str, _: &JoinArgs, _: &Target) -> anyhow::Result<ClusterStatus> {
+    bail!(REFUSAL)
+}

@@ -1,0 +1,60 @@
+//! The commands that make a machine a node: `cluster identity`, and `cluster init` and `cluster
+//! join` with `--listen`.
+//!
+//! The service cannot write its configuration, so the operator's command does, once. Nothing is
+//! synchronised later. All work in the state directory is done as the [`ServiceUser`].
+
+mod config_file;
+mod init;
+mod installation;
+mod join;
+
+use std::process::ExitCode;
+
+use rustbalance_admin::{ClusterCommand, client};
+use rustbalance_cluster::files;
+use rustbalance_config::Config;
+use rustbalance_types::state_dir::StateDir;
+
+pub(super) use self::init::run as init;
+use self::installation::find_config;
+pub(super) use self::join::run as join;
+use crate::args::Target;
+use crate::output::{finish, print_stdout};
+use crate::service_user::ServiceUser;
+use crate::target::{refuse_other_process, socket};
+
+/// Runs `cluster identity` in the state directory. Returns `None` if that directory is unknown, so
+/// that only a running process can answer.
+pub(super) fn identity(target: &Target) -> Option<ExitCode> {
+    if target.socket.is_some() || target.onionbalance.is_some() {
+        return None;
+    }
+    let config = find_config(target).ok()?;
+    let entered = ServiceUser::of(&config.state_dir).and_then(ServiceUser::enter);
+    if entered.is_err() && socket(target).is_ok_and(|socket| socket.exists()) {
+        return None;
+    }
+    // A user who has forgotten `sudo` must not get an identity in a new directory.
+    if entered.is_ok() && target.config.is_none() && !config.state_dir.exists() {
+        return None;
+    }
+    if let Err(error) = refuse_other_process(&config) {
+        return Some(error.with_advice("name the process with --socket").report());
+    }
+    let identity = entered.and_then(|()| read_identity(&config));
+    Some(finish(identity.map(|identity| print_stdout(&format!("{identity}\n")))))
+}
+
+/// Returns the identity of the running node, or else that of `node.key`, which is made if missing.
+fn read_identity(config: &Config) -> anyhow::Result<String> {
+    let answer = client::order_cluster(&config.admin_socket(), &ClusterCommand::Identity);
+    if let Some(identity) = answer.ok().and_then(|answer| answer.text) {
+        return Ok(identity);
+    }
+    if !config.state_dir.exists() {
+        StateDir::take(&config.state_dir)?;
+    }
+    StateDir::check(&config.state_dir)?;
+    Ok(files::identity(&config.state_dir)?.public().into())
+}

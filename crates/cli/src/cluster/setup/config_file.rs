@@ -1,0 +1,228 @@
+//! Changes a configuration file. Its comments, order, owner and mode stay, and a crash leaves
+//! either the old text or the new one.
+
+use std::io::Write as _;
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, ensure};
+use rustbalance_types::{bounded_file, no_follow, whole_file};
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
+
+use crate::args::NodeArgs;
+use crate::limits::CONFIG_FILE_BYTES_MAX;
+use crate::service_user::path_owners;
+
+/// A configuration file, with changes that [`ConfigFile::write`] stores.
+pub(super) struct ConfigFile {
+    path: PathBuf,
+    original: String,
+    document: DocumentMut,
+}
+
+impl ConfigFile {
+    /// Reads the file. Root takes no file that another user could replace or redirect.
+    pub(super) fn read(path: &Path) -> anyhow::Result<ConfigFile> {
+        let path = std::path::absolute(path)?;
+        let shown = path.display();
+        let unreadable = || format!("cannot read the configuration {shown} (see --config)");
+        ensure!(
+            !nix::unistd::geteuid().is_root()
+                || path_owners(&path).with_context(unreadable)?.is_empty(),
+            "another user controls {shown}; give it to root, or run this as that user"
+        );
+        let original = read_text(&path).with_context(unreadable)?;
+        // The error's full text quotes the line, which may hold a password.
+        let document = original.parse().map_err(|error: toml_edit::TomlError| {
+            let before = error.span().and_then(|span| original.get(..span.start));
+            let line = before.unwrap_or_default().split('\n').count();
+            anyhow!(
+                "{shown}:{line}: this is not TOML 1.0 ({})",
+                error.message().replace('\n', ", ")
+            )
+        })?;
+        Ok(ConfigFile { path, original, document })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the text as it was read.
+    pub(super) fn original(&self) -> &str {
+        &self.original
+    }
+
+    /// Returns the text with the changes.
+    pub(super) fn text(&self) -> String {
+        self.document.to_string()
+    }
+
+    /// Whether the file has a dotted key, such as `cluster.hydra.mode`.
+    pub(super) fn has(&self, key: &str) -> bool {
+        key.split('.').try_fold(self.document.as_item(), |item, name| item.get(name)).is_some()
+    }
+
+    /// Sets a dotted key.
+    pub(super) fn set(&mut self, key: &str, value: impl Into<toml::Value>) {
+        let wrap = |value, name: &str| toml::Table::from_iter([(name.to_owned(), value)]).into();
+        if let toml::Value::Table(tables) = key.rsplit('.').fold(value.into(), wrap) {
+            self.merge(&tables);
+        }
+    }
+
+    /// Enables `[cluster]`, with the keys that describe this machine.
+    pub(super) fn set_node(&mut self, node: &NodeArgs) {
+        self.set("cluster.enabled", true);
+        if let Some(name) = &node.name {
+            self.set("cluster.name", name.as_str());
+        }
+        if let Some(listen) = node.listen {
+            self.set("cluster.listen", listen.to_string());
+        }
+        if let Some(advertise) = node.advertise {
+            self.set("cluster.advertise", advertise.to_string());
+        }
+    }
+
+    /// Sets all keys of `tables`. A list of tables, such as `[[service]]`, is replaced as a whole.
+    pub(super) fn merge(&mut self, tables: &toml::Table) {
+        merge(self.document.as_table_mut(), tables);
+    }
+
+    /// Stores the changes.
+    pub(super) fn write(&self) -> anyhow::Result<()> {
+        self.replace(&self.original, &self.text())
+    }
+
+    /// Undoes [`ConfigFile::write`].
+    pub(super) fn restore(&self) -> anyhow::Result<()> {
+        self.replace(&self.text(), &self.original)
+    }
+
+    fn replace(&self, expected: &str, text: &str) -> anyhow::Result<()> {
+        // A link stays a link.
+        let path = self.path.canonicalize()?;
+        ensure!(read_text(&path)? == expected, "{} was edited meanwhile", path.display());
+        let temporary = path.with_added_extension("rustbalance-new");
+        let write = || {
+            let before = path.metadata()?;
+            let mut file = no_follow::create(&temporary, 0o600)?;
+            fchown(&file, Some(before.uid()), Some(before.gid()))?;
+            file.set_permissions(before.permissions())?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            std::fs::rename(&temporary, &path)?;
+            whole_file::sync_name(&path)
+        };
+        let written = write().inspect_err(|_| {
+            // The first error is the one to report.
+            let _ = std::fs::remove_file(&temporary);
+        });
+        written.with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+/// Formats `tables` as [`ConfigFile::merge`] writes them.
+pub(super) fn format_tables(tables: &toml::Table) -> String {
+    DocumentMut::from(new_table(tables)).to_string()
+}
+
+fn read_text(path: &Path) -> std::io::Result<String> {
+    bounded_file::read_regular_text(path, CONFIG_FILE_BYTES_MAX as u64)
+}
+
+fn merge(table: &mut dyn TableLike, changes: &toml::Table) {
+    // The key that identifies a table comes first.
+    let mut changes = Vec::from_iter(changes);
+    changes.sort_by_key(|(name, _)| !["name", "virtual"].contains(&name.as_str()));
+    for (name, change) in changes {
+        let Some(old) = table.get_mut(name) else {
+            table.insert(name, new_item(name, change));
+            continue;
+        };
+        if let Some((old, change)) = old.as_table_like_mut().zip(change.as_table()) {
+            merge(old, change);
+        } else {
+            let mut new = new_item(name, change);
+            copy_comments(old, &mut new);
+            *old = new;
+        }
+    }
+}
+
+/// Copies the comment after a value, or those above the first heading of a list of tables.
+fn copy_comments(old: &Item, new: &mut Item) {
+    match (old, new) {
+        (Item::Value(old), Item::Value(new)) => new.decor_mut().clone_from(old.decor()),
+        (Item::ArrayOfTables(old), Item::ArrayOfTables(new)) => {
+            if let Some((old, new)) = old.get(0).zip(new.get_mut(0)) {
+                new.decor_mut().clone_from(old.decor());
+            }
+        }
+        _ => {}
+    }
+}
+
+fn new_table(keys: &toml::Table) -> Table {
+    let mut table = Table::new();
+    merge(&mut table, keys);
+    table
+}
+
+fn new_item(name: &str, value: &toml::Value) -> Item {
+    match value {
+        toml::Value::Table(keys) => new_table(keys).into(),
+        toml::Value::Array(list)
+            if name != "backends" && list.iter().all(toml::Value::is_table) =>
+        {
+            let tables = list.iter().filter_map(toml::Value::as_table).map(new_table);
+            ArrayOfTables::from_iter(tables).into()
+        }
+        value => Item::Value(new_value(value)),
+    }
+}
+
+fn new_value(value: &toml::Value) -> Value {
+    match value {
+        toml::Value::String(text) => text.into(),
+        toml::Value::Integer(number) => (*number).into(),
+        toml::Value::Float(number) => (*number).into(),
+        toml::Value::Boolean(switch) => (*switch).into(),
+        toml::Value::Datetime(time) => time.to_string().into(),
+        toml::Value::Array(list) => list.iter().map(new_value).collect(),
+        toml::Value::Table(keys) => new_table(keys).into_inline_table().into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ConfigFile;
+
+    #[test]
+    fn keys_are_set_in_each_form_of_a_table_and_comments_stay() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("a.toml");
+        for text in [
+            "# above\n[log] # after",
+            "# above\n[cluster]\nenabled = false # after\n[log]\n",
+            "# above\n[cluster.hydra] # after\n",
+            "# above\ncluster.enabled = false # after\n",
+            "# above\r\ncluster = { enabled = false } # after\r\n",
+        ] {
+            std::fs::write(&path, text).expect("the directory is writable");
+            let mut file = ConfigFile::read(&path).expect("it is TOML");
+            file.set("cluster.enabled", true);
+            file.set("cluster.hydra.standby", 1);
+            file.write().expect("the directory is writable");
+            let written = std::fs::read_to_string(&path).expect("it was written");
+            assert!(written.contains("# above") && written.contains("# after"), "{written}");
+            let tables: toml::Table = written.parse().expect("it is TOML");
+            let expected = "enabled = true\nhydra.standby = 1".parse().map(toml::Value::Table);
+            assert_eq!(tables["cluster"], expected.expect("it is TOML"), "{written}");
+            file.write().expect_err("the file is not the one that was read");
+            file.restore().expect("the directory is writable");
+            assert_eq!(std::fs::read_to_string(&path).expect("it was restored"), text);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! `rustbalance cluster init --listen`: makes a running service the first node of a cluster,
+//! without a gap.
+//!
+//! 1. Store a cluster whose only member is this machine. A process without `[cluster]` ignores it.
+//! 2. Add `[cluster]` to the configuration.
+//! 3. Upgrade. The new process founds the stored cluster as after any restart, and publishes.
+//!
+//! In this order, the service also publishes after a crash between any two steps. If a step fails,
+//! the earlier ones are undone.
+
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, ensure};
+use rustbalance_admin::client;
+use rustbalance_cluster::files::{self, StoredMembership};
+use rustbalance_config::Config;
+
+use super::config_file::ConfigFile;
+use super::installation::{Installation, check_listen, wait_for_node};
+use crate::args::{InitArgs, Target};
+use crate::output::{error_text, print_stdout};
+use crate::target::is_same_file;
+use crate::upgrade;
+
+/// Runs the command.
+pub(crate) fn run(args: &InitArgs, target: &Target) -> anyhow::Result<()> {
+    let mut installation = Installation::find(target)?;
+    add_tables(&mut installation.file, args);
+    let config = installation.check_changes()?;
+    let Installation { file, user, .. } = installation;
+    let path = file.path().display();
+    user.run(|| {
+        check_process(&config, file.path())?;
+        check_listen(&config)?;
+        store_cluster(&config)
+    })?;
+    let forget_cluster = || user.run(|| Ok(StoredMembership::forget(&config.state_dir)?));
+    if let Err(error) = file.write() {
+        return forget_cluster().and(Err(error));
+    }
+    print_stdout(&format!("added [cluster] to {path}\n"));
+    let socket = config.admin_socket();
+    // If the child itself is killed, the upgrade continues, and needs the new file.
+    let upgraded = user.run(|| Ok(upgrade::replace(&socket).map_err(error_text)));
+    if let Err(error) = upgraded? {
+        file.restore().and_then(|()| forget_cluster()).context(error.clone())?;
+        return Err(anyhow!("{error}\n{path} is as it was before"));
+    }
+    user.run(|| wait_for_node(&config, |status| status.quorum).map(drop))
+}
+
+/// Sets the keys of the flags. A key that neither a flag nor the file gives gets the value that
+/// suits three nodes.
+fn add_tables(file: &mut ConfigFile, args: &InitArgs) {
+    file.set_node(&args.node);
+    if let Some(profile) = &args.profile {
+        file.set("cluster.profile", profile.as_str());
+    }
+    let mut set = |key, flag: Option<toml::Value>, default: toml::Value| {
+        if flag.is_some() || !file.has(key) {
+            file.set(key, flag.unwrap_or(default));
+        }
+    };
+    set("cluster.hydra.mode", args.hydra.as_deref().map(Into::into), "auto".into());
+    set("cluster.hydra.standby", args.standby.map(Into::into), 1.into());
+    set("cluster.roulette.draw", args.draw.clone(), "auto".into());
+}
+
+/// Checks that a process runs `file`, and is no node yet.
+fn check_process(config: &Config, file: &Path) -> anyhow::Result<()> {
+    let status = client::status_of_any_version(&config.admin_socket())?;
+    let running_file = status["config_file"].as_str();
+    ensure!(
+        running_file.is_some_and(|running| is_same_file(Path::new(running), file)),
+        "the running process has not loaded {}; name its configuration with --config",
+        file.display()
+    );
+    ensure!(
+        status["cluster"].is_null(),
+        "this process is a node already; `rustbalance cluster status` shows its cluster"
+    );
+    upgrade::check_possible(&config.admin_socket())
+}
+
+/// Stores a cluster of this machine alone, unless the machine remembers other nodes.
+fn store_cluster(config: &Config) -> anyhow::Result<()> {
+    let machine = files::identity(&config.state_dir)?.public();
+    let is_alone = |stored: StoredMembership| {
+        stored.lost.is_empty() && stored.known().iter().all(|known| *known == machine)
+    };
+    ensure!(
+        StoredMembership::load(&config.state_dir)?.is_none_or(is_alone),
+        "this machine was a node of a cluster, whose other nodes may still publish; to forget \
+         them, remove cluster.json from {}",
+        config.state_dir.display()
+    );
+    let address = config.cluster.advertise.or(config.cluster.listen);
+    let addresses = address.iter().map(ToString::to_string).collect();
+    Ok(files::sole_membership(machine, addresses).store(&config.state_dir)?)
+}

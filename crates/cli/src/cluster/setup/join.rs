@@ -1,0 +1,234 @@
+//! `rustbalance cluster join --listen`: configures a fresh machine from a ticket, starts its
+//! service, and joins.
+//!
+//! Any key can sign a ticket, so its settings are untrusted until the operator has confirmed them.
+//! Before that, the file stays as it is and nothing is dialled. Each later step can be repeated.
+
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::time::UNIX_EPOCH;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::{ClusterStatus, KeysState};
+use rustbalance_admin::{ClusterCommand, SecretText};
+use rustbalance_cluster::files::{self, StoredMembership};
+use rustbalance_cluster::ticket::{self, Grant, Ticket, TicketError};
+use rustbalance_config::import::escape::shell_word;
+use rustbalance_config::node_settings::NodeSettings;
+use rustbalance_config::{Config, DASHBOARD_SERVICE};
+use rustbalance_node::preflight::{self, Lasts};
+use rustbalance_proxy::config::PortTarget;
+use rustbalance_types::clock;
+
+use super::config_file::format_tables;
+use super::installation::{Installation, check_listen, systemctl, wait_for_node};
+use crate::args::{JoinArgs, Target};
+use crate::limits::CONFIRMATION_BYTES_MAX;
+use crate::output::print_stdout;
+use crate::target::refuse_other_process;
+use crate::{local_backends, logging};
+
+/// The services of the package's configuration, which a ticket may replace.
+const PACKAGE_SERVICES: &str = "[{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
+
+/// Runs the command with the ticket's `text`. Returns the cluster's status.
+pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Result<ClusterStatus> {
+    let ticket = Ticket::read(text)?;
+    let mut installation = Installation::find(target)?;
+    let tables = read_settings(text, &ticket)?.tables_for(&installation.config)?;
+    ensure!(tables.contains_key("service"), "the ticket has no service");
+    let before: toml::Table = installation.file.original().parse()?;
+    let has_services = before.get("service") == tables.get("service");
+    ensure!(
+        has_services || before.get("service").is_none_or(is_from_package),
+        "{} has a service of its own, which the ticket would replace; put the package's file \
+         back, or configure this node by hand and join without --listen",
+        installation.file.path().display()
+    );
+    installation.file.set_node(&args.node);
+    installation.file.merge(&tables);
+    let config = installation.check_changes()?;
+    let is_changed = installation.file.text().parse::<toml::Table>()? != before;
+    let Installation { file, user, .. } = &installation;
+    let is_running = user.run(|| is_node_running(&config))?;
+    if is_changed {
+        check_single_onion(&tables, &config, args)?;
+        user.run(|| {
+            check_no_keys(&installation.config)?;
+            check_no_keys(&config)?;
+            check_ticket(&ticket, &config)?;
+            if !is_running || config.cluster.listen != installation.config.cluster.listen {
+                check_listen(&config)?;
+            }
+            check_start(&config)
+        })?;
+        let path = file.path().display();
+        let settings = format_tables(&tables);
+        print_stdout(&format!("The ticket sets this in {path}:\n\n{}\n\n", settings.trim()));
+        print_stdout(&format_backends(&config));
+        ensure!(args.yes || is_confirmed()?, "nothing was written");
+        file.write()?;
+        print_stdout(&format!("wrote {path}\n"));
+    }
+    if let Some(unit) = installation.unit() {
+        if is_changed {
+            systemctl(&["stop", &unit])?;
+        }
+        systemctl(&["enable", "--now", "--no-block", &unit])?;
+        print_stdout(&format!("enabled and started {unit}\n"));
+    } else if is_changed || !is_running {
+        bail!(
+            "this node has not joined yet: {} `rustbalance run --config {}` as the service's \
+             user, and repeat this command",
+            if is_running { "restart" } else { "start" },
+            shell_word(&file.path().to_string_lossy())
+        );
+    }
+    user.run(|| {
+        join(text, &ticket, &config)?;
+        wait_for_node(&config, |status| status.quorum)
+    })
+}
+
+fn read_settings(text: &str, ticket: &Ticket) -> anyhow::Result<NodeSettings> {
+    ensure!(
+        ticket.grant != Grant::None,
+        "--listen needs a ticket that grants keys; make one with --grant and --for"
+    );
+    let settings = ticket::settings(text)?.context(
+        "the ticket has no settings: its node runs an earlier release, or they are too long; \
+         configure this node by hand, and join without --listen",
+    )?;
+    // The parser's message would quote the ticket.
+    serde_json::from_value(settings)
+        .map_err(|_| anyhow!("this version cannot read the ticket's settings; upgrade it"))
+}
+
+fn is_from_package(services: &toml::Value) -> bool {
+    PACKAGE_SERVICES.parse::<toml::Value>().is_ok_and(|package| package == *services)
+}
+
+/// Whether a node runs. Fails if a process runs that is no node.
+fn is_node_running(config: &Config) -> anyhow::Result<bool> {
+    refuse_other_process(config).map_err(|error| anyhow!("{error}"))?;
+    match client::status(&config.admin_socket()) {
+        Ok(status) if status.process.cluster.is_some() => Ok(true),
+        Ok(_) => bail!("this machine serves an address of its own; stop its service first"),
+        Err(AskError::NotListening { .. }) => Ok(false),
+        Err(error) => bail!("{error}"),
+    }
+}
+
+/// Checks that single onion mode is on only if both the cluster and the operator want it.
+fn check_single_onion(
+    tables: &toml::Table,
+    config: &Config,
+    args: &JoinArgs,
+) -> anyhow::Result<()> {
+    if config.single_onion().is_some() {
+        ensure!(
+            tables.contains_key("single_onion"),
+            "the cluster is anonymous; remove [single_onion] from this machine's configuration"
+        );
+        ensure!(
+            args.location_is_public,
+            "the cluster is in single onion mode, which reveals where this machine is; confirm \
+             that with --location-is-public"
+        );
+    }
+    Ok(())
+}
+
+/// Fails if a service has keys: its address would be lost, or mistaken for the cluster's.
+fn check_no_keys(config: &Config) -> anyhow::Result<()> {
+    ensure!(
+        StoredMembership::load(&config.state_dir)?.is_none(),
+        "this machine is a node already, with other settings; join without --listen"
+    );
+    for service in &config.services {
+        let is_dashboard = config.admin.onion && service.settings.name == DASHBOARD_SERVICE;
+        for path in [config.key_file(service), config.clusters_credentials_file(service)] {
+            ensure!(
+                is_dashboard || path.symlink_metadata().is_err(),
+                "this machine has a service's key already; move {} to another directory",
+                path.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Makes those of the cluster's checks of a ticket that need no member.
+fn check_ticket(ticket: &Ticket, config: &Config) -> anyhow::Result<()> {
+    let machine = files::identity(&config.state_dir)?.public();
+    ensure!(ticket.holder == Some(machine), TicketError::OtherMachine);
+    let now = clock::wall().duration_since(UNIX_EPOCH)?.as_secs();
+    ensure!(now < ticket.until, TicketError::Expired);
+    Ok(())
+}
+
+fn check_start(config: &Config) -> anyhow::Result<()> {
+    let mut problems = preflight::problems_without_control_port(config).into_iter();
+    match problems.find(|problem| problem.lasts == Lasts::Always) {
+        Some(problem) => bail!("the node would not start: {}", problem.text),
+        None => Ok(()),
+    }
+}
+
+/// Lists the backends that the ticket's services would expose.
+fn format_backends(config: &Config) -> String {
+    let mut text = "Visitors will reach these backends from this machine:\n".to_owned();
+    for service in config.services.iter().filter(|service| service.has_clusters_key) {
+        for port in &service.ports {
+            let targets = match &port.target {
+                PortTarget::Hello => vec!["the built-in page".to_owned()],
+                PortTarget::Backends(backends) => {
+                    backends.iter().map(|backend| backend.address.to_string()).collect()
+                }
+            };
+            let name = &service.settings.name;
+            text += &format!("  {name}, port {}: {}\n", port.virtual_first, targets.join(", "));
+        }
+    }
+    text
+}
+
+/// Asks on the terminal, since standard input may have brought the ticket.
+fn is_confirmed() -> anyhow::Result<bool> {
+    let terminal = std::fs::File::open("/dev/tty").map_err(|_| {
+        anyhow!("there is no terminal to ask on; confirm these settings with --yes")
+    })?;
+    eprint!("Join with these settings? [y/N] ");
+    let mut answer = String::new();
+    BufReader::new(terminal.take(CONFIRMATION_BYTES_MAX)).read_line(&mut answer)?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+/// Has the running node join, and prints its answer.
+fn join(text: &str, ticket: &Ticket, config: &Config) -> anyhow::Result<()> {
+    for warning in local_backends::try_each(config).into_iter().filter_map(Result::err) {
+        logging::print_stderr(&format_args!("warning: {warning}"));
+    }
+    let status = wait_for_node(config, |_| true)?;
+    let own = status.members.iter().find(|node| Some(node.member) == status.member);
+    let is_open = own.is_some_and(|node| node.keys == Some(KeysState::Open));
+    let command = ClusterCommand::Join { ticket: SecretText::new(text.to_owned()) };
+    let answer = match client::order_cluster(&config.admin_socket(), &command) {
+        Ok(answer) => answer.text,
+        Err(AskError::Refused { .. }) if is_open && has_joined(ticket, config) => None,
+        Err(error) => bail!("{error}\nrepeat this command once that is corrected"),
+    };
+    print_stdout(&format!("{}\n", answer.as_deref().unwrap_or("this node is in the cluster")));
+    Ok(())
+}
+
+/// Whether this machine is in the cluster of the ticket's signer, and has stored the granted keys.
+fn has_joined(ticket: &Ticket, config: &Config) -> bool {
+    let stored = StoredMembership::load(&config.state_dir).ok().flatten();
+    stored.is_some_and(|stored| stored.known().contains(&ticket.signer))
+        && config.services.iter().all(|service| {
+            config.key_file(service).exists()
+                || ticket.grant == Grant::Credentials
+                    && config.clusters_credentials_file(service).exists()
+        })
+}

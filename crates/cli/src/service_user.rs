@@ -1,0 +1,127 @@
+//! The rule for root: before a command opens anything in a state directory, it becomes the user who
+//! controls that directory, for good.
+//!
+//! The service's user can put a link or a socket at any name there. With only that user's rights, a
+//! command reaches nothing that the service could not reach, and its new files need no `chown`.
+//! A command that needs root afterwards does that part in a child: [`ServiceUser::run`].
+
+#![expect(unsafe_code, reason = "fork(2)")]
+
+use std::collections::BTreeSet;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, Gid, Uid, fork, geteuid, setgroups, setresgid, setresuid};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::limits::{CHILD_ANSWER_BYTES_MAX, PATH_LINKS_MAX};
+use crate::output::error_text;
+use crate::process;
+
+/// Linux's overflow group, `nogroup`. It replaces root's group as that of a state directory.
+const NO_GROUP: u32 = 65534;
+
+/// The user with whose rights a command works in a state directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServiceUser {
+    /// The command's own user: it is not root, or the service runs as root too.
+    Current,
+    /// The owner and the group of the directory.
+    Other { uid: Uid, gid: Gid },
+}
+
+impl ServiceUser {
+    /// Returns the user for `state_dir`, without opening that directory.
+    ///
+    /// # Errors
+    /// For root: the directory is missing, or a user other than its owner could redirect the path.
+    pub(crate) fn of(state_dir: &Path) -> anyhow::Result<ServiceUser> {
+        if !geteuid().is_root() {
+            return Ok(ServiceUser::Current);
+        }
+        let shown = state_dir.display();
+        let directory = state_dir.metadata().map_err(|error| {
+            anyhow!(
+                "cannot find {shown}: {error}; make it for the service's user, as in `install -d \
+                 -m 700 -o rustbalance -g rustbalance {shown}`"
+            )
+        })?;
+        let uid = Uid::from_raw(directory.uid());
+        let is_shared = uid.is_root() && directory.mode() & 0o022 != 0;
+        ensure!(
+            !is_shared && path_owners(state_dir)?.iter().all(|owner| *owner == directory.uid()),
+            "a user other than its owner controls {shown}; run this as the service's user"
+        );
+        if uid.is_root() {
+            return Ok(ServiceUser::Current);
+        }
+        let gid = if directory.gid() == 0 { NO_GROUP } else { directory.gid() };
+        Ok(ServiceUser::Other { uid, gid: Gid::from_raw(gid) })
+    }
+
+    /// Makes this process that user, without supplementary groups. There is no way back.
+    pub(crate) fn enter(self) -> anyhow::Result<()> {
+        let ServiceUser::Other { uid, gid } = self else { return Ok(()) };
+        setgroups(&[])
+            .and_then(|()| setresgid(gid, gid, gid))
+            .and_then(|()| setresuid(uid, uid, uid))
+            .with_context(|| format!("cannot become the service's user (uid {uid})"))?;
+        // A change of user resets the flag that keeps that user from tracing this process.
+        Ok(process::no_core_dumps()?)
+    }
+
+    /// Runs `work` as that user, in a child process if it is another user, and returns its result.
+    /// The service may have chosen that result: root must not write it to a file.
+    pub(crate) fn run<T: Serialize + DeserializeOwned>(
+        self,
+        work: impl FnOnce() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        if self == ServiceUser::Current {
+            return work();
+        }
+        let threads = std::fs::read_dir("/proc/self/task").context("cannot read /proc")?.count();
+        ensure!(threads == 1, "this program has threads; run it as the service's user");
+        let (reader, writer) = io::pipe()?;
+        // The child would print buffered output again. A closed output is no reason to stop.
+        let _ = io::stdout().flush();
+        // SAFETY: this process has one thread, as checked above, so the child inherits no lock that
+        // another thread holds, and may call any function.
+        let ForkResult::Parent { child } = unsafe { fork() }? else {
+            drop(reader);
+            let result = self.enter().and_then(|()| work()).map_err(error_text);
+            std::process::exit(serde_json::to_writer(writer, &result).is_err().into());
+        };
+        drop(writer);
+        let answer: serde_json::Result<Result<T, String>> =
+            serde_json::from_reader(reader.take(CHILD_ANSWER_BYTES_MAX));
+        let end = waitpid(child, None);
+        match answer {
+            Ok(result) => result.map_err(anyhow::Error::msg),
+            Err(_) => bail!("the command's child process has ended early: {:?}", end?),
+        }
+    }
+}
+
+/// Returns the users, other than root, who own `path` or a directory or link on the way to it.
+pub(crate) fn path_owners(path: &Path) -> anyhow::Result<BTreeSet<u32>> {
+    let mut owners = BTreeSet::new();
+    let mut links = BTreeSet::new();
+    let mut pending = vec![std::path::absolute(path)?];
+    while let Some(path) = pending.pop() {
+        // With a trailing slash, `symlink_metadata` would follow the last link.
+        for step in path.components().as_path().ancestors() {
+            let found = step.symlink_metadata().with_context(|| step.display().to_string())?;
+            owners.insert(found.uid());
+            if found.is_symlink() && links.insert(step.to_owned()) {
+                ensure!(links.len() <= PATH_LINKS_MAX, "{}: too many links", path.display());
+                pending.push(step.with_file_name(step.read_link()?));
+            }
+        }
+    }
+    owners.remove(&0);
+    Ok(owners)
+}

@@ -1,0 +1,44 @@
+//! Adds the running configuration's [`NodeSettings`] to the tickets that an operator asks for, so
+//! that `cluster join --listen` can configure the new node.
+//!
+//! Only a ticket that grants keys gets them: it is for one known machine, which needs no file of
+//! its own to serve.
+
+use std::error::Error;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterGrant, ClusterRefused};
+use rustbalance_cluster::{files, ticket};
+use rustbalance_config::FullConfig;
+use rustbalance_config::node_settings::NodeSettings;
+
+use crate::wiring::Components;
+
+/// Carries out a cluster command. If the answer is a ticket that grants keys, adds the settings.
+pub(super) fn command(
+    components: &Components,
+    command: ClusterCommand,
+) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
+    let grants_keys =
+        matches!(command, ClusterCommand::Ticket { grant, .. } if grant != ClusterGrant::None);
+    let answer = components.cluster.command(command);
+    let Some(config) = components.added.config().filter(|_| grants_keys) else { return answer };
+    let complete = move |ticket: String| {
+        with_settings(&ticket, &config).unwrap_or_else(|error| {
+            tracing::warn!("this ticket cannot configure a node: {error}");
+            ticket
+        })
+    };
+    async move {
+        let text = answer.await?.text;
+        let text = tokio::task::spawn_blocking(move || text.map(complete)).await;
+        Ok(ClusterAnswer { text: text.map_err(|error| ClusterRefused(error.to_string()))? })
+    }
+    .boxed()
+}
+
+fn with_settings(text: &str, config: &FullConfig) -> Result<String, Box<dyn Error>> {
+    let identity = files::identity(&config.state_dir)?;
+    Ok(ticket::add_settings(text, &NodeSettings::of(config)?, &identity)?)
+}

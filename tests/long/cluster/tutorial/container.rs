@@ -1,0 +1,125 @@
+//! A machine with the package's files and a real systemd, in namespaces that the script `boot`
+//! fills. It has the network of the calling thread.
+
+use std::io::{Read as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use rustbalance_lab::{Lab, repository, wait_until};
+
+/// Longest that a command may take.
+const COMMAND_SECONDS_MAX: &str = "300";
+
+/// The passphrase that the operator types.
+const PASSPHRASE: &str = "correct horse battery staple";
+
+/// A container; its processes and files end when it is dropped.
+pub struct Container {
+    pub name: &'static str,
+    disk: tempfile::TempDir,
+    /// The root of systemd's cgroups.
+    cgroup: PathBuf,
+    /// The parent of systemd, while the container runs.
+    unshare: Option<Child>,
+}
+
+impl Container {
+    /// Makes a container that is switched off.
+    ///
+    /// # Errors
+    /// If this process cannot make a cgroup of version 2 below its own.
+    pub fn new(name: &'static str) -> std::io::Result<Container> {
+        let mut mounts = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(Path::new).into_iter();
+        let mount = mounts.find(|mount| mount.join("cgroup.controllers").exists());
+        let cgroups = std::fs::read_to_string("/proc/self/cgroup")?;
+        let own = cgroups.lines().find_map(|line| line.strip_prefix("0::/"));
+        let (mount, own) = mount.zip(own).ok_or(std::io::ErrorKind::Unsupported)?;
+        let cgroup = mount.join(own).join(format!("rustbalance-{}-{name}", std::process::id()));
+        std::fs::create_dir(&cgroup)?;
+        Ok(Container { name, disk: tempfile::tempdir()?, cgroup, unshare: None })
+    }
+
+    pub fn boot(&mut self, lab: &Lab) {
+        std::fs::create_dir_all(&self.cgroup).expect("it could be made before");
+        let script = "echo $$ >\"$0\"/cgroup.procs
+            exec unshare --mount --pid --uts --ipc --cgroup --kill-child \"$@\"";
+        let mut command = Command::new("sh");
+        command.args(["-ec", script]).arg(&self.cgroup);
+        command.arg(repository().join("tests/long/cluster/tutorial/boot")).arg(self.name);
+        command.arg(self.disk.path()).arg(support::binary()).arg(repository().join("packaging"));
+        let unshare = self.unshare.insert(command.stdin(Stdio::null()).spawn().expect("sh runs"));
+        lab.keep(unshare.id()).expect("it runs");
+        // Until the script has become systemd, its root may still be this machine's.
+        let has_booted = || {
+            let process = Path::new("/proc").join(self.init()?);
+            let is_systemd = std::fs::read(process.join("comm")).ok()? == b"systemd\n";
+            (is_systemd && process.join("root").join("run/systemd/private").exists()).then_some(())
+        };
+        wait_until("systemd runs", 60, has_booted).expect("the container boots");
+    }
+
+    /// Kills all processes at once.
+    pub fn power_off(&mut self) {
+        if let Some(mut unshare) = self.unshare.take() {
+            let _ = unshare.kill();
+            let _ = unshare.wait();
+        }
+        let mut remove = Command::new("find");
+        remove.arg(&self.cgroup).args(["-depth", "-type", "d", "-delete"]);
+        let _ = wait_until("the processes have ended", 60, || {
+            remove.output().ok().filter(|_| !self.cgroup.exists())
+        });
+    }
+
+    /// Returns the path, on this machine, of a file in the container's `etc` or `var`.
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.disk.path().join(file)
+    }
+
+    /// Runs a line of the shell as root on a terminal, and answers its questions. Returns its
+    /// output, as an error if it fails.
+    pub fn run(&self, line: &str) -> Result<String, String> {
+        let mut command = Command::new("nsenter");
+        command.env_clear().env("PATH", "/usr/sbin:/usr/bin").env("SHELL", "/bin/bash");
+        command.args(["--all", "--target", &self.init().expect("the container runs")]);
+        command.args(["timeout", COMMAND_SECONDS_MAX, "script", "-qec", line, "/dev/null"]);
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = child.expect("util-linux is installed");
+        let mut keyboard = child.stdin.take().expect("a pipe");
+        let mut screen = child.stdout.take().expect("a pipe");
+        let mut output = String::new();
+        let mut buffer = [0; 4096];
+        while let Ok(length @ 1..) = screen.read(&mut buffer) {
+            output += &String::from_utf8_lossy(&buffer[..length]).replace('\r', "");
+            if output.ends_with("[y/N] ") {
+                writeln!(keyboard, "y").expect("the command waits");
+            } else if output.ends_with("assphrase: ") || output.ends_with("Once more: ") {
+                writeln!(keyboard, "{PASSPHRASE}").expect("the command waits");
+            }
+        }
+        if child.wait().expect("it is our child").success() { Ok(output) } else { Err(output) }
+    }
+
+    /// Runs a line that has to succeed, and shows it with its output.
+    pub fn does(&self, line: &str) -> String {
+        let output = self.run(line).unwrap_or_else(|output| panic!("{line}\n{output}"));
+        println!("{}# {line}\n{output}", self.name);
+        output
+    }
+
+    /// Returns the process id of the container's PID 1.
+    fn init(&self) -> Option<String> {
+        let children = format!("/proc/{0}/task/{0}/children", self.unshare.as_ref()?.id());
+        std::fs::read_to_string(children).ok()?.split_whitespace().next().map(str::to_owned)
+    }
+}
+
+impl Drop for Container {
+    fn drop(&mut self) {
+        self.power_off();
+        if std::thread::panicking() {
+            let log = std::fs::read_to_string(self.path("var/log/rustbalance"));
+            println!("{}:\n{}", self.name, log.unwrap_or_default());
+        }
+    }
+}
