@@ -9,6 +9,7 @@ mod control_port;
 mod cpus;
 mod csr;
 mod directory;
+mod disks;
 mod hostname;
 mod library;
 mod probe;
