@@ -55,7 +55,6 @@ pub(crate) struct Key {
 
 /// A key's default, and how the example file shows the key.
 #[derive(Debug)]
-#[cfg_attr(not(test), expect(dead_code, reason = "tests make the documents of it"))]
 pub(crate) struct DefaultValue {
     /// A description of the default in words; empty if `value` needs no explanation.
     pub words: &'static str,
