@@ -5,6 +5,7 @@ mod defences;
 mod demo;
 mod lost_tor;
 mod partition;
+mod tutorial;
 
 use std::process::Command;
 use std::time::Duration;
