@@ -575,7 +575,7 @@ impl ClusterVault {
         state.record.locked_ms = None;
         state.record.is_informed |= terms.is_informed;
         drop(state);
-        // `run` repeats and logs a failed write.
+        // `run` repeats a failed write.
         let _ = self.store();
         self.poll_again.notify_one();
     }

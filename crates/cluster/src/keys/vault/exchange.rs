@@ -210,7 +210,7 @@ impl ClusterVault {
     /// Processes the report with which a machine has answered our call to `answered_at`. Ignores
     /// the report's commands and authorized clients if the machine may have been evicted, or if its
     /// grant names another address.
-    async fn process_report(
+    pub(super) async fn process_report(
         self: &Arc<Self>,
         machine: Name32,
         report: &VaultReport,

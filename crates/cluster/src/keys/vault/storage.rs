@@ -51,6 +51,15 @@ impl ClusterVault {
         let record = self.state().record.clone();
         let is_stored = self.state().stored == record;
         let result = if is_stored { Ok(()) } else { record.store(&self.host.state_dir) };
+        if let Err(error) = &result
+            && let Some(more) = self.store_failures.say()
+        {
+            tracing::warn!(
+                "cannot write {}: {error}; a restart would forget the latest evictions, locks and \
+                 grants{more}",
+                VaultRecord::path(&self.host.state_dir).display()
+            );
+        }
         let mut state = self.state();
         state.has_write_failed = result.is_err();
         if result.is_ok() {
@@ -61,18 +70,9 @@ impl ClusterVault {
 
     /// Runs [`Self::store`] on another thread, so that a slow disk delays no Raft heartbeat.
     pub(super) async fn store_in_background(self: &Arc<Self>) {
-        if self.state().write_state() == WriteState::Stored {
-            return;
-        }
-        let vault = Arc::clone(self);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || vault.store()).await
-            && let Some(more) = self.store_failures.say()
-        {
-            tracing::warn!(
-                "cannot write {}: {error}; a restart would forget the latest evictions, locks and \
-                 grants{more}",
-                VaultRecord::path(&self.host.state_dir).display()
-            );
+        if self.state().write_state() != WriteState::Stored {
+            let vault = Arc::clone(self);
+            let _ = tokio::task::spawn_blocking(move || vault.store()).await;
         }
     }
 

@@ -286,7 +286,7 @@ fn credentials_are_refused_for_the_same_reasons_as_the_master_key() {
         asker.restart();
         let mut report = asker.vault.report(sender.me());
         match reason {
-            Evicted => sender.vault.note_evicted(asker.me()),
+            Evicted => _ = sender.vault.note_evicted(asker.me()),
             NoGrant => {
                 sender.vault.state().record.grants.clear();
                 report.grants.clear();
@@ -405,7 +405,9 @@ fn a_start_waits_for_the_best_keys_that_can_come_and_never_for_ever() {
 fn a_node_of_an_earlier_release_is_understood_and_gets_no_credentials_without_a_new_grant() {
     let as_released = |report: VaultReport| -> VaultReport {
         let mut json = serde_json::to_value(report).expect("a report is JSON");
-        json.as_object_mut().expect("a report is an object").remove("held");
+        for field in ["held", "known", "disk"] {
+            json.as_object_mut().expect("a report is an object").remove(field);
+        }
         if let Some(request) = json["request"].as_object_mut() {
             request.remove("takes_credentials");
         }
@@ -421,12 +423,28 @@ fn a_node_of_an_earlier_release_is_understood_and_gets_no_credentials_without_a_
     assert!(!first.has_credentials());
 }
 
+#[tokio::test]
+async fn a_node_whose_file_lacks_an_eviction_does_not_obey_the_evicted_node() {
+    for is_evicted in [false, true] {
+        let [informed, stale, sender] = cluster(&MasterKey::generate());
+        let vault = Arc::new(stale.vault);
+        if is_evicted {
+            informed.vault.note_evicted(sender.me());
+        }
+        vault.process_report(informed.me(), &informed.vault.report(vault.me()), address(1)).await;
+        let mut report = sender.vault.report(vault.me());
+        report.commands.lock = Some(vault.state().timestamp());
+        vault.process_report(sender.me(), &report, address(3)).await;
+        assert_eq!(vault.locked_ms().is_none(), is_evicted);
+    }
+}
+
 #[test]
 fn a_record_that_cannot_be_written_is_warned_of_once() {
     let [node, _, _] = cluster(&MasterKey::generate());
     std::fs::remove_dir_all(node.state_dir.path()).expect("the directory is ours");
     node.vault.note_evicted(identity(2).public());
-    (0..3).for_each(|_| node.vault.store());
+    (0..3).for_each(|_| assert!(node.vault.store().is_err()));
     let later = clock::now() + Duration::from_secs(3600);
     assert_eq!(node.vault.store_failures.say_at(later).map(|left_out| left_out.0), Some(2));
 }

@@ -111,6 +111,14 @@ fn tags(page: &str) -> Vec<&str> {
 }
 
 #[test]
+fn a_node_with_a_plain_key_and_a_failed_write_is_marked() {
+    let member = json!({ "key_on_disk": "plain", "unstored": true });
+    let extension = serde_json::from_value(json!({ "cluster": { "members": [member] } }));
+    let table = super::cluster::nodes(&status("a", 1), &extension.expect("it has the form")).0;
+    assert!(table.contains("plain<") && table.contains("cannot store changes"), "{table}");
+}
+
+#[test]
 fn text_from_outside_is_no_markup_anywhere() {
     for (hostile, harmless) in pages(HOSTILE).iter().zip(pages("harmless")) {
         assert!(!hostile.contains("<script>"), "{hostile}");
