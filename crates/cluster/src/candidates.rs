@@ -25,6 +25,11 @@ pub(crate) fn publishers(
 ) -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
     let (mut able, mut unable): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
         reports.keys().partition(|id| reports[id].cannot_publish.is_none() && is_reachable(id));
+    // Uploads share their links and cores with a flood, so a flooded publisher could not publish
+    // its own successor.
+    if able.iter().any(|id| !reports[id].flooded) {
+        unable.extend(able.extract_if(.., |id| reports[id].flooded));
+    }
     if able.is_empty() {
         // Fall back to the members whose only problem is a slow clock.
         let is_behind = |id: &MemberId| reports[id].cannot_publish == Some(Unable::Behind);
@@ -176,6 +181,15 @@ pub(crate) mod tests {
     fn a_member_that_reports_but_cannot_be_reached_gives_the_permit_up() {
         let reports = (1..=3).map(|id| (id, Report::default())).collect();
         assert_eq!(publishers(&reports, |id| *id != 2), ([1, 3].into(), [2].into()));
+    }
+
+    #[test]
+    fn a_flooded_member_gives_the_permit_up_unless_all_are_flooded() {
+        let report = |flooded| Report { flooded, ..Report::default() };
+        let divide =
+            |flooded: [bool; 2]| publishers(&(1..).zip(flooded.map(report)).collect(), |_| true);
+        assert_eq!(divide([true, false]), ([2].into(), [1].into()));
+        assert_eq!(divide([true, true]), ([1, 2].into(), [].into()));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use support::service::Spec;
 use super::partition::cut;
 use super::{leads, one_cluster};
 
-const PUZZLE: &str = "[service.pow]\nenabled = true\nqueue_rate = 3\nqueue_burst = 6\n";
+const PUZZLE: &str = "[service.pow]\nenabled = true\nqueue_rate = 2\nqueue_burst = 4\n";
 const ROULETTE: &str = "[cluster.roulette]\nlevel = \"calm\"\ndraw = \"auto\"\n";
 /// A flood at this pace has 20 introductions a second at most.
 const PACE: Duration = Duration::from_millis(300);
@@ -49,10 +49,17 @@ impl DefendedCluster {
         let voting_seconds = Some(60);
         let options =
             LabOptions { size: Size::Full, quiet: true, voting_seconds, ..LabOptions::default() };
-        let lab = Lab::start(options).expect("a lab starts");
+        let lab = (if std::env::var("RUSTBALANCE_LAB_DIR").is_ok() {
+            Lab::shared(Size::Full)
+        } else {
+            Lab::start(options)
+        })
+        .expect("a lab starts");
         let published = if spec.turbo_lines.is_empty() { 2 } else { 1 };
         spec.turbo_lines +=
             &format!("[cluster.hydra]\nstandby = 1\nmode = {mode:?}\n[hydra]\nrate_floor = 1\n");
+        spec.turbo_lines += &std::env::var("HY").unwrap_or_default(); // TMP
+        spec.fault = std::env::var("FA").ok().or(spec.fault); // TMP
         let backend = lab.pattern_backend().expect("the backend listens");
         let (nodes, _key) = cluster_with(&lab, &vec![vec![backend]; 3], Keys::Copied, &spec);
         named(&nodes, published);
@@ -117,7 +124,7 @@ fn an_even_surge_is_not_swapped_and_the_standby_serves_its_paying_clients() {
     let standby = &cluster.nodes[3 - published[0] - published[1]];
     let _flood = cluster.following_flood(cluster.nowhere());
     // More than the two published nodes admit, and less than all three do.
-    let visits = cluster.visits(7);
+    let visits = cluster.visits(5);
     cluster.until("the puzzle is on", || asks_for_effort(standby));
     let settled = last_for(30);
     let before = count(standby, "/instances/0/rendezvous_total");
