@@ -18,7 +18,7 @@ const KEY: &str = "var/lib/rustbalance/main.key";
 /// Proves that at most ten commands and no edit lead from a running service to three nodes with
 /// Hydra and Roulette, whose master key is open on all and plain on no disk; that no visitor is
 /// lost meanwhile; that one unlock brings all that back after a power cut; and that the manual's
-/// recipe replaces a lost node.
+/// recipes replace a lost node, and restore the backup.
 #[test]
 fn ten_commands_make_a_cluster_and_lose_no_visitor() {
     let prepare = || -> std::io::Result<Vec<Container>> {
@@ -57,7 +57,6 @@ fn ten_commands_make_a_cluster_and_lose_no_visitor() {
     for machine in &machines {
         check_disk(machine, &plain_key[32..64]);
     }
-    assert!(machines[0].does("tar --list --file backup.tar").contains(KEY));
 
     machines.iter_mut().for_each(Container::power_off);
     machines.iter_mut().for_each(|machine| machine.boot(&lab));
@@ -69,11 +68,33 @@ fn ten_commands_make_a_cluster_and_lose_no_visitor() {
     let newcomer = lab.client("newcomer").expect("a client starts");
     fetch_page(&newcomer, &onion).expect("the cluster serves again");
 
+    replace_lost_node(&lab, &mut machines);
+    restore_backup(&lab, machines, &onion);
+}
+
+fn replace_lost_node(lab: &Lab, machines: &mut Vec<Container>) {
     machines.pop();
+    // The lost node may have been the leader.
+    wait_for_all(machines, "miss the lost node", |own| {
+        own["cluster"]["members"].to_string().contains("suspect")
+            && machines.iter().any(|machine| status(machine)["cluster"]["role"] == "leader")
+    });
     machines.push(Container::new("c").expect("the name is free again"));
-    install(&lab, &mut machines[2], 3);
-    type_commands(&recipe("cluster-tasks.md", "Replacing a lost node", &[]), &machines);
-    wait_for_cluster(&machines);
+    install(lab, &mut machines[2], 3);
+    type_commands(&recipe("cluster-tasks.md", "Replacing a lost node", &[]), machines);
+    wait_for_cluster(machines);
+}
+
+fn restore_backup(lab: &Lab, lost: Vec<Container>, onion: &str) {
+    let backup = std::fs::read(lost[0].path("backup.tar")).expect("the tutorial has made it");
+    drop(lost);
+    let mut machines = [Container::new("a").expect("the name is free again")];
+    install(lab, &mut machines[0], 1);
+    std::fs::write(machines[0].path("backup.tar"), backup).expect("there is room");
+    type_commands(&recipe("cluster-tasks.md", "When all nodes are lost", &[]), &machines);
+    wait_for_all(&machines, "serve", |status| status["services"][0]["state"] == "ready");
+    let client = lab.client("restored").expect("a client starts");
+    fetch_page(&client, onion).expect("the address is back");
 }
 
 /// Boots a fresh machine, and gives it the lab's tables.
@@ -86,8 +107,11 @@ fn install(lab: &Lab, machine: &mut Container, number: u8) {
 
 /// Starts the service with which the tutorial begins, and returns its onion address.
 fn start_service(lab: &Lab, machine: &Container) -> String {
-    let backend = lab.pattern_backend().expect("loopback has ports");
-    machine.does(&format!("sed -i 's/^hello = true/backends = [{backend:?}]/' {CONFIG}"));
+    let backend = lab.pattern_backend().expect("the lab has room for its socket");
+    let mut forward = lab.command("socat");
+    forward.args(["TCP-LISTEN:8080,bind=127.0.0.1,fork", &backend]);
+    lab.spawn_logged(&mut forward).expect("socat is installed");
+    machine.does(&format!("sed -i '/^hello/d; s/^# backends/backends/' {CONFIG}"));
     machine.does("systemctl enable --now rustbalance");
     status(machine)["services"][0]["onion"].as_str().expect("it runs").to_owned()
 }
@@ -129,7 +153,9 @@ fn wait_for_all(machines: &[Container], what: &str, condition: impl Fn(&Value) -
 fn wait_for_cluster(machines: &[Container]) {
     wait_for_all(machines, "serve with the master key, under Roulette", |status| {
         let service = &status["services"][0];
-        status["cluster"]["members"].as_array().is_some_and(|members| members.len() == 3)
+        let members = status["cluster"]["members"].as_array().map_or(&[][..], Vec::as_slice);
+        members.len() == 3
+            && members.iter().filter(|member| member["named"] == true).count() == 1
             && service["state"] == "ready"
             && service["vault"]["state"] == "open"
             && service["vault"]["kind"] == "master"

@@ -71,7 +71,7 @@ impl Container {
         });
     }
 
-    /// Returns the path, on this machine, of a file in the container's `etc` or `var`.
+    /// Returns the path, on this machine, of a file on the container's disk.
     pub fn path(&self, file: &str) -> PathBuf {
         self.disk.path().join(file)
     }

@@ -27,14 +27,20 @@ pub(crate) fn run(args: &InitArgs, target: &Target) -> anyhow::Result<()> {
     let mut installation = Installation::find(target)?;
     add_tables(&mut installation.file, args);
     let config = installation.check_changes()?;
-    let Installation { file, user, .. } = installation;
+    let Installation { file, user, config: old_config } = installation;
     let path = file.path().display();
     user.run(|| {
         check_process(&config, file.path())?;
         check_listen(&config)?;
         store_cluster(&config)
     })?;
-    let forget_cluster = || user.run(|| Ok(StoredMembership::forget(&config.state_dir)?));
+    let forget_cluster = || {
+        // After an interrupted run, the old file has `[cluster]` too, and needs a stored cluster.
+        if old_config.cluster.enabled {
+            return Ok(());
+        }
+        user.run(|| Ok(StoredMembership::forget(&config.state_dir)?))
+    };
     if let Err(error) = file.write() {
         return forget_cluster().and(Err(error));
     }
