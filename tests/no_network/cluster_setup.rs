@@ -146,6 +146,10 @@ fn an_init_that_fails_leaves_the_file_the_state_and_the_process() {
     let Some(place) = machine_with_user() else { return };
     let init = format!("cluster init --listen {}", free_address());
     refuses(&place, &init, "is it running");
+    for flag in ["--socket=state/admin.sock", "--config=rustbalance.toml"] {
+        assert_eq!(place.rustbalance(&["cluster", "init", "--hydra=auto", flag]).code, 64);
+    }
+    assert_eq!(run(&place, &format!("{init} --refound")).code, 64);
     // The successor of this process cannot start.
     let mut command = place.command(&["run", "--config", FILE]);
     command.arg0(place.path("removed")).uid(NOBODY).gid(NOBODY);

@@ -21,6 +21,10 @@ pub(super) const LONG: &str = "Several machines serve one onion address, and any
     [cluster] in its configuration, and the same services with the same keys. With --listen, \
     `init` and `join` write that configuration.";
 
+/// The flags that exclude `--listen`. clap drops a `requires` of an excluded flag, so each flag
+/// that needs `--listen` excludes them too.
+const WITHOUT_FILE: [&str; 2] = ["socket", "onionbalance"];
+
 /// The keys that a ticket grants to the joining node.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Grant {
@@ -79,15 +83,16 @@ fn parse_draw(text: &str) -> Result<toml::Value, &'static str> {
 pub(crate) struct NodeArgs {
     /// Write the configuration, with this address for the other nodes. The file is that of
     /// --config, or else /etc/rustbalance/rustbalance.toml
-    #[arg(long, value_name = "IP:PORT", conflicts_with_all = ["socket", "onionbalance"])]
+    #[arg(long, value_name = "IP:PORT", conflicts_with_all = WITHOUT_FILE)]
     pub listen: Option<SocketAddr>,
 
     /// The address that the other nodes dial, if it differs from --listen, as behind NAT
-    #[arg(long, value_name = "IP:PORT", requires = "listen")]
+    #[arg(long, value_name = "IP:PORT")]
+    #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub advertise: Option<SocketAddr>,
 
     /// This node's name [default: the host's name]
-    #[arg(long, requires = "listen")]
+    #[arg(long, requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub name: Option<String>,
 }
 
@@ -98,19 +103,23 @@ pub(crate) struct InitArgs {
     pub node: NodeArgs,
 
     /// Whether a standby replaces a flooded node by itself [default: auto]
-    #[arg(long, value_name = "MODE", requires = "listen", value_parser = ["auto", "manual", "off"])]
+    #[arg(long, value_name = "MODE", value_parser = ["auto", "manual", "off"])]
+    #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub hydra: Option<String>,
 
     /// The number of standby nodes while Roulette is off [default: 1]
-    #[arg(long, value_name = "N", requires = "listen")]
+    #[arg(long, value_name = "N")]
+    #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub standby: Option<u8>,
 
     /// The number of nodes that Roulette publishes at a time [default: auto]
-    #[arg(long, value_name = "N", requires = "listen", value_parser = parse_draw)]
+    #[arg(long, value_name = "N", value_parser = parse_draw)]
+    #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub draw: Option<toml::Value>,
 
     /// The network between the nodes: wan for round trips above 50 ms [default: lan]
-    #[arg(long, requires = "listen", value_parser = ["lan", "wan"])]
+    #[arg(long, value_parser = ["lan", "wan"])]
+    #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub profile: Option<String>,
 }
 
@@ -121,11 +130,11 @@ pub(crate) struct JoinArgs {
     pub node: NodeArgs,
 
     /// Take the ticket's settings and backends without asking
-    #[arg(long, requires = "listen")]
+    #[arg(long, requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub yes: bool,
 
     /// Join a cluster in single onion mode, which reveals where this machine is
-    #[arg(long, requires = "listen")]
+    #[arg(long, requires = "listen", conflicts_with_all = WITHOUT_FILE)]
     pub location_is_public: bool,
 }
 
@@ -156,7 +165,7 @@ pub(crate) enum ClusterSubcommand {
     Init {
         /// Re-create the cluster without the lost nodes. They may still be running, so until they
         /// return or are evicted, this node publishes only where clients find no descriptor
-        #[arg(long, conflicts_with = "listen")]
+        #[arg(long, conflicts_with_all = ["NodeArgs", "hydra", "standby", "draw", "profile"])]
         refound: bool,
 
         #[command(flatten)]
