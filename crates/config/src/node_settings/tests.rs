@@ -54,7 +54,7 @@ fn a_new_node_gets_the_same_effective_configuration() {
 fn no_secret_and_no_path_of_a_key_is_carried() {
     let text = NODE.replace("'cluster'", "'/secret.key'").replace("/state", "/secret");
     let text = text.replace("memory = 'require'", "unlock = 'file:/secret'");
-    let settings = settings(&format!("{text}{PROXY}[admin]\nlisten = '127.0.0.1:1'\nonion = true"));
+    let settings = settings(&format!("{text}{PROXY}[admin]\nlisten = '127.0.0.1:3'\nonion = true"));
     let json = serde_json::to_string(&settings).expect("it is JSON");
     assert!(!json.contains("secret") && !json.contains("dashboard"), "{json}");
 }
