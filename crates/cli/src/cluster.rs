@@ -105,7 +105,7 @@ fn run_join(ticket: &str, args: &JoinArgs, target: &Target) -> ExitCode {
         return send(target, &join, "this node is in the cluster\n");
     }
     let status = setup::join(ticket, args, target).map_err(error_text);
-    finish(status.map(|status| print_stdout(&format_status(&status))))
+    finish(status.map(|status| print_stdout(&format_nodes(&status))))
 }
 
 /// Whether the running process is in a cluster in which `node` is neither a node's name nor its
@@ -192,14 +192,12 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
     let is_healthy = |status: &FullStatus| {
         status.cluster.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
     };
-    let render = |full: &FullStatus| match &full.cluster {
-        _ if as_json => json(&serde_json::json!(full)["cluster"]),
-        Some(status) => {
-            let fields = full.extension.cluster.as_ref().map(|cluster| &cluster.members[..]);
-            let problems = status.problems().into_iter().map(|text| text + "\n");
-            problems.collect::<String>() + &format_status(status, fields.unwrap_or_default())
+    let render = |full: &FullStatus| {
+        if as_json {
+            return json(&serde_json::json!(full)["cluster"]);
         }
-        None => "this process is not a cluster node: [cluster] is not enabled\n".to_owned(),
+        let problems = full.cluster.iter().flat_map(ClusterStatus::problems);
+        problems.map(|text| text + "\n").collect::<String>() + &format_nodes(full)
     };
     show_and_judge(target, client::status, render, is_healthy)
 }
@@ -211,6 +209,15 @@ fn lacks_keys(status: &ClusterStatus) -> bool {
     status.publisher.is_none()
         && key_states.peek().is_some()
         && key_states.all(|keys| keys != KeysState::Open)
+}
+
+/// Formats the cluster of a process, without its problems.
+fn format_nodes(full: &FullStatus) -> String {
+    let Some(status) = &full.cluster else {
+        return "this process is not a cluster node: [cluster] is not enabled\n".to_owned();
+    };
+    let fields = full.extension.cluster.as_ref().map(|cluster| &cluster.members[..]);
+    format_status(status, fields.unwrap_or_default())
 }
 
 /// Formats the cluster's status as text.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::bail;
-use rustbalance_admin::status::ClusterStatus;
+use rustbalance_admin::status::FullStatus;
 
 use crate::args::{InitArgs, JoinArgs, Target};
 
@@ -20,6 +20,6 @@ pub(super) fn init(_: &InitArgs, _: &Target) -> anyhow::Result<()> {
 }
 
 /// Refuses.
-pub(super) fn join(_: &str, _: &JoinArgs, _: &Target) -> anyhow::Result<ClusterStatus> {
+pub(super) fn join(_: &str, _: &JoinArgs, _: &Target) -> anyhow::Result<FullStatus> {
     bail!(REFUSAL)
 }

@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::{ClusterStatus, KeysState};
+use rustbalance_admin::status::{FullStatus, KeysState};
 use rustbalance_admin::{ClusterCommand, SecretText};
 use rustbalance_cluster::files::{self, StoredMembership};
 use rustbalance_cluster::ticket::{self, Grant, Ticket, TicketError};
@@ -31,8 +31,8 @@ use crate::{local_backends, logging};
 /// The services of the package's configuration, which a ticket may replace.
 const PACKAGE_SERVICES: &str = "[{ name = 'main', port = [{ virtual = 80, hello = true }] }]";
 
-/// Runs the command with the ticket's `text`. Returns the cluster's status.
-pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Result<ClusterStatus> {
+/// Runs the command with the ticket's `text`. Returns the node's status.
+pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Result<FullStatus> {
     let ticket = Ticket::read(text)?;
     let mut installation = Installation::find(target)?;
     let tables = read_settings(text, &ticket)?.tables_for(&installation.config)?;
@@ -86,7 +86,8 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
     }
     user.run(|| {
         join(text, &ticket, &config)?;
-        wait_for_node(&config, |status| status.quorum)
+        wait_for_node(&config, |status| status.quorum)?;
+        Ok(client::status(&config.admin_socket())?)
     })
 }
 
