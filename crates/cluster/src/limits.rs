@@ -115,6 +115,8 @@ pub const CLUSTER_LEASE_MS: u64 = 2000;
 
 /// How long a leaving member waits for another member to become the publisher.
 pub const CLUSTER_LEAVE_SECONDS_MAX: u64 = 5;
+/// How long an eviction is tried again: longer than a request to a dead leader and an election.
+pub(crate) const CLUSTER_EVICTION_SECONDS_MAX: u64 = 10;
 /// If the wall clock jumps by more than this, the machine rejoins the cluster, because the machine
 /// may have been resumed from a VM snapshot.
 pub const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;

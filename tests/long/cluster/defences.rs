@@ -22,7 +22,7 @@ use support::service::Spec;
 use super::partition::cut;
 use super::{leads, one_cluster};
 
-const PUZZLE: &str = "[service.pow]\nenabled = true\nqueue_rate = 2\nqueue_burst = 4\n";
+const PUZZLE: &str = "[service.pow]\nenabled = true\nqueue_rate = 2\n";
 const ROULETTE: &str = "[cluster.roulette]\nlevel = \"calm\"\ndraw = \"auto\"\n";
 /// A flood at this pace has 20 introductions a second at most.
 const PACE: Duration = Duration::from_millis(300);
@@ -123,19 +123,19 @@ fn an_even_surge_is_not_swapped_and_the_standby_serves_its_paying_clients() {
     let published = named(&cluster.nodes, 2);
     let standby = &cluster.nodes[3 - published[0] - published[1]];
     let _flood = cluster.following_flood(cluster.nowhere());
+    cluster.until("the puzzle is on", || asks_for_effort(standby));
+    // One tor solves the puzzles of all visitors, and could not work off a backlog from the
+    // renewal.
+    last_for(20);
+    fetch_page(&cluster.visitor, &cluster.onion).expect("a returning visitor finds the puzzle");
+    let before = count(standby, "/instances/0/rendezvous_total");
     // More than the two published nodes admit, and less than all three do.
     let visits = cluster.visits(5);
-    cluster.until("the puzzle is on", || asks_for_effort(standby));
-    let settled = last_for(30);
-    let before = count(standby, "/instances/0/rendezvous_total");
     last_for(60);
+    let outcomes = Outcomes::of(&visits.finish(), ..);
     let by_standby = count(standby, "/instances/0/rendezvous_total") - before;
-    let requests = visits.finish();
-    let outcomes = Outcomes::of(&requests, settled..);
-    println!(
-        "at first {}; then {outcomes}, {by_standby} by the standby",
-        Outcomes::of(&requests, ..settled)
-    );
+    let effort = count(standby, "/pow/suggested_effort");
+    println!("{outcomes}; {by_standby} by the standby; effort {effort}");
     assert_eq!(cluster.hydra()["swaps_total"], 0, "{}", cluster.logs());
     assert!(outcomes.is_full_service() && by_standby >= 30, "{}", cluster.logs());
 }

@@ -74,11 +74,6 @@ fn ten_commands_make_a_cluster_and_lose_no_visitor() {
 
 fn replace_lost_node(lab: &Lab, machines: &mut Vec<Container>) {
     machines.pop();
-    // The lost node may have been the leader.
-    wait_for_all(machines, "miss the lost node", |own| {
-        own["cluster"]["members"].to_string().contains("suspect")
-            && machines.iter().any(|machine| status(machine)["cluster"]["role"] == "leader")
-    });
     machines.push(Container::new("c").expect("the name is free again"));
     install(lab, &mut machines[2], 3);
     type_commands(&recipe("cluster-tasks.md", "Replacing a lost node", &[]), machines);

@@ -3,11 +3,13 @@
 //! The machine need not be a member at that moment. It may be *away*: absent, but free to rejoin
 //! without a ticket. Or it may be *lost*: it was absent when the others founded the cluster anew.
 
+use std::time::Duration;
+
 use rustbalance_types::clock;
 
 use super::{CommandError, Membership};
 use crate::command::{Command, MemberId, Name32, NamedMachine};
-use crate::limits::CLUSTER_LEAVE_SECONDS_MAX;
+use crate::limits::CLUSTER_EVICTION_SECONDS_MAX;
 use crate::member::{MemberError, RETRY_PAUSE};
 
 /// An eviction that is not committed yet.
@@ -72,8 +74,7 @@ impl Membership {
     pub async fn commit_eviction(&self, eviction: NodeEviction) -> Result<(), CommandError> {
         let node = self.node()?;
         // The machine may have just died as the leader, so wait for an election.
-        let deadline =
-            clock::boot_time() + node.member().pace().ms(1000 * CLUSTER_LEAVE_SECONDS_MAX);
+        let deadline = clock::boot_time() + Duration::from_secs(CLUSTER_EVICTION_SECONDS_MAX);
         while let Err(error) = node.member().propose(&eviction.command).await {
             let lacks_leader = matches!(error, MemberError::Link(_) | MemberError::NoLeader);
             if !lacks_leader || clock::boot_time() >= deadline {

@@ -1,7 +1,8 @@
 //! Detects a flood: an instance (a set of introduction points on one core) gets far more
 //! introductions than usual, *and* they do harm. The usual rate is called the *baseline*. *Harm*
-//! means invalid or dropped introductions, failing rendezvous, or an overloaded core with growing
-//! queues. The queue of proof of work does not count: a puzzle that works needs no second defence.
+//! means invalid, waiting or dropped introductions, failing rendezvous, or an overloaded core with
+//! growing queues. The queue of proof of work does not count: a puzzle that works needs no second
+//! defence.
 //!
 //! Many clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
 //! handles. `components::hydra` polls one [`Detector`] for each instance.
@@ -192,12 +193,16 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     // The queue counts as growing only if it has gained more introductions than arrive in 250 ms.
     let growth = u128::from(to.waiting.saturating_sub(from.waiting));
     let is_queue_growing = growth * window.as_millis() > u128::from(introductions) * 250;
+    // A core under a CPU quota never looks overloaded, but it leaves introductions waiting.
+    let are_many_waiting = introductions >= introductions_min
+        && is_harmful(delta(|counts| counts.waiting), introductions);
     // This instance's clients may be served by any core, so `failed` covers all cores.
     let are_rendezvous_failing =
         tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
     let is_dropping = delta(|counts| counts.dropped) > 0;
     are_many_useless
         || (introductions >= introductions_min && are_rendezvous_failing)
+        || are_many_waiting
         || is_dropping
         || (is_overloaded && is_queue_growing)
 }

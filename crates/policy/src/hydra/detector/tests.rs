@@ -253,3 +253,17 @@ fn no_honest_day_is_a_flood() {
         }
     }
 }
+
+#[test]
+fn introductions_that_pile_up_are_harm_also_under_a_cpu_quota() {
+    for (left_waiting, is_flood) in [(60, true), (10, false)] {
+        let mut instance = Instance::new(0.0);
+        let second = |at| Second {
+            introductions: 100,
+            busy: 20,
+            waiting: at * left_waiting,
+            ..<_>::default()
+        };
+        assert_eq!((1..=10).any(|at| instance.pass(second(at))), is_flood, "{left_waiting}");
+    }
+}
