@@ -232,9 +232,12 @@ fn visitors_are_served_while_the_publisher_is_frozen_and_it_gets_its_points_back
     let frozen = agreed(nodes, "a node publishes", || nodes.iter().find(|node| node.publishes()));
     cluster.assert_recovery(|| frozen.service.signal(Signal::SIGSTOP));
     frozen.service.signal(Signal::SIGCONT);
+    // C tor avoids a closed point for two minutes, unless it gets a new identity.
+    let mut control = cluster.visitors[0].control().expect("the client answers");
     let streams = || sum_of_instances(&frozen.service.service_status(), "streams_total");
     let before = streams();
     agreed(nodes, "the node serves a visitor again", || {
+        control.new_identity().ok()?;
         fetch_page(&cluster.visitors[0], cluster.onion()).ok().filter(|()| streams() > before)
     });
 }
