@@ -49,17 +49,10 @@ impl DefendedCluster {
         let voting_seconds = Some(60);
         let options =
             LabOptions { size: Size::Full, quiet: true, voting_seconds, ..LabOptions::default() };
-        let lab = (if std::env::var("RUSTBALANCE_LAB_DIR").is_ok() {
-            Lab::shared(Size::Full)
-        } else {
-            Lab::start(options)
-        })
-        .expect("a lab starts");
+        let lab = Lab::start(options).expect("a lab starts");
         let published = if spec.turbo_lines.is_empty() { 2 } else { 1 };
         spec.turbo_lines +=
             &format!("[cluster.hydra]\nstandby = 1\nmode = {mode:?}\n[hydra]\nrate_floor = 1\n");
-        spec.turbo_lines += &std::env::var("HY").unwrap_or_default(); // TMP
-        spec.fault = std::env::var("FA").ok().or(spec.fault); // TMP
         let backend = lab.pattern_backend().expect("the backend listens");
         let (nodes, _key) = cluster_with(&lab, &vec![vec![backend]; 3], Keys::Copied, &spec);
         named(&nodes, published);
@@ -193,15 +186,11 @@ fn the_effort_outlasts_the_swap_and_the_death_of_the_flooded_node() {
     println!("{}", Outcomes::of(&visits.finish(), ..));
 }
 
-/// Floods the first descriptor without a puzzle. Returns the cluster, the flood, and how the
-/// returning visitors of the second half minute and the third have fared.
+/// Floods the first descriptor without a puzzle. Returns the flood, the cluster, and how the
+/// returning visitors have fared who came 30 to 90 s after its beginning.
 fn overwhelm(mode: &str) -> (Introducer, DefendedCluster, Outcomes) {
     let spec = Spec { turbo_lines: ROULETTE.to_owned(), ..Spec::default() };
-    let cluster = DefendedCluster::start(
-        mode,
-        spec,
-        std::env::var("Q").map_or(2.0, |q| q.parse().expect("q")),
-    );
+    let cluster = DefendedCluster::start(mode, spec, 2.0);
     let DefendedCluster { lab, attacker, onion, .. } = &cluster;
     let flood = Introducer::start(lab, attacker, onion, cluster.nowhere(), PACE / 5);
     cluster.until("the flood begins", || flood.sent() > 0);
@@ -227,7 +216,11 @@ fn auto_escapes_a_flood_that_overwhelms_one_node() {
 
 #[test]
 fn manual_reports_a_flood_that_stays_on_an_earlier_draw_and_a_swap_ends_it() {
-    let (_flood, cluster, _) = overwhelm("manual");
+    let (_flood, cluster, outcomes) = overwhelm("manual");
+    assert!(
+        !quota::is_available() || 20 * outcomes.lost > outcomes.offered,
+        "the flood is too weak"
+    );
     let flooded = named(&cluster.nodes, 1);
     cluster.nodes[0].order(&["roulette", "panic"]);
     cluster.until("another node is drawn", || named(&cluster.nodes, 1) != flooded);
