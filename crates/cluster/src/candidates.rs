@@ -25,11 +25,6 @@ pub(crate) fn publishers(
 ) -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
     let (mut able, mut unable): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
         reports.keys().partition(|id| reports[id].cannot_publish.is_none() && is_reachable(id));
-    // Uploads share their links and cores with a flood, so a flooded publisher could not publish
-    // its own successor.
-    if able.iter().any(|id| !reports[id].flooded) {
-        unable.extend(able.extract_if(.., |id| reports[id].flooded));
-    }
     if able.is_empty() {
         // Fall back to the members whose only problem is a slow clock.
         let is_behind = |id: &MemberId| reports[id].cannot_publish == Some(Unable::Behind);
@@ -51,6 +46,20 @@ pub(crate) fn publishers(
         able = unable.extract_if(.., |id| is_best(id)).collect();
     }
     (able, unable)
+}
+
+/// Takes the flooded members out of the `candidates` for the permit and returns them, unless no
+/// candidate would remain. Uploads share their links and cores with a flood, so a flooded publisher
+/// could not publish its own successor.
+pub(crate) fn extract_flooded(
+    candidates: &mut BTreeSet<MemberId>,
+    reports: &BTreeMap<MemberId, Report>,
+) -> Vec<MemberId> {
+    let is_flooded = |id: &MemberId| reports[id].flooded;
+    if candidates.iter().all(is_flooded) {
+        return Vec::new();
+    }
+    candidates.extract_if(.., is_flooded).collect()
 }
 
 /// Removes the members that accept no clients from the `candidates` for the permit, unless no
@@ -138,7 +147,7 @@ pub(crate) mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
 
-    use super::{MachineSets, prefer_serving, publishers};
+    use super::{MachineSets, extract_flooded, prefer_serving, publishers};
     use crate::command::MemberId;
     use crate::member::Serves;
     use crate::protocol::{Report, Served};
@@ -186,10 +195,11 @@ pub(crate) mod tests {
     #[test]
     fn a_flooded_member_gives_the_permit_up_unless_all_are_flooded() {
         let report = |flooded| Report { flooded, ..Report::default() };
-        let divide =
-            |flooded: [bool; 2]| publishers(&(1..).zip(flooded.map(report)).collect(), |_| true);
-        assert_eq!(divide([true, false]), ([2].into(), [1].into()));
-        assert_eq!(divide([true, true]), ([1, 2].into(), [].into()));
+        let extract = |flooded: [bool; 2]| {
+            extract_flooded(&mut [1, 2].into(), &(1..).zip(flooded.map(report)).collect())
+        };
+        assert_eq!(extract([true, false]), [1]);
+        assert!(extract([true, true]).is_empty());
     }
 
     #[test]

@@ -293,8 +293,9 @@ const _: () = assert!(
 );
 // Rounds are rate-limited, but `LOSS_ROUNDS_BURST` rounds may follow each other quickly when
 // instances are lost. Each swap removes an instance from the descriptor, and needs one such round.
-// Up to `HYDRA_SWAPS_BURST` swaps may follow each other without a pause.
-const _: () = assert!(HYDRA_SWAPS_BURST <= LOSS_ROUNDS_BURST);
+// The swaps of a burst follow each other without a pause.
+const _: () = assert!(HYDRA_SWAPS_BURST <= HYDRA_NODE_SWAPS_BURST_MAX);
+const _: () = assert!(HYDRA_NODE_SWAPS_BURST_MAX <= LOSS_ROUNDS_BURST);
 // The rate limit on rounds must allow a round for each swap and each Roulette epoch in an hour.
 // A service also keeps a list of the descriptors that it has published. The size of that list
 // (`PUBLISHED_KEPT_MAX`) follows from the same rate limit, so the list has room for these rounds.

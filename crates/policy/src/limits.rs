@@ -67,6 +67,8 @@ pub(crate) const HYDRA_FOLLOW_SECONDS: u64 = 15;
 pub(crate) const HYDRA_FLOOD_PAUSE_SECONDS: u64 = 60;
 /// The number of swaps that may follow each other without a pause.
 pub const HYDRA_SWAPS_BURST: u32 = 2;
+/// As many swaps of nodes as a draw has nodes may follow each other, but at most this many.
+pub const HYDRA_NODE_SWAPS_BURST_MAX: u32 = 3;
 /// Swaps of one service in an hour, unless configured.
 pub const HYDRA_SWAPS_PER_HOUR_DEFAULT: u32 = 12;
 /// The most swaps in an hour that can be configured.

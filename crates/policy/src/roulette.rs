@@ -32,9 +32,9 @@ use serde::{Deserialize, Serialize};
 
 use self::flood::PublishedFlood;
 use crate::limits::{
-    CLUSTER_MEMBERS_MAX, CLUSTER_RETURN_SECONDS, HYDRA_SWAP_SECONDS, HYDRA_SWAPS_BURST,
-    ROULETTE_AUTO_DRAW_MAX, ROULETTE_PANIC_SECONDS, ROULETTE_POSTPONE_PERCENT_MAX,
-    ROULETTE_READY_PERCENT,
+    CLUSTER_MEMBERS_MAX, CLUSTER_RETURN_SECONDS, HYDRA_NODE_SWAPS_BURST_MAX, HYDRA_SWAP_SECONDS,
+    HYDRA_SWAPS_BURST, ROULETTE_AUTO_DRAW_MAX, ROULETTE_PANIC_SECONDS,
+    ROULETTE_POSTPONE_PERCENT_MAX, ROULETTE_READY_PERCENT,
 };
 
 /// How often new machines are drawn.
@@ -276,7 +276,7 @@ impl Scheduler {
         // A flood of one descriptor needs a swap for each machine of a draw. If one were left,
         // all returning visitors would stay with that one.
         let draw = u32::try_from(rules.draw_among(CLUSTER_MEMBERS_MAX)).unwrap_or(u32::MAX);
-        let burst = HYDRA_SWAPS_BURST.max(draw);
+        let burst = draw.clamp(HYDRA_SWAPS_BURST, HYDRA_NODE_SWAPS_BURST_MAX);
         let allowance = Allowance::new(burst, swap_interval);
         Scheduler {
             rules,
@@ -437,10 +437,11 @@ impl Scheduler {
             });
         }
         // The new epoch excludes the machines of the last one. There is one exception, at the first
-        // draw after a change of level. Most machines may be published then. If too few unpublished
-        // machines remain for a draw, no machine is excluded.
+        // draw after a change of level or of the draw's size. Most machines may be published then.
+        // If too few unpublished machines remain for a draw, no machine is excluded.
         let others = healthy.iter().filter(|id| !selection.named.contains(id)).count();
-        let last = if is_first && others < draw { Vec::new() } else { selection.named.clone() };
+        let may_repeat = is_first || selection.named.len() > wanted;
+        let last = if may_repeat && others < draw { Vec::new() } else { selection.named.clone() };
         // Take the machines that are on time first, then late ones. Take flooded machines only if
         // all are flooded.
         let mut named = Vec::new();

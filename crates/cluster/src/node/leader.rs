@@ -51,13 +51,15 @@ impl Node {
         }
     }
 
-    /// Returns a voter that should lead instead, if voters answer this member's requests while no
-    /// member's report arrives. Such a leader can still commit. It would take all other nodes for
-    /// dead, and publish itself in their place.
+    /// Returns a voter that should lead instead, if a majority of other voters answers this
+    /// member's requests while no member's report arrives. Such a leader can still commit. It would
+    /// take all other nodes for dead, and publish itself in their place.
     fn successor_if_unreachable(&self) -> Option<MemberId> {
         let is_reached = |id: &MemberId| *id != self.member.id() && self.member.can_reach(*id);
-        let successor = self.member.log().voters().into_iter().find(is_reached);
-        successor.filter(|_| self.member.live_reports().is_empty())
+        let voters = self.member.log().voters();
+        let reached: Vec<MemberId> = voters.iter().copied().filter(is_reached).collect();
+        let can_elect = 2 * reached.len() > voters.len();
+        reached.first().copied().filter(|_| can_elect && self.member.live_reports().is_empty())
     }
 
     /// Remove a member after [`Waits::evict`] of silence. `silent` has the time at which this
@@ -107,6 +109,7 @@ impl Node {
         let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
         let (mut able, mut unable) = candidates::publishers(reports, is_reachable);
         unable.extend(self.extract_lacking_protections(&mut able, state));
+        unable.extend(candidates::extract_flooded(&mut able, reports));
         // Prefer members that accept clients, but only if all members have the same protections.
         // Otherwise a member may refuse clients merely because it lacks a protection, which does
         // not make it a worse publisher.

@@ -288,17 +288,15 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
         let naming = |one: &Worker| one.node.member().current().selection().clone();
         until("one stands by", || workers.iter().all(|one| naming(one).named.len() == 2)).await;
         let named = |one: &&Worker| naming(one).names(machine(one));
-        let flooded = workers.iter().find(named).expect("two are named");
+        let [flooded, second] = Vec::from_iter(workers.iter().filter(named))[..] else {
+            panic!("two are named")
+        };
         flooded.node.note_flooded(true);
         until("it is replaced", || !named(&flooded)).await;
         let has_seen = |one: &Worker| one.node.last_swap().is_some() && naming(one).swaps == 1;
         until("all see it", || workers.iter().all(has_seen)).await;
         assert!(workers.iter().all(|one| one.node.kept().is_none()));
-        workers.iter().for_each(|one| one.node.note_flooded(true));
-        let know = |why| workers.iter().all(|one| one.node.kept() == why);
-        until("all know that there is no place to go to", || know(Some(Kept::All))).await;
-        workers.iter().for_each(|one| one.node.note_flooded(false));
-        until("all know that it is over", || know(None)).await;
+        flooded.node.note_flooded(false);
         // The next swap waits for the HSDirs to accept a change before it, though not for ever.
         serve(None);
         let is_accepted = |one: &Worker| one.node.is_accepted(&served.onion, 0);
@@ -306,13 +304,17 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
         let begun = clock::now();
         workers[0].node.set_level(Level::Off).await.expect("all live");
         until("all see it", || workers.iter().all(|one| naming(one).level.is_some())).await;
-        let flooded = workers.iter().find(named).expect("two are named");
-        flooded.node.note_flooded(true);
+        second.node.note_flooded(true);
         until("it is replaced", || naming(flooded).swaps == 2).await;
         assert!(
             clock::since(begun).as_secs() >= HYDRA_UPLOADS_SECONDS_MAX,
             "{:?}",
             clock::since(begun)
         );
+        workers.iter().for_each(|one| one.node.note_flooded(true));
+        let know = |why| workers.iter().all(|one| one.node.kept() == why);
+        until("all know that there is no place to go to", || know(Some(Kept::All))).await;
+        workers.iter().for_each(|one| one.node.note_flooded(false));
+        until("all know that it is over", || know(None)).await;
     });
 }

@@ -15,6 +15,7 @@ use rustbalance_cluster::command::MemberId;
 use rustbalance_cluster::member::Serves;
 use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::Served;
+use rustbalance_cluster::state::State;
 use rustbalance_onion::descriptor::point_text;
 use rustbalance_onion::status::Engine;
 use rustbalance_onion::{ExternalConfig, ExternalInstance};
@@ -54,15 +55,19 @@ fn follow_accepted_points(
 
 /// Passes the other nodes' efforts of proof of work to the service, and returns the highest. A
 /// node without points counts too: a swap closes them in the middle of a flood.
-fn follow_efforts(service: &ServiceShared, peers: &BTreeMap<MemberId, Serves>) -> u32 {
+fn follow_efforts(
+    service: &ServiceShared,
+    state: Option<&State>,
+    peers: &BTreeMap<MemberId, Serves>,
+) -> u32 {
     let effort_of = |(id, report): (&MemberId, &Serves)| {
         let served = report.iter().find(|served| served.onion == service.onion)?;
-        Some((*id, served.pow_effort.unwrap_or(0)))
+        Some((state?.members().get(id)?.machine, served.pow_effort.unwrap_or(0)))
     };
-    let efforts: BTreeMap<MemberId, u32> = peers.iter().filter_map(effort_of).collect();
+    let efforts: BTreeMap<_, u32> = peers.iter().filter_map(effort_of).collect();
     let highest = efforts.values().copied().max().unwrap_or(0);
     if let Some(pow) = &service.service.pow {
-        pow.set_peer_efforts(efforts);
+        pow.set_peer_efforts(efforts, clock::now());
     }
     highest
 }
@@ -98,7 +103,7 @@ impl LocalNode {
             .iter()
             .filter_map(|(id, report)| Some((*id, (report, report.iter().find(has_points)?))))
             .collect();
-        let effort = follow_efforts(service, &peers);
+        let effort = follow_efforts(service, state.as_deref(), &peers);
         follow_accepted_points(service, node, &peers);
         let comparison = self.compare_protections(service, node, &peers);
         let terms = protections::descriptor_terms(&service.service, &comparison, effort);

@@ -44,8 +44,11 @@ impl LevelMemory {
             return Some(configured);
         }
         let is_new = std::mem::replace(&mut self.seen, commanded) != commanded;
-        let Some(level) = commanded else { return self.stored.map(|stored| stored.level) };
         let after_restart = self.stored.map_or(configured, |stored| stored.level);
+        // Setting the configured level could only undo a command that this node has missed.
+        let Some(level) = commanded else {
+            return (after_restart != configured).then_some(after_restart);
+        };
         if is_edited || level != Level::Off || (is_new && are_all_granted) {
             self.stored = Some(StoredLevel { level, configured });
         } else if is_new && after_restart != Level::Off {
@@ -144,9 +147,9 @@ mod tests {
     fn a_new_cluster_gets_the_last_level_and_a_running_one_keeps_its_own() {
         let mut memory = restarted(Off);
         assert_eq!(memory.poll(None, true), Some(Calm));
-        for level in [Panic, Off] {
+        for (level, restored) in [(Panic, Some(Panic)), (Off, None)] {
             assert_eq!(memory.poll(Some(level), true), None);
-            assert_eq!(memory.poll(None, true), Some(level));
+            assert_eq!(memory.poll(None, true), restored);
         }
     }
 

@@ -102,8 +102,9 @@ table! {
         mode: Text = text("manual"), Restart,
             |config| word(&HydraMode::ALL, &config.cluster.hydra.mode);
 
-        /// Swaps in an hour, 1 to 48, automatic ones and `rustbalance cluster swap` together. Two
-        /// may follow each other, then one a minute. A restarted node counts from zero.
+        /// Swaps in an hour, 1 to 48, automatic ones and `rustbalance cluster swap` together. Three
+        /// may follow each other, or two with a `draw` below 3, then one a minute. A restarted node
+        /// counts from zero.
         swaps_per_hour: Number = number(HYDRA_SWAPS_PER_HOUR_DEFAULT as u64), Restart,
             |config| config.cluster.hydra.swaps_per_hour;
 

@@ -41,6 +41,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock::{self, rfc3339};
+use rustbalance_types::name32::Name32;
 use rustbalance_types::sync::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
@@ -259,7 +260,7 @@ impl PowDefence {
         }
         let next = self.queue.with(|queue| {
             let turn = queue.next_turn(now)?;
-            let referral = queue.next_referral().filter(|_| referrals.is_open());
+            let referral = queue.next_referral(now).filter(|_| referrals.is_open());
             Some(referral.map_or(turn, |referral| referral.min(turn)))
         });
         next.map(|next| next.max(now + Duration::from_millis(POW_RETRY_MS)))
@@ -299,11 +300,11 @@ impl PowDefence {
         self.others_effort.store(effort.min(POW_EFFORT_MAX), Relaxed);
     }
 
-    /// Sets the efforts that the other nodes need, by member number. This process takes over the
+    /// Sets the efforts that the other nodes need, by machine. This process takes over the
     /// effort of a node that is no longer among them.
     #[doc(hidden)]
-    pub fn set_peer_efforts(&self, efforts: BTreeMap<u64, u32>) {
-        self.set_others_effort(self.peer_efforts.lock().update(efforts));
+    pub fn set_peer_efforts(&self, efforts: BTreeMap<Name32, u32>, now: Instant) {
+        self.set_others_effort(self.peer_efforts.lock().update(efforts, now));
     }
 
     /// Takes a turn for a client that another node refers, if this node can spare one.

@@ -100,6 +100,10 @@ pub(crate) const POW_PAYING_PERCENT_MAX: u64 = 80;
 /// The longest hold time, unless [`POW_HOLD_CHEAP_SECONDS`] applies.
 pub(crate) const POW_HOLD_SECONDS_MAX: u64 = 16 * 60;
 
+/// A node takes over the effort of another that has not reported for this long. An upgraded node is
+/// back sooner, so the effort of its tightening stays its own.
+pub(crate) const POW_PEER_ABSENCE_SECONDS: u64 = 30;
+
 /// A stored effort that is older than this is ignored.
 pub(crate) const POW_STORED_SECONDS_MAX: u64 = 15 * 60;
 

@@ -495,7 +495,9 @@ fn a_machine_with_as_many_points_takes_the_place_where_one_stands_by() {
         assert_eq!(table.scheduler.kept(), Some(Kept::NoStandby));
         table.points.extend([(standby[1], 7), (standby[2], 8)]);
         assert!(table.pass(&all, &all) && table.selection.names(standby[1]), "it has as many");
-        // One for which there is no other keeps no smaller one from being replaced.
+        assert!((0..=crate::limits::HYDRA_FLOOD_PAUSE_SECONDS).all(|_| !table.pass(&all, &all)));
+        // In the next flood, one for which there is no other keeps no smaller one from being
+        // replaced.
         let small = table.selection.named.iter().find(|one| table.points[*one] == 3).copied();
         let small = small.expect("two are");
         table.points.insert(standby[2], 5);

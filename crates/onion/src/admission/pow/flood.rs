@@ -116,7 +116,7 @@ impl FloodControl {
             self.effort = EffortControl::new(of_harm, now);
             of_harm
         } else {
-            self.effort.adopt(pow.peer_efforts.lock().take_departed(), now);
+            self.effort.adopt(pow.peer_efforts.lock().take_departed(now), now);
             self.effort.update(pow.suggested_effort(), load, now)
         };
         self.was_tightened = is_tightened;

@@ -3,30 +3,30 @@
 //! rule.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
-use crate::limits::POW_EFFORT_MAX;
+use rustbalance_types::name32::Name32;
 
+use crate::limits::{POW_EFFORT_MAX, POW_PEER_ABSENCE_SECONDS};
+
+/// Each other machine's effort, and when the machine last reported it.
 #[derive(Debug, Default)]
-pub(super) struct PeerEfforts {
-    /// The effort of each node that reports, by its member number.
-    reported: BTreeMap<u64, u32>,
-    /// The highest effort among the nodes that have left since [`Self::take_departed`].
-    departed: u32,
-}
+pub(super) struct PeerEfforts(BTreeMap<Name32, (u32, Instant)>);
 
 impl PeerEfforts {
     /// Records the efforts of the nodes that report now. Returns the least effort that descriptors
     /// have to suggest for the other nodes.
-    pub(super) fn update(&mut self, mut reported: BTreeMap<u64, u32>) -> u32 {
-        reported.values_mut().for_each(|effort| *effort = POW_EFFORT_MAX.min(*effort));
-        self.reported.retain(|member, _| !reported.contains_key(member));
-        let departed = std::mem::replace(&mut self.reported, reported);
-        self.departed = departed.into_values().fold(self.departed, u32::max);
-        self.reported.values().copied().fold(self.departed, u32::max)
+    pub(super) fn update(&mut self, reported: BTreeMap<Name32, u32>, now: Instant) -> u32 {
+        for (machine, effort) in reported {
+            self.0.insert(machine, (effort.min(POW_EFFORT_MAX), now));
+        }
+        self.0.values().map(|(effort, _)| *effort).max().unwrap_or(0)
     }
 
-    /// Returns the effort that this node has to take as its own, or 0.
-    pub(super) fn take_departed(&mut self) -> u32 {
-        std::mem::take(&mut self.departed)
+    /// Forgets the nodes that are gone, and returns the highest of their efforts, or 0.
+    pub(super) fn take_departed(&mut self, now: Instant) -> u32 {
+        let absence = Duration::from_secs(POW_PEER_ABSENCE_SECONDS);
+        let departed = self.0.extract_if(.., |_, (_, reported_at)| *reported_at + absence <= now);
+        departed.map(|(_, (effort, _))| effort).max().unwrap_or(0)
     }
 }

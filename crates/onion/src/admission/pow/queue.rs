@@ -27,7 +27,7 @@ use super::effort::QueueLoad;
 use crate::limits::{
     INTRODUCTIONS_IN_ORDER_MS, POW_CONGESTED_MS, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_QUEUE_MAX,
     POW_QUEUE_MIN, POW_REFERRAL_DIVISOR, POW_REFERRAL_PAUSE_MS, POW_UNPAID_RATE_DIVISOR,
-    POW_WAIT_MS_MAX, REFERRALS_AT_ONCE,
+    POW_WAIT_MS_MAX, REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE,
 };
 
 /// A client's rank in the queue. A paid solution is verified on arrival. An unpaid one is verified
@@ -196,8 +196,12 @@ impl<T> EffortQueue<T> {
 
     /// Returns when the next client may be referred; `None` if no such client waits. A tightening
     /// protects the application, so it lets no client go to another node.
-    pub(super) fn next_referral(&self) -> Option<Instant> {
-        let ((highest, _), _) = self.by_priority.last_key_value()?;
+    pub(super) fn next_referral(&self, now: Instant) -> Option<Instant> {
+        let ((highest, _), (_, arrived)) = self.by_priority.last_key_value()?;
+        // A client that grows too old on its way would be served here, without a turn.
+        if has_waited(*arrived, REFERRAL_AGE_MS_MAX / 2, now) {
+            return None;
+        }
         let is_worth_a_turn = highest.is_paid() || !self.is_effort_suggested;
         (is_worth_a_turn && self.rate_max.is_none()).then_some(self.refers_from)
     }
@@ -207,7 +211,7 @@ impl<T> EffortQueue<T> {
     pub(super) fn pop_referral(&mut self, pending: usize, now: Instant) -> Option<(T, Priority)> {
         let pending_max = REFERRALS_AT_ONCE.min(self.rate.div_ceil(POW_REFERRAL_DIVISOR) as usize);
         self.next_turn(now)?;
-        if pending >= pending_max || self.next_referral()? > now {
+        if pending >= pending_max || self.next_referral(now)? > now {
             return None;
         }
         self.load.allowed_by_rate += 1;

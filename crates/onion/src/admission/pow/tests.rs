@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures::FutureExt as _;
 use rustbalance_types::clock;
+use rustbalance_types::name32::Name32;
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_cell::relaycell::hs::pow::ProofOfWork;
@@ -21,7 +22,7 @@ use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::pow::PowParams;
 
-use super::{PowControl, PowDefence};
+use super::{PowControl, PowDefence, Priority, SharedEffortQueue};
 use crate::admission::accept::{accept, check_point};
 use crate::admission::client::IntroductionError;
 use crate::config::PowSettings;
@@ -222,14 +223,29 @@ fn clients_beyond_the_rate_go_to_another_node_within_that_nodes_rate() {
 }
 
 #[test]
+fn a_client_that_is_too_old_for_another_node_waits_for_its_turn() {
+    let now = clock::now();
+    SharedEffortQueue::new(8, 8, now).with(|queue| {
+        (0..2).for_each(|client| queue.push(client, Priority::NONE, now));
+        assert!(queue.pop_referral(0, now).is_some());
+        assert!(queue.pop_referral(0, now + Duration::from_secs(11)).is_none());
+    });
+}
+
+#[test]
 fn the_effort_of_a_node_that_has_left_falls_in_the_usual_steps() {
     let (period, state) = (keys(), state());
     let mut process = PowProcess::new(&period, state.path());
-    process.pow().set_peer_efforts([(1, 500), (2, 40)].into());
-    process.pow().set_peer_efforts([(1, 0), (2, 40)].into());
+    let [upgraded, dead] = [1, 2].map(|machine| Name32([machine; 32]));
+    process.pow().set_peer_efforts([(upgraded, 500), (dead, 40)].into(), process.now);
+    for _ in 0..5 {
+        process.pow().set_peer_efforts([].into(), process.now);
+        process.poll(START);
+        assert_eq!(process.pow().suggested_effort(), 500);
+    }
     let mut efforts = Vec::new();
     for _ in 0..600 {
-        process.pow().set_peer_efforts([(1, 0)].into());
+        process.pow().set_peer_efforts([(upgraded, 0)].into(), process.now);
         efforts.push(process.pow().suggested_effort());
         process.poll(START);
     }

@@ -258,7 +258,7 @@ fn no_honest_day_is_a_flood() {
 fn introductions_that_pile_up_are_harm_also_under_a_cpu_quota() {
     for (left_waiting, is_flood) in [(60, true), (10, false)] {
         let mut instance = Instance::new(0.0);
-        let second = |at| Second {
+        let second = |at: u64| Second {
             introductions: 100,
             busy: 20,
             waiting: at * left_waiting,

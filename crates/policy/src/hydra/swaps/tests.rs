@@ -283,7 +283,8 @@ fn a_flood_closes_no_point_of_a_waiting_node_in_manual_mode() {
         world.pass();
         (world.rules.mode, world.turn) = (mode, NodeStanding::Standby { is_auto });
         world.seen[0].flooded = true;
-        world.pass_all(100);
+        // Closed points get successors in the third second.
+        world.pass_all(if closed == 0 { 100 } else { 2 });
         assert_eq!(world.with(Role::Closed).len(), closed, "{mode:?} {is_auto}");
         assert_eq!(world.with(Role::Named).len(), 2 - closed);
     }

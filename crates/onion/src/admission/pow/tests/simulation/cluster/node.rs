@@ -174,7 +174,7 @@ impl SimulatedNode {
 
     pub(super) fn update_effort(&mut self, now: Instant) {
         let load = self.queue.with(|queue| queue.take_load(self.suggested_effort(), now));
-        self.effort.adopt(self.peer_efforts.take_departed(), now);
+        self.effort.adopt(self.peer_efforts.take_departed(now), now);
         self.own_effort = self.effort.update(self.suggested_effort(), load, now);
         let signs = FloodSigns {
             suggested: self.suggested_effort(),

@@ -157,7 +157,7 @@ impl SimulatedCluster {
             let peers = self.nodes.iter().enumerate().filter(|(other, node)| {
                 is_member && *other != at && node.presence == Presence::Member
             });
-            let efforts = peers.map(|(other, node)| (other as u64, node.own_effort)).collect();
+            let efforts = peers.map(|(other, node)| (machine(other), node.own_effort)).collect();
             let standing = if is_member && is_served {
                 self.standing(at, now)
             } else {
@@ -168,7 +168,7 @@ impl SimulatedCluster {
             if node.presence == Presence::Dead {
                 continue;
             }
-            node.others_effort = node.peer_efforts.update(efforts);
+            node.others_effort = node.peer_efforts.update(efforts, now);
             node.standing = standing;
             if self.has_puzzle && second.is_multiple_of(POW_UPDATE_SECONDS) {
                 node.update_effort(now);
