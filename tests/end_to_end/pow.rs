@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
+use std::process::Command;
 use std::time::Duration;
 
 use rustbalance_lab::client::fresh_user;
@@ -13,7 +14,7 @@ use support::renewal::{RENEWAL, wait_for_renewal};
 use crate::arti_client::ArtiClient;
 use crate::introducer::{Introducer, Meeting};
 use crate::nodes::{Keys, agreed, cluster_by, publisher_of};
-use crate::service::{Service, Spec, echo, reaches};
+use crate::service::{Service, Spec, echo, reaches, state_dir};
 
 /// Requests of each kind of client.
 const REQUESTS: u64 = 10;
@@ -107,7 +108,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
 }
 
 #[test]
-fn nodes_share_the_seed_and_the_effort_that_a_flood_raises_at_one_of_them() {
+fn nodes_share_their_rates_the_seed_and_the_effort_of_one_of_them() {
     let (lab, client) = crate::lab();
     // Only the second node gets a queue. The founder publishes, and tells it what HSDirs have.
     let rates = std::cell::Cell::new(1000);
@@ -118,6 +119,15 @@ fn nodes_share_the_seed_and_the_effort_that_a_flood_raises_at_one_of_them() {
     let nowhere = Meeting::Nowhere(silent.local_addr().expect("it is bound"));
     let onion = &nodes[0].service.onion;
     let _flood = Introducer::following(lab, client, onion, nowhere, PACE);
+    agreed(&nodes, "the founder takes the clients beyond the second node's rate", || {
+        let status = nodes[1].service.service_status();
+        (status["instances"][0]["handed_to_nodes_total"].as_u64()? >= 10).then_some(())
+    });
+    // A tightened node refers no client, so its queue fills.
+    let mut tighten = Command::new(support::binary());
+    tighten.args(["admission", "tighten", "--rate", "1", "--effort", "8", "--for", "600"]);
+    tighten.arg("--socket").arg(state_dir(&nodes[1].service).join("admin.sock"));
+    assert!(tighten.status().expect("the binary was built").success());
     nodes.iter().for_each(|node| wait_for(&node.service, "suggested_effort", |effort| effort > 0));
     wait_for_renewal(&nodes[1].service, 1);
     let tor = lab.client_with("pow-nodes", "").expect("it starts");
