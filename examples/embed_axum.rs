@@ -13,8 +13,8 @@
 //! * `open` serves the router again.
 //! * `stop` drains the service, and ends the program.
 //!
-//! The program has its own allocator, logger, runtime and rustls provider: the library sets none of
-//! them. It may be built with `panic = "abort"`; a data core that panics then ends the program
+//! The program has its own allocator, logger and runtime: the library sets none of them.
+//! It may be built with `panic = "abort"`; a data core that panics then ends the program
 //! instead of being restarted.
 
 use std::alloc::System;
@@ -28,7 +28,7 @@ use axum::extract::ConnectInfo;
 use axum::routing::get;
 use rustbalance::{
     BackendAddress, ConfigBuilder, Handlers, Launch, OnionListener, OnionPeer, PortBuilder,
-    PortConfig, PortTarget, Running, ServiceBuilder, install_crypto,
+    PortConfig, PortTarget, RedactingWriter, Running, ServiceBuilder,
 };
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
@@ -48,11 +48,7 @@ fn port_80(target: PortTarget) -> Vec<PortConfig> {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    tracing_subscriber::fmt().with_writer(io::stderr).init();
-    // A process has one rustls provider, so the program installs it, and not the library.
-    if !install_crypto() {
-        bail!("another crate has installed a rustls provider already");
-    }
+    tracing_subscriber::fmt().with_writer(|| RedactingWriter::new(io::stderr())).init();
     let mut arguments = std::env::args_os().skip(1).map(PathBuf::from);
     let state_dir = arguments.next().context("usage: embed_axum STATE_DIR [ARTI.toml]")?;
     let arti = match arguments.next() {

@@ -9,6 +9,8 @@
 //! The gate answers every new circuit. A circuit that asks for `/pass` becomes preferred, and its
 //! next streams reach the site; a real gate would first have the client solve a puzzle. A circuit
 //! that keeps asking for anything else is banned. Each line on standard input replaces the mirror.
+//!
+//! The test at the end needs no Tor: `cargo test --features axum --example embed_gate`.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -42,24 +44,38 @@ struct Gate {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    rustbalance::install_crypto();
     let file = std::env::args_os().nth(1).ok_or("usage: embed_gate CONFIG.toml")?;
-    let mut handlers = Handlers::default();
-    let gate_inbox = handlers.add("gate", 256);
-    let site_inbox = handlers.add("site", 256);
+    let (handlers, inboxes) = Inboxes::new();
     let launch = Launch::new_full(FullConfig::load(file.as_ref())?).handlers(handlers);
     let running = launch.spawn(|notice| eprintln!("{notice}"))?;
-    let gate = Arc::new(Gate { running, requests: Mutex::default() });
-
-    let router = Router::new().route("/pass", get(pass)).fallback(challenge);
-    serve(gate_inbox, router.with_state(Arc::clone(&gate)));
-    serve(site_inbox, Router::new().fallback(site));
+    inboxes.serve(running.clone());
 
     println!("panic = {:?}", if cfg!(panic = "abort") { "abort" } else { "unwind" });
-    rotate_mirrors(&gate.running).await?;
-    gate.running.drain();
-    gate.running.ended().await;
+    rotate_mirrors(&running).await?;
+    running.drain();
+    running.ended().await;
     Ok(())
+}
+
+/// The streams that wait for the two routers.
+struct Inboxes {
+    gate: Inbox,
+    site: Inbox,
+}
+
+impl Inboxes {
+    fn new() -> (Handlers, Inboxes) {
+        let mut handlers = Handlers::default();
+        let inboxes = Inboxes { gate: handlers.add("gate", 256), site: handlers.add("site", 256) };
+        (handlers, inboxes)
+    }
+
+    fn serve(self, running: Running) {
+        let gate = Arc::new(Gate { running, requests: Mutex::default() });
+        let router = Router::new().route("/pass", get(pass)).fallback(challenge);
+        serve(self.gate, router.with_state(gate));
+        serve(self.site, Router::new().fallback(site));
+    }
 }
 
 fn serve(inbox: Inbox, router: Router) {
@@ -123,4 +139,44 @@ async fn pass(
 
 async fn site(ConnectInfo(origin): ConnectInfo<OnionOrigin>) -> String {
     format!("The site, on {}\n", origin.service)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use rustbalance::{CircuitId, ConfigBuilder, Launch, TestClient};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::{Error, Inboxes, REQUESTS_MAX, new_mirror};
+
+    const VISITOR: CircuitId = CircuitId { instance: 0, serial: 1 };
+    const FLOODER: CircuitId = CircuitId { instance: 0, serial: 2 };
+
+    async fn get(client: &TestClient, circuit: CircuitId, path: &str) -> io::Result<String> {
+        let mut stream = client.connect("mirror-1", 80, circuit).await?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await?;
+        Ok(answer)
+    }
+
+    #[tokio::test]
+    async fn a_visitor_passes_and_a_flooder_is_banned() -> Result<(), Box<dyn Error>> {
+        let directory = tempfile::tempdir()?;
+        let config = ConfigBuilder::new(directory.path().join("state")).build_full()?;
+        let (handlers, inboxes) = Inboxes::new();
+        let (running, client) =
+            Launch::new_full(config).handlers(handlers).spawn_without_tor(drop)?;
+        inboxes.serve(running.clone());
+        assert!(running.add_service(new_mirror(1))?.reachable().await);
+
+        assert!(get(&client, VISITOR, "/pass").await?.ends_with("Passed\n"));
+        for _ in 0..REQUESTS_MAX {
+            assert!(get(&client, FLOODER, "/").await?.ends_with("Ask for /pass first\n"));
+        }
+        assert!(get(&client, FLOODER, "/pass").await.is_err());
+        assert!(get(&client, VISITOR, "/").await?.ends_with("The site, on mirror-1\n"));
+        Ok(())
+    }
 }

@@ -6,13 +6,10 @@
 //! ```
 
 use axum::{Router, routing::get};
-use rustbalance::{
-    ConfigBuilder, Handlers, Launch, OnionListener, PortBuilder, ServiceBuilder, install_crypto,
-};
+use rustbalance::{ConfigBuilder, Handlers, Launch, OnionListener, PortBuilder, ServiceBuilder};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    install_crypto();
     let mut arguments = std::env::args().skip(1);
     let state_dir = arguments.next().unwrap_or_else(|| "state".to_owned());
     // arti's settings, for example those of a private Tor network. The default is the public one.

@@ -17,8 +17,6 @@
 //! use tokio::io::AsyncWriteExt as _;
 //!
 //! # async fn serve() -> Result<(), Box<dyn std::error::Error>> {
-//! rustbalance::install_crypto();
-//!
 //! // Port 80 goes to this program, port 22 to a socket.
 //! let service = ServiceBuilder::new("main")
 //!     .port(PortBuilder::new(80).handler("app"))
@@ -45,24 +43,36 @@
 //! |---|---|
 //! | configure | [`ConfigBuilder`], or [`FullConfig::load`] for a configuration file |
 //! | start | [`Launch::new_full`], then [`Launch::spawn`]; it reports [`Notice`]s |
-//! | handle a failed start or reload | [`Error`], [`ErrorKind`] |
+//! | keep the master key off all disks | [`Launch::key`], [`Running::provide_key`] |
+//! | run a cluster | [`ClusterBuilder`], [`Running::found_cluster`], [`Running::join_cluster`] |
+//! | answer a flood | [`Running::tighten_admission`], [`Running::set_roulette`] |
+//! | run a private service | [`Running::authorize_client`], [`Running::revoke_client`] |
+//! | handle a failure | [`Error`], [`ErrorKind`] |
 //! | accept streams | [`Handlers`], [`Inbox`], [`HandlerStream`]; for axum, `OnionListener` |
 //! | change services and ports | [`Running::reconfigure`], [`Running::set_ports`] |
 //! | add and remove services at run time | [`Running::add_service`], [`NewService`] |
 //! | slow down or close a client | [`Running::set_verdict`], [`Running::close_circuit`] |
 //! | change the number of instances (one for each core in use) | [`Running::turbo`] |
-//! | read progress and status | [`Running::progress`], [`Running::full_status`] |
+//! | follow events, read the [`status`] | [`Running::events`], [`Running::full_status`] |
+//! | test the program without Tor | [`Launch::spawn_without_tor`], [`TestClient`] |
 //! | shut down | [`Running::drain`] or [`Running::stop`], then [`Running::join`] |
 //!
 //! # What the program has to do
 //!
 //! The library sets nothing that belongs to the whole process: no allocator, signal handler,
-//! logger, panic hook, rustls provider or dumpable flag.
+//! logger, log level, panic hook, rustls provider or dumpable flag.
 //!
-//! * Call [`install_crypto`], unless the program installs a rustls provider itself.
 //! * Turn core dumps off: the process holds keys.
 //! * Poll [`Running::hung_cores`]: the library does not end the process when a core hangs.
-//! * Install a `tracing` subscriber to get the log.
+//! * Install a `tracing` subscriber to get the log, and write through [`RedactingWriter`].
+//!
+//! # Dependencies and build
+//!
+//! A program links one SQLite, and arti uses it. So rusqlite 0.36 to 0.40 and sqlx 0.9 resolve
+//! beside this crate; sqlx 0.8 with SQLite, and an `arti-client` other than 0.47, do not.
+//!
+//! A dependency cannot choose the allocator or the build flags. The binary uses mimalloc,
+//! `codegen-units = 1` and `-C target-cpu=x86-64-v3`; `docs/embedding.md` says what each gains.
 //!
 //! # Features
 //!
@@ -85,15 +95,15 @@ pub use rustbalance_admin::status::{
     ServingStep, StatusExtension, TurboStatus,
 };
 #[doc(inline)]
-pub use rustbalance_admin::{TurboCommand, TurboRefused};
+pub use rustbalance_admin::{ClusterGrant, SecretText, TurboCommand, TurboRefused};
 #[doc(inline)]
-pub use rustbalance_config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
+pub use rustbalance_config::builder::{ClusterBuilder, ConfigBuilder, PortBuilder, ServiceBuilder};
 #[doc(inline)]
 pub use rustbalance_config::{ConfigError, FullConfig};
 #[doc(inline)]
 pub use rustbalance_node::{
-    AddedService, Changes, Error, ErrorKind, Launch, NewService, Notice, Progress, Running,
-    ServiceError, UnknownService, VaultError, install_crypto,
+    AddedService, Changes, Error, ErrorKind, Event, Events, Launch, NewService, Notice, Progress,
+    Running, ServiceError, TestClient, UnknownService, VaultError,
 };
 #[doc(inline)]
 pub use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget, Verdict};
@@ -105,11 +115,37 @@ pub use rustbalance_proxy::handler::{OnionListener, OnionOrigin, OnionPeer};
 #[doc(inline)]
 pub use rustbalance_types::log_book::{Entries, Entry, LevelRefused, LogBook};
 #[doc(inline)]
+pub use rustbalance_types::redact::RedactingWriter;
+#[doc(inline)]
 pub use rustbalance_types::stream::CircuitId;
 #[doc(inline)]
 pub use rustbalance_vault::MasterKey;
 #[doc(inline)]
 pub use rustbalance_vault::sealed::Passphrase;
+
+/// Every type that a [`FullStatus`] or an [`Event`] has in its fields.
+///
+/// [`HydraMode`](status::HydraMode) and [`RouletteLevel`](status::RouletteLevel) are settings too.
+pub mod status {
+    #[doc(inline)]
+    pub use rustbalance_admin::status::{
+        AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CapacityLimit,
+        CapacityStatus, ChosenBy, CircuitsStatus, ClientsStatus, ClusterDescriptor, ClusterStatus,
+        ClusterStatusExtension, ConsensusStatus, CoreStatus, DaemonStatus, DescriptorStatus,
+        DiskStatus, Engine, FullStatus, HydraMode, HydraState, HydraStatus, InstanceRole,
+        InstanceState, InstanceStatus, KeyOnDisk, KeysKind, KeysState, LinkStatus,
+        LinkStatusExtension, ListenStatus, LookUpsStatus, MemoryStatus, NetworkStatus, NodeRole,
+        NodeState, NodeStatus, NodeStatusExtension, NodesHydraStatus, PortServingStatus, PowStatus,
+        ProcessStatus, Protection, RecentStatus, RouletteLevel, RouletteState, RouletteStatus,
+        SelectionEvent, SelectionEventKind, SelectionReason, ServiceState, ServiceStatus,
+        ServiceStatusExtension, ServingLevel, ServingStatus, ServingStep, StatusExtension,
+        TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
+    };
+    #[doc(inline)]
+    pub use rustbalance_admin::traffic::AdmissionLimits;
+    #[doc(inline)]
+    pub use rustbalance_types::histogram::{Durations, Percentiles};
+}
 
 /// The types that hold most fields of [`FullConfig`] and [`FullStatus`].
 ///
@@ -125,7 +161,7 @@ pub mod parts {
 
 // Programs for earlier releases use the names below. A new program needs none of them.
 #[doc(hidden)]
-pub use rustbalance_node::LaunchError;
+pub use rustbalance_node::{LaunchError, install_crypto};
 
 #[doc(hidden)]
 pub use self::compat::*;

@@ -40,6 +40,9 @@ mod descriptor;
 mod drain;
 #[path = "end_to_end/embed.rs"]
 mod embed;
+#[cfg(feature = "pow")]
+#[path = "end_to_end/embed_cluster.rs"]
+mod embed_cluster;
 #[path = "end_to_end/engines.rs"]
 mod engines;
 #[path = "end_to_end/exhaustion.rs"]

@@ -115,7 +115,7 @@ pub fn start(lab: &Lab, node: &mut Node) {
 
 /// Have a node listen at another port from its next start on.
 fn relocate(spec: &mut Spec) {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|one| one.local_addr()).expect("a port");
+    let free = support::free_address();
     let old = spec.turbo_lines.lines().find(|line| line.starts_with("listen")).expect("a line");
     spec.turbo_lines = spec.turbo_lines.replace(old, &format!("listen = \"{free}\""));
 }
@@ -465,7 +465,7 @@ fn a_lock_and_a_wipe_reach_a_node_that_was_away() {
 #[test]
 fn a_node_says_which_address_is_taken_and_which_port_has_no_backend() {
     let (lab, _) = crate::lab();
-    let dead = TcpListener::bind("127.0.0.1:0").and_then(|one| one.local_addr()).expect("a port");
+    let dead = support::free_address();
     let kept = tempfile::tempdir().expect("a temporary directory");
     let key = kept.path().join("main.key").display().to_string();
     let made = Command::new(support::binary()).args(["key", "new", &key]).output();

@@ -6,6 +6,7 @@
 mod cluster;
 mod daemons;
 mod dashboard;
+mod embedding;
 mod faults;
 mod guards;
 mod installation;

@@ -143,7 +143,6 @@ async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
     let mut tables: toml::Table = NO_NETWORK.parse().expect("the text is TOML");
     let arti = tables.remove("arti").expect("the text has this table");
     let config = ConfigBuilder::new(place.path("state")).instances(1).set("arti", arti);
-    rustbalance::install_crypto();
     let launch = Launch::new_full(config.build_full().expect("no service is needed"));
     let running = launch.start(drop).expect("no network is needed");
     let new = |port: PortBuilder| NewService::new(ServiceBuilder::new("mirror").port(port));

@@ -43,8 +43,7 @@ fn set_mode(place: &Place, name: &str, mode: u32) {
 }
 
 fn free_address() -> String {
-    let address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    address.expect("loopback has ports").to_string()
+    support::free_address().to_string()
 }
 
 fn config(place: &Place) -> String {

@@ -1,5 +1,10 @@
 //! The kinds and sources of the library's errors, the text of its notices, and its dependencies.
 
+mod commands;
+mod host;
+mod memory_key;
+mod without_tor;
+
 use std::error::Error as _;
 use std::io;
 use std::net::TcpListener;
@@ -22,7 +27,6 @@ fn load(place: &Place) -> FullConfig {
 
 /// Load and start as a program does, with one error type for both.
 fn spawn(place: &Place) -> Result<Running, Error> {
-    rustbalance::install_crypto();
     Launch::new_full(FullConfig::load(&place.path("rustbalance.toml"))?).spawn(drop)
 }
 
@@ -126,7 +130,6 @@ fn a_program_tightens_the_admission_within_bounds_and_resets_it() {
 fn a_notice_prints_as_a_sentence_for_the_operator() {
     let place = Place::new();
     configure(&place, "hello = true", "");
-    rustbalance::install_crypto();
     let mut lines = Vec::new();
     let launch = Launch::new_full(load(&place));
     let _running = launch.spawn(|notice| lines.push(notice.to_string())).expect("it starts");

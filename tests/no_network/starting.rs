@@ -27,6 +27,7 @@ use rustbalance_lab::wait_until;
 use rustbalance_runtime::ring;
 use rustbalance_types::clock;
 use serde_json::Value;
+use support::free_address;
 use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
 
@@ -240,12 +241,6 @@ fn a_panic_of_the_control_core_is_an_end_with_an_error() {
     let ended = answer(place.command(&RUN).env("RUSTBALANCE_FAULT", "control-died"));
     assert_eq!(ended.code, 1, "{}", ended.err);
     assert!(ended.err.contains("the control core panicked"), "{}", ended.err);
-}
-
-/// A free address of loopback.
-fn free_address() -> std::net::SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback is up");
-    listener.local_addr().expect("it is bound")
 }
 
 #[test]

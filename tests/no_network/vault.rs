@@ -40,7 +40,6 @@ fn start(place: &Place, names: &[&str]) -> Running {
          [turbo]\ninstances = 1\n{NO_NETWORK}"
     ));
     let config = FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right");
-    rustbalance::install_crypto();
     Launch::new_full(config).start(drop).expect("no network is needed")
 }
 

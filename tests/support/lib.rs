@@ -5,11 +5,13 @@
 
 pub mod arti_client;
 pub mod browser;
+pub mod client_hello;
 pub mod controller;
 pub mod daemon;
 pub mod directory;
 pub mod disk;
 pub mod drop_in;
+pub mod embedded;
 pub mod far;
 pub mod instances;
 pub mod introducer;
@@ -31,6 +33,7 @@ pub mod spellings;
 pub mod spread;
 pub mod upgrading;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -64,4 +67,10 @@ fn profile_dir() -> PathBuf {
 /// Returns the output of `rustbalance status` with each folded sentence on one line.
 pub fn unfolded(status: &str) -> String {
     status.replace("\n  ", " ")
+}
+
+/// Returns an address of loopback that stays free for a process that binds it later. A port that
+/// the kernel chooses would not: any connection may get it as its source port.
+pub fn free_address() -> SocketAddr {
+    ([127, 0, 0, 1], rustbalance_lab::free_port().expect("loopback has ports")).into()
 }

@@ -1,6 +1,6 @@
 //! Nodes of a cluster, each a real process beside the private Tor network.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::process::Command;
 
 use rustbalance_lab::{Client, Lab, wait_until};
@@ -48,8 +48,7 @@ impl Node {
     /// lines after the table `[cluster]`, and a fault; it is told where the node listens.
     pub fn start(lab: &Lab, number: usize, key: &str, backends: &[String], more: More<'_>) -> Node {
         let name = NAMES[number];
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|one| one.local_addr());
-        let address = port.expect("loopback has ports");
+        let address = crate::free_address();
         let (more, address) = (more(address), address.to_string());
         let source = format!("127.0.1.{}", number + 1);
         let spec = Spec {

@@ -1,14 +1,14 @@
 //! The commands that list, add and remove a service's authorized clients, and their answers. An
 //! authorized client has a key that decrypts the service's descriptor. The commands arrive on the
-//! admin socket.
+//! admin socket, or come from an embedding program.
 
 use serde::{Deserialize, Serialize};
 
 /// A command about authorized clients. Without `service` it applies to the only service that has
 /// any.
-#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema), schema(as = ClientsOrder))]
 #[serde(tag = "order", rename_all = "lowercase", deny_unknown_fields)]
-#[schema(as = ClientsOrder)]
 pub enum ClientsCommand {
     /// List the clients.
     List {
@@ -37,7 +37,8 @@ pub enum ClientsCommand {
 }
 
 /// The clients of a service after the command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 pub struct ClientsAnswer {
     /// The service's address.
     pub onion: String,
@@ -48,7 +49,8 @@ pub struct ClientsAnswer {
 }
 
 /// One client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 pub struct AuthorizedClient {
     /// The client's name.
     pub name: String,

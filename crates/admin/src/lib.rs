@@ -28,7 +28,6 @@
 //! - Keys are *sealed* if their file is encrypted, and *unsealed* if their file is not encrypted.
 //!   To *lock* sealed keys is to wipe the decrypted keys from memory.
 
-#[cfg(feature = "admin")]
 mod clients;
 pub mod limits;
 #[cfg(feature = "admin")]
@@ -36,7 +35,6 @@ mod serving;
 pub mod status;
 pub mod traffic;
 
-#[cfg(feature = "admin")]
 pub use self::clients::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};
 #[cfg(feature = "admin")]
 pub use self::serving::*;
@@ -229,6 +227,20 @@ pub struct ClusterVaultAnswer {
     pub unsealed: Vec<String>,
     /// Nodes that are locked, but could not remove a file.
     pub files_left: Vec<String>,
+}
+
+impl ClusterVaultAnswer {
+    /// Returns a line for each node that has not carried out the whole command.
+    pub fn failures(&self) -> Vec<String> {
+        let lists = [
+            (&self.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
+            (&self.files_left, "locked, but NOT STORED, or a FILE IS LEFT; see its log"),
+            (&self.unreached, "NOT REACHED; the node obeys when it hears of this"),
+        ];
+        let lines =
+            lists.map(|(nodes, text)| nodes.iter().map(move |node| format!("{node}: {text}")));
+        lines.into_iter().flatten().collect()
+    }
 }
 
 /// Why a command about the cluster was refused; nothing has changed.

@@ -59,6 +59,7 @@ impl CircuitAction {
 /// Limits on the admission of new clients, for some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+#[non_exhaustive]
 pub struct AdmissionLimits {
     /// The most new clients a second on this node.
     #[cfg_attr(feature = "admin", schema(minimum = 1, maximum = 1_000_000))]
@@ -111,10 +112,17 @@ pub enum TrafficRefused {
 }
 
 impl AdmissionLimits {
+    /// Makes limits that are not checked yet.
+    #[doc(hidden)]
+    pub fn new(rate: u32, effort: u32, seconds: u64) -> AdmissionLimits {
+        AdmissionLimits { rate, effort, seconds }
+    }
+
     /// Checks the bounds of each value.
     ///
     /// # Errors
     /// [`TrafficRefused::OutOfBounds`].
+    #[doc(hidden)]
     pub fn check(self) -> Result<(), TrafficRefused> {
         for (name, value, max) in [
             ("rate", self.rate.into(), TIGHTENING_RATE_MAX.into()),

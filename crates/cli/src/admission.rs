@@ -13,7 +13,7 @@ use crate::output::show;
 pub(crate) fn run(args: AdmissionArgs) -> ExitCode {
     let (scope, limits) = match args.command {
         AdmissionSubcommand::Tighten { rate, effort, seconds, scope } => {
-            (scope, Some(AdmissionLimits { rate, effort, seconds }))
+            (scope, Some(AdmissionLimits::new(rate, effort, seconds)))
         }
         AdmissionSubcommand::Reset(scope) => (scope, None),
     };

@@ -19,8 +19,10 @@ use std::sync::{Arc, OnceLock};
 
 use rustbalance_config::{Log, LogFormat};
 use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
-use rustbalance_types::redact::scrub;
-use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
+use rustbalance_types::redact::{RedactingWriter, scrub};
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::fmt::writer::EitherWriter;
 use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -32,6 +34,10 @@ use crate::limits;
 use crate::log_repeats::RepeatLimiter;
 use crate::log_targets::translate;
 use crate::log_writer::{self, LogWriter};
+
+/// The most detailed level that is logged. At `trace`, arti logs the contents of cells.
+const LEVEL_MAX: LevelFilter =
+    if cfg!(debug_assertions) { LevelFilter::TRACE } else { LevelFilter::DEBUG };
 
 /// The handle that replaces the log's filter; unset until the log has started.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
@@ -99,40 +105,18 @@ pub(crate) fn is_journal(descriptor: u8) -> bool {
 }
 
 /// Writes log lines, and redacts identifying values except at levels `debug` and `trace`.
-struct RedactingWriter(&'static LogWriter);
+struct WriterByLevel(&'static LogWriter);
 
-/// The writer for a single log line.
-struct LogLine {
-    writer: &'static LogWriter,
-    /// Whether the line is redacted by [`scrub`].
-    scrubbed: bool,
-}
+impl<'a> MakeWriter<'a> for WriterByLevel {
+    type Writer = EitherWriter<RedactingWriter<&'static LogWriter>, &'static LogWriter>;
 
-impl<'a> MakeWriter<'a> for RedactingWriter {
-    type Writer = LogLine;
-
-    fn make_writer(&'a self) -> LogLine {
-        LogLine { writer: self.0, scrubbed: true }
+    fn make_writer(&'a self) -> Self::Writer {
+        EitherWriter::A(RedactingWriter::new(self.0))
     }
 
-    fn make_writer_for(&'a self, metadata: &tracing::Metadata<'_>) -> LogLine {
-        LogLine { writer: self.0, scrubbed: *metadata.level() <= tracing::Level::INFO }
-    }
-}
-
-impl Write for LogLine {
-    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
-        let mut writer = self.writer;
-        if self.scrubbed {
-            writer.write_all(scrub(&String::from_utf8_lossy(line)).as_bytes())?;
-        } else {
-            writer.write_all(line)?;
-        }
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
+    fn make_writer_for(&'a self, metadata: &tracing::Metadata<'_>) -> Self::Writer {
+        let is_redacted = *metadata.level() <= tracing::Level::INFO;
+        if is_redacted { self.make_writer() } else { EitherWriter::B(self.0) }
     }
 }
 
@@ -160,8 +144,7 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
     let writer = writer.map_err(|error| format!("the log: {error}"))?;
     // The layer would print its own errors by `eprintln!`, which panics if standard error is
     // closed.
-    let line_layer =
-        || fmt::layer().with_writer(RedactingWriter(writer)).log_internal_errors(false);
+    let line_layer = || fmt::layer().with_writer(WriterByLevel(writer)).log_internal_errors(false);
     let layer = if for_journal {
         JournalLayer(writer).boxed()
     } else if is_plain_text {
@@ -170,7 +153,10 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
         line_layer().json().boxed()
     };
     let (filter, handle) = reload::Layer::new(filter(log));
-    let registry = tracing_subscriber::registry().with(filter).with(RepeatLimiter::default());
+    // `LEVEL_MAX` itself as a layer would raise the level up to which each line asks the filter.
+    let ceiling = filter_fn(|metadata| *metadata.level() <= LEVEL_MAX);
+    let registry =
+        tracing_subscriber::registry().with(filter).with(ceiling).with(RepeatLimiter::default());
     if registry.with(layer).with(EventLayer(&ENTRIES)).try_init().is_ok() {
         let _ = FILTER.set(handle);
         let _ = IS_PLAIN_TEXT.set(is_plain_text);
@@ -216,7 +202,7 @@ fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
         let word = part.rsplit('=').next().unwrap_or_default();
         match word.parse::<LevelFilter>() {
             _ if part.is_empty() => return Err(format!("{directives:?} has an empty part")),
-            Ok(level) if level > STATIC_MAX_LEVEL => {
+            Ok(level) if level > LEVEL_MAX => {
                 return Err(format!("lines of level {word} are not in this program"));
             }
             Err(_) if *part == word => return Err(format!("{word:?} is no level")),

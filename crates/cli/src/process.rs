@@ -27,7 +27,7 @@ pub(crate) fn no_core_dumps() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Sets a private umask, raises the limit of open files, and installs a TLS provider.
+/// Sets a private umask, and raises the limit of open files.
 pub(crate) fn prepare() {
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
@@ -36,8 +36,6 @@ pub(crate) fn prepare() {
     {
         tracing::warn!("cannot raise the limit of open files from {soft} to {hard}: {error}");
     }
-    // An embedding program may have installed a provider already.
-    rustbalance_node::install_crypto();
 }
 
 /// Starts the successor of an upgrade: the binary that is now installed at this program's path,

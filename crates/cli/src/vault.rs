@@ -61,20 +61,10 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
         ClusterVaultCommand::Approve { .. } => "has the keys",
     };
     let render = |answer: &ClusterVaultAnswer| {
-        let lists = [
-            (&answer.nodes, outcome),
-            // A key is *sealed* if its file is encrypted. Only such keys are locked or wiped.
-            (&answer.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
-            (&answer.files_left, "locked, but NOT STORED, or a FILE IS LEFT; see its log"),
-            (&answer.unreached, "NOT REACHED; the node obeys when it hears of this"),
-        ];
-        let lines =
-            lists.map(|(nodes, text)| nodes.iter().map(move |node| format!("{node}: {text}\n")));
-        lines.into_iter().flatten().collect::<String>()
+        let obeyed = answer.nodes.iter().map(|node| format!("{node}: {outcome}"));
+        obeyed.chain(answer.failures()).map(|line| line + "\n").collect::<String>()
     };
-    let all_obeyed = |answer: &ClusterVaultAnswer| {
-        answer.unreached.is_empty() && answer.unsealed.is_empty() && answer.files_left.is_empty()
-    };
+    let all_obeyed = |answer: &ClusterVaultAnswer| answer.failures().is_empty();
     let ask = |socket: &Path| client::command_cluster_vault(socket, command);
     show_and_judge(target, ask, render, all_obeyed)
 }

@@ -27,6 +27,7 @@ use std::{fmt, io};
 
 use futures::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use rustbalance_types::tls;
 use rustls::client::AlwaysResolvesClientRawPublicKeys;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
@@ -159,7 +160,7 @@ pub(crate) fn pkcs8(seed: &[u8; 32]) -> Zeroizing<Vec<u8>> {
 
 /// Whether `signature` is a valid signature of `message` by the key `machine`.
 pub fn is_signed(machine: Name32, message: &[u8], signature: &[u8]) -> bool {
-    let mapping = ring::default_provider().signature_verification_algorithms.mapping;
+    let mapping = tls::provider().signature_verification_algorithms.mapping;
     let ed25519 = mapping.iter().filter(|(scheme, _)| *scheme == SignatureScheme::ED25519);
     let mut algorithms = ed25519.flat_map(|(_, algorithms)| algorithms.iter());
     algorithms.any(|algorithm| algorithm.verify_signature(&machine.0, message, signature).is_ok())
@@ -183,7 +184,7 @@ struct AnyKeyVerifier(CryptoProvider);
 
 impl AnyKeyVerifier {
     fn new() -> Arc<AnyKeyVerifier> {
-        Arc::new(AnyKeyVerifier(ring::default_provider()))
+        Arc::new(AnyKeyVerifier(tls::provider()))
     }
 
     /// Checks that the presented key is an Ed25519 key.
@@ -327,7 +328,7 @@ impl Link {
         machine: Name32,
         token: Option<&str>,
     ) -> Result<Link, LinkError> {
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(tls::provider()))
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .dangerous()
@@ -359,7 +360,7 @@ impl Link {
     /// [`LinkError`].
     pub async fn accept(stream: TcpStream, identity: &Identity) -> Result<Link, LinkError> {
         let key = Arc::clone(&identity.key);
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(tls::provider()))
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .with_client_cert_verifier(AnyKeyVerifier::new())

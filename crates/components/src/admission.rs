@@ -53,7 +53,7 @@ pub fn command(
 pub fn set_limits(shared: &ServiceShared, limits: Option<AdmissionLimits>) {
     let Some(pow) = &shared.service.pow else { return };
     let now = clock::now();
-    let Some(AdmissionLimits { rate, effort, seconds }) = limits else {
+    let Some(AdmissionLimits { rate, effort, seconds, .. }) = limits else {
         return pow.end_tightening(now);
     };
     pow.tighten(Tightening { rate, effort, until: now + Duration::from_secs(seconds) }, now);
@@ -63,5 +63,5 @@ pub fn set_limits(shared: &ServiceShared, limits: Option<AdmissionLimits>) {
 pub fn limits(shared: &ServiceShared) -> Option<AdmissionLimits> {
     let now = clock::now();
     let Tightening { rate, effort, until } = shared.service.pow.as_ref()?.tightening(now)?;
-    Some(AdmissionLimits { rate, effort, seconds: (until - now).as_secs_f64().ceil() as u64 })
+    Some(AdmissionLimits::new(rate, effort, (until - now).as_secs_f64().ceil() as u64))
 }

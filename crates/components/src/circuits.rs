@@ -75,7 +75,7 @@ pub fn close(
     circuit: CircuitId,
 ) -> impl Future<Output = bool> + Send + use<> {
     let circuit = resolve_id(registry, circuit);
-    let closed = registry.all().iter().any(|generation| generation.service.close_circuit(circuit));
+    let closed = registry.all().iter().any(|generation| generation.close_circuit(circuit));
     let answer = listeners.all().iter().find_map(|listener| listener.close_circuit(circuit));
     async move {
         let Some(answer) = answer.filter(|_| !closed) else { return closed };
@@ -100,7 +100,7 @@ pub fn set_verdict(
     // In the ID of a listener's circuit, `instance` is above the numbers of all real instances.
     let is_in_process = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let may_have_circuit =
-        |generation: &ServiceShared| !is_in_process || generation.service.has_circuit(circuit);
+        |generation: &ServiceShared| !is_in_process || generation.has_circuit(circuit);
     let store_verdict = |generation: &&Arc<ServiceShared>| {
         let is_set = generation.proxy.set_verdict(circuit, verdict, lifetime);
         // If the circuit closed before the verdict was stored, remove the verdict again.
@@ -116,7 +116,7 @@ pub fn set_verdict(
     let generations = registry.all();
     let served = registry.served();
     for generation in generations.iter().filter(|generation| generation.proxy.closes_circuits()) {
-        generation.service.close_circuit(circuit);
+        generation.close_circuit(circuit);
     }
     let closes_on_ban = |listener: &&Arc<ClientListener>| {
         let has_same_name =

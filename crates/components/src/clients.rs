@@ -4,10 +4,10 @@
 
 use std::time::Instant;
 
-#[cfg(feature = "admin")]
 use rustbalance_admin::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};
 use rustbalance_config::{Config, Service};
-use rustbalance_onion::service::clients::ClientList;
+use rustbalance_onion::service::clients::{ClientList, ClientsError};
+use rustbalance_onion::status::Engine;
 use rustbalance_vault::client_keys::{read_directory, read_private};
 
 use crate::change_lock::ChangeLock;
@@ -73,14 +73,10 @@ pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
 }
 
 /// List, add or remove authorized clients. Blocks.
-#[cfg(feature = "admin")]
 pub fn command(
     registry: &ServiceRegistry,
     command: &ClientsCommand,
 ) -> Result<ClientsAnswer, ClientsRefused> {
-    use rustbalance_onion::service::clients::ClientsError;
-    use rustbalance_onion::status::Engine;
-
     let refused = |error: &dyn std::fmt::Display| ClientsRefused(error.to_string());
     let (ClientsCommand::List { service }
     | ClientsCommand::Add { service, .. }

@@ -50,4 +50,5 @@ pub mod registry;
 pub mod serving;
 pub mod single_onion;
 pub mod stacks;
+pub mod test_circuits;
 pub mod turbo;

@@ -93,7 +93,6 @@ impl Cluster {
     }
 
     /// Refuses every command.
-    #[cfg(feature = "admin")]
     pub fn command_vault(
         &self,
         _: rustbalance_admin::ClusterVaultCommand,

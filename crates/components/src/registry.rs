@@ -32,7 +32,7 @@ use rustbalance_proxy::config::PortConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
 use rustbalance_types::overload::Overload;
-use rustbalance_types::stream::OpenOnion;
+use rustbalance_types::stream::{CircuitId, OpenOnion};
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
@@ -40,6 +40,7 @@ use tokio::sync::watch;
 use crate::command::RunCommand;
 use crate::list_tasks::for_each;
 use crate::onion_clients::OnionClients;
+use crate::test_circuits::TestCircuits;
 
 /// The state that all services share.
 #[derive(Clone, Default)]
@@ -83,6 +84,8 @@ pub struct ServiceShared {
     pub service: Arc<Service>,
     /// The proxy, with the ports and backends. All generations of one address share it.
     pub proxy: Arc<ServiceProxy>,
+    /// The circuits of a program's test. All generations of one address share them.
+    pub test_circuits: Arc<TestCircuits>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
     /// Whether the service was added at run time. Such a service has one generation, and no
@@ -145,7 +148,8 @@ impl ServiceShared {
             path: revisions_file(&common.state_dir, &settings.name),
             source,
         })?;
-        let proxy = match replaces.last() {
+        let older = replaces.last();
+        let proxy = match older {
             // Reuse the older generation's proxy, with its state of backends and circuits. The
             // caller calls `reconfigure` once nothing can fail any more.
             Some(older) => Arc::clone(&older.proxy),
@@ -168,7 +172,7 @@ impl ServiceShared {
         if let Some(pow) = &service.pow {
             pow.set_rate_auto(resolved.is_queue_rate_auto);
             let now = rustbalance_types::clock::now();
-            let older = replaces.last().and_then(|older| older.service.pow.as_ref());
+            let older = older.and_then(|older| older.service.pow.as_ref());
             if let Some(tightening) = older.and_then(|older| older.tightening(now)) {
                 pow.tighten(tightening, now);
             }
@@ -176,6 +180,7 @@ impl ServiceShared {
         Ok(Arc::new(ServiceShared {
             service,
             proxy,
+            test_circuits: older.map_or_else(Arc::default, |old| Arc::clone(&old.test_circuits)),
             onion,
             is_added,
             directory,
@@ -207,6 +212,16 @@ impl ServiceShared {
             *current = keys;
             differs
         });
+    }
+
+    /// Whether a client's circuit to this generation is open.
+    pub(crate) fn has_circuit(&self, circuit: CircuitId) -> bool {
+        self.service.has_circuit(circuit) || self.test_circuits.is_open(circuit)
+    }
+
+    /// Close a client's circuit; returns whether it was open.
+    pub(crate) fn close_circuit(&self, circuit: CircuitId) -> bool {
+        self.service.close_circuit(circuit) || self.test_circuits.close(circuit)
     }
 
     /// Replace the ports until the next reload.

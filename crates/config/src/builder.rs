@@ -1,30 +1,34 @@
 //! Builders with which an embedding program makes a [`Config`]. They fill the same TOML tables that
 //! a configuration file has.
 
+mod cluster;
+
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustbalance_admin::status::HydraMode;
 use rustbalance_proxy::config::Verdict;
 use toml::{Table, Value};
 
-use crate::keys::LANES;
+pub use self::cluster::ClusterBuilder;
+use crate::keys::{KEY_FROM_CLUSTER, LANES};
 use crate::limits::ADDED_SERVICES_DEFAULT;
 use crate::memory::MemoryMax;
 use crate::shown::word;
 use crate::{Config, ConfigError, FullConfig};
 
-/// Builds a [`FullConfig`] or a [`Config`] in code.
+/// Builds a [`FullConfig`] in code.
 ///
 /// The methods cover the common keys, and [`set`](Self::set) sets any other key by its name in the
-/// configuration file. Nothing is checked before [`build`](Self::build).
+/// configuration file. Nothing is checked before [`build_full`](Self::build_full).
 ///
 /// ```
 /// # use rustbalance_config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
 /// let port = PortBuilder::new(80).backend("127.0.0.1:8080").set("queue_max", 100);
 /// let shop = ServiceBuilder::new("shop").key("/etc/shop/onion.key").port(port);
-/// let config = ConfigBuilder::new("/var/lib/shop").instances(4).service(shop).build()?;
+/// let config = ConfigBuilder::new("/var/lib/shop").instances(4).service(shop).build_full()?;
 /// assert_eq!(config.services.len(), 1);
 /// # Ok::<(), rustbalance_config::ConfigError>(())
 /// ```
@@ -56,8 +60,7 @@ impl ConfigBuilder {
         builder.set("state_dir", path_text(state_dir.as_ref()))
     }
 
-    /// Add a service. Only [`build_full`](Self::build_full) accepts a configuration without
-    /// services, for a program that adds its services at run time.
+    /// Add a service. A program that adds its services at run time needs none here.
     #[must_use]
     pub fn service(mut self, service: ServiceBuilder) -> ConfigBuilder {
         push(&mut self.tables, "service", service.table);
@@ -91,6 +94,34 @@ impl ConfigBuilder {
     #[must_use]
     pub fn dashboard(mut self, address: SocketAddr) -> ConfigBuilder {
         set_nested(&mut self.tables, "admin", "listen", address.to_string());
+        self
+    }
+
+    /// Make this process a node of a cluster. This needs the feature `cluster`.
+    #[must_use]
+    pub fn cluster(self, cluster: ClusterBuilder) -> ConfigBuilder {
+        self.set("cluster", cluster.table)
+    }
+
+    /// Keep `standby` of this process's instances out of the descriptors, to replace flooded ones
+    /// (`[hydra]`). [`ClusterBuilder::hydra`] does the same with whole nodes.
+    #[must_use]
+    pub fn hydra(mut self, mode: HydraMode, standby: u16) -> ConfigBuilder {
+        set_hydra(&mut self.tables, mode, standby);
+        self
+    }
+
+    /// Refuse to start if the keys cannot be kept out of swap (`memory` of `[vault]`).
+    #[must_use]
+    pub fn require_locked_memory(mut self) -> ConfigBuilder {
+        set_nested(&mut self.tables, "vault", "memory", "require");
+        self
+    }
+
+    /// Give a restarted node its keys only after `Running::approve_node` (`rejoin` of `[vault]`).
+    #[must_use]
+    pub fn require_rejoin_approval(mut self) -> ConfigBuilder {
+        set_nested(&mut self.tables, "vault", "rejoin", "approve");
         self
     }
 
@@ -145,6 +176,13 @@ impl ServiceBuilder {
     #[must_use]
     pub fn key(self, file: impl AsRef<Path>) -> ServiceBuilder {
         self.set("key", path_text(file.as_ref()))
+    }
+
+    /// Never make a key for this service (`key = "cluster"`). Unless `Launch::key` provides one,
+    /// the service starts when its keys have come from another node.
+    #[must_use]
+    pub fn key_from_cluster(self) -> ServiceBuilder {
+        self.set("key", KEY_FROM_CLUSTER)
     }
 
     /// Add a virtual port. Ports must not overlap.
@@ -270,6 +308,17 @@ fn set_nested(parent: &mut Table, name: &str, key: &str, value: impl Into<Value>
     if let Value::Table(table) = parent.entry(name).or_insert_with(|| Table::new().into()) {
         table.insert(key.to_owned(), value.into());
     }
+}
+
+/// Set the keys that `[hydra]` and `[cluster.hydra]` have in common.
+fn set_hydra(parent: &mut Table, mode: HydraMode, standby: u16) {
+    set_nested(parent, "hydra", "mode", variant_name(mode));
+    set_nested(parent, "hydra", "standby", i64::from(standby));
+}
+
+/// Returns a variant's name in the status, which is its name in the configuration too.
+fn variant_name(variant: impl serde::Serialize) -> Value {
+    Value::try_from(variant).expect("a variant without fields is a string")
 }
 
 /// Append a value to the list `key`. An existing value that is not a list is replaced.

@@ -96,7 +96,7 @@ impl FirstHopObserver {
     /// Records a cell from the relay.
     #[inline]
     pub(crate) fn received(&mut self, LinkCell { circuit, command, bytes }: LinkCell<'_>) {
-        // This costs nothing in release builds, which compile out the trace level.
+        #[cfg(debug_assertions)]
         tracing::trace!(circuit, command, "a cell has come");
         match command {
             CERTS if self.claimed_identity.is_none() => {
@@ -120,6 +120,7 @@ impl FirstHopObserver {
     /// Records a cell that is sent to the relay.
     #[inline]
     pub(crate) fn sent(&mut self, LinkCell { circuit, command, .. }: LinkCell<'_>) {
+        #[cfg(debug_assertions)]
         tracing::trace!(circuit, command, "a cell has left");
         match command {
             NETINFO => self.first_hop.relay = self.claimed_identity.flatten(),

@@ -332,9 +332,9 @@ impl TlsProvider<LinkStream> for CoreRuntime {
 
     fn tls_acceptor(
         &self,
-        settings: tor_rtcompat::tls::TlsAcceptorSettings,
+        _: tor_rtcompat::tls::TlsAcceptorSettings,
     ) -> io::Result<Self::Acceptor> {
-        TlsProvider::<LinkStream>::tls_acceptor(&RustlsProvider::default(), settings)
+        Err(unsupported("only a relay accepts links"))
     }
 
     fn supports_keying_material_export(&self) -> bool {

@@ -12,8 +12,6 @@
 mod dashboard;
 mod probes;
 mod services;
-#[cfg(feature = "cluster")]
-mod tickets;
 
 use std::future::pending;
 use std::sync::Arc;
@@ -37,10 +35,9 @@ use rustbalance_admin::{
     StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused, VaultAnswer,
     VaultCommand, VaultRefused, VerdictRequest, onionbalance,
 };
-use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_components::{admission, circuits, clients};
+use rustbalance_components::{admission, circuits};
 use rustbalance_onion::probe::ProbeReport;
 use rustbalance_onion::service::clients::ExportedClients;
 use rustbalance_onion::status::DescriptorStatus as Published;
@@ -53,10 +50,10 @@ use rustbalance_vault::sealed::Passphrase;
 use self::probes::ProbeQueue;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
-use crate::lifecycle::upgrade::{HandOverHandler, TakeOver, revocations};
-use crate::limits;
+use crate::lifecycle::upgrade::{HandOverHandler, TakeOver};
 use crate::status::{descriptor, full_status};
 use crate::wiring::Components;
+use crate::{commands, limits};
 
 /// Serves the admin socket, OnionBalance's status socket and the dashboard.
 pub(crate) struct AdminHandler {
@@ -77,6 +74,11 @@ impl AdminHandler {
             hand_over: HandOverHandler::new(process),
             probes: ProbeQueue::default(),
         }
+    }
+
+    /// Returns the connection to the old process of an upgrade, while that process runs.
+    pub(crate) fn running_old_process(&self) -> Option<Arc<OldProcess>> {
+        self.old_process.clone().filter(|_| self.process.lifecycle.state().is_beside_old_process())
     }
 
     /// Close a circuit of this process, or of the old process of an upgrade; returns whether the
@@ -200,10 +202,7 @@ impl StatusSource for AdminHandler {
         &self,
         command: ClusterCommand,
     ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
-        #[cfg(feature = "cluster")]
-        return tickets::command(&self.process.components, command);
-        #[cfg(not(feature = "cluster"))]
-        self.process.components.cluster.command(command)
+        commands::cluster(&self.process.components, command)
     }
 
     fn command_cluster_vault(
@@ -217,49 +216,7 @@ impl StatusSource for AdminHandler {
         &self,
         command: ClientsCommand,
     ) -> BoxFuture<'static, Result<ClientsAnswer, ClientsRefused>> {
-        let registry = Arc::clone(&self.process.components.registry);
-        let change_lock = Arc::clone(&self.process.components.change_lock);
-        let refused = |error: &dyn std::error::Error| ClientsRefused(error.to_string());
-        let removed = match &command {
-            ClientsCommand::Remove { name, .. } => Some(name.clone()),
-            _ => None,
-        };
-        let old_process = self.old_process();
-        let process = Arc::clone(&self.process);
-        let work = on_own_thread({
-            let registry = Arc::clone(&registry);
-            move || {
-                let _one_at_a_time = change_lock
-                    .begin_change(ChangeKind::Clients)
-                    .map_err(|error| refused(&error))?;
-                clients::command(&registry, &command)
-            }
-        });
-        async move {
-            let mut answer = work.await.map_err(|error| refused(&error))??;
-            let Some(name) = removed else { return Ok(answer) };
-            if let Some(old_process) = old_process {
-                let sent = revocations::send_clients(old_process, &registry, &answer.onion).await;
-                sent.map_err(|error| {
-                    ClientsRefused(format!(
-                        "the client is removed in this process, but {error}; it can serve the \
-                         client until it ends, which two SIGTERMs make it do at once"
-                    ))
-                })?;
-            }
-            let confirmed = process.components.cluster.confirm_removal(answer.onion.clone(), name);
-            answer.warnings.extend(confirmed.await.map_err(|error| refused(&error))?);
-            let generations = registry.generations(&answer.onion);
-            if generations.iter().any(|shared| !shared.service.are_clients_stored()) {
-                return Err(ClientsRefused(format!(
-                    "the client is removed, but that is NOT STORED on this machine, which keeps \
-                     trying: {}",
-                    answer.warnings.join("; ")
-                )));
-            }
-            Ok(answer)
-        }
-        .boxed()
+        commands::clients(self.process.components.clone(), self.old_process(), command).boxed()
     }
 
     fn added_services(&self) -> Option<&dyn ServiceCommands> {
@@ -267,7 +224,7 @@ impl StatusSource for AdminHandler {
     }
 
     fn old_process(&self) -> Option<Arc<OldProcess>> {
-        self.old_process.clone().filter(|_| self.process.lifecycle.state().is_beside_old_process())
+        self.running_old_process()
     }
 
     fn follow_clients(&self, onion: &str, update: serde_json::Value) -> Option<bool> {

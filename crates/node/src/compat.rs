@@ -2,6 +2,9 @@
 //! function forwards to its current counterpart. The documentation does not show them.
 
 use rustbalance_admin::status::ProcessStatus;
+use rustbalance_admin::{
+    ClusterAnswer, ClusterCommand, ClusterRefused, SwapAnswer, SwapRefused, SwapRequest,
+};
 use rustbalance_config::{Config, FullConfig};
 use rustbalance_types::state_dir::StateDir;
 
@@ -45,6 +48,12 @@ pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartErro
     Running::spawn(process, None, None, None)
 }
 
+/// Install *ring* as the process's default rustls provider, which RustBalance itself does not use.
+/// Returns `false`, and changes nothing, if a provider is already installed.
+pub fn install_crypto() -> bool {
+    rustbalance_types::tls::provider().install_default().is_ok()
+}
+
 impl Launch {
     /// As [`Launch::new_full`], with default values for the configuration keys that only a
     /// [`FullConfig`] has.
@@ -86,6 +95,21 @@ impl Running {
             return Err(LaunchError::Config(vec![error.to_owned()]));
         }
         self.apply_full(&config, notify)
+    }
+
+    /// As [`Running::swap_instance`], for one service or for all.
+    #[doc(hidden)]
+    pub fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
+        self.components.hydra.swap(&self.components.registry, request)
+    }
+
+    /// As [`Running::found_cluster`] and the other methods about the cluster.
+    #[doc(hidden)]
+    pub fn cluster(
+        &self,
+        command: ClusterCommand,
+    ) -> impl Future<Output = Result<ClusterAnswer, ClusterRefused>> + Send + use<> {
+        self.components.cluster.command(command)
     }
 
     /// As [`Running::full_status`], without the fields that [`ProcessStatus`] lacks.

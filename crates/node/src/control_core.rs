@@ -6,9 +6,11 @@
 //! shares queues and atomics with them, but no lock that is held across an await.
 
 mod add_onion;
+pub(crate) mod calls;
 mod control_port;
 mod controlled_process;
 mod services;
+mod without_tor;
 
 use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -26,6 +28,7 @@ use rustbalance_tor::{OnionClient, TorStack};
 use rustbalance_types::clock;
 use tokio::sync::watch;
 
+use self::calls::CallReceiver;
 use self::controlled_process::ControlledProcess;
 use self::services::{ServiceRunner, fetch_remotes};
 use crate::admin_handler::AdminHandler;
@@ -55,15 +58,18 @@ impl ControlCore {
         process: ProcessContext,
         predecessor: Option<Predecessor>,
         reloads: ReloadQueue,
+        calls: CallReceiver,
     ) -> std::io::Result<JoinHandle<()>> {
         let process = Arc::new(process);
         let take_over = predecessor.as_ref().map(|old| TakeOver::connect(old, &process));
         let admin_handler = Arc::new(AdminHandler::new(&process, take_over.as_ref()));
         let core = ControlCore { process, admin_handler, take_over, reloads };
-        std::thread::Builder::new().name("control".to_owned()).spawn(move || core.run(predecessor))
+        std::thread::Builder::new()
+            .name("control".to_owned())
+            .spawn(move || core.run(predecessor, calls))
     }
 
-    fn run(self, predecessor: Option<Predecessor>) {
+    fn run(self, predecessor: Option<Predecessor>, calls: CallReceiver) {
         if let Some(cpu) = self.process.options.plan.control
             && let Err(error) = pinning::pin_current_thread(cpu)
         {
@@ -73,7 +79,7 @@ impl ControlCore {
             #[cfg(feature = "fault-injection")]
             rustbalance_components::fault::inject_into_control_core();
             match Driver::new() {
-                Ok(driver) => driver.block_on(self.serve(predecessor)),
+                Ok(driver) => driver.block_on(self.serve(predecessor, calls)),
                 Err(error) => Err(format!("cannot start the control core: {error}")),
             }
         };
@@ -84,6 +90,7 @@ impl ControlCore {
         self.process.components.data_cores.join();
         runtime::blocking::wait_for_disk();
         self.process.components.added.erase_files_at_end();
+        self.process.components.events.close();
         tracing::debug!("released {}", self.process.state_dir.path().display());
         self.process.progress.send_modify(|progress| {
             progress.ended = Some(ended.err().unwrap_or_default());
@@ -91,7 +98,11 @@ impl ControlCore {
     }
 
     /// Serve until the command to stop, or until a fatal error.
-    async fn serve(&self, predecessor: Option<Predecessor>) -> Result<(), String> {
+    async fn serve(
+        &self,
+        predecessor: Option<Predecessor>,
+        calls: CallReceiver,
+    ) -> Result<(), String> {
         self.process.components.cores.group.enter(CoreId::CONTROL);
         self.spawn_tasks_without_tor();
         let lifecycle = &self.process.lifecycle;
@@ -103,28 +114,60 @@ impl ControlCore {
             () = lifecycle.wait_until(|state| state.start_step() == StartStep::Directory) => {}
             () = lifecycle.wait_until(|state| !state.is_serving()) => return Ok(()),
         }
-        self.serve_with_tor(start_steps).boxed_local().await
+        // The socket stays until the state is stored: it shows that this process still runs.
+        let mut admin_socket = self.admin_handler.serve().boxed_local();
+        let tasks = self.run_tasks(start_steps, &mut admin_socket, calls).boxed_local();
+        if self.process.uses_tor {
+            return self.serve_with_tor(tasks).boxed_local().await;
+        }
+        tokio::select! {
+            ended = tasks => ended,
+            () = without_tor::run_services(&self.process.components) => Ok(()),
+        }
     }
 
-    /// Start the Tor stack, and run every task that lasts as long as the process. `start_steps`
+    /// Run the tasks that last as long as the process, and need no Tor stack. `start_steps`
     /// performs the remaining steps of the start, and completes only with an error.
-    async fn serve_with_tor(&self, start_steps: LocalBoxFuture<'_, String>) -> Result<(), String> {
-        let ProcessContext { components, lifecycle, options, state_dir, progress, .. } =
-            &*self.process;
+    async fn run_tasks(
+        &self,
+        start_steps: LocalBoxFuture<'_, String>,
+        admin_socket: impl Future<Output = String>,
+        calls: CallReceiver,
+    ) -> Result<(), String> {
+        let ProcessContext { components, lifecycle, progress, .. } = &*self.process;
+        let Components { cores, registry, cluster, hydra, turbo, .. } = components;
+        let owns_dir = lifecycle.state_dir_ownership();
+        let follow_services =
+            progress::follow_services(progress, components, self.process.is_node(), owns_dir);
+        let as_owner = async {
+            lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
+            cluster.start_membership(lifecycle.state().is_successor());
+            tokio::join!(cluster.run(registry, hydra), calls.serve(&self.admin_handler));
+        };
+        tokio::select! {
+            error = start_steps => Err(error),
+            () = follow_services => Ok(()),
+            () = turbo.run() => Ok(()),
+            () = as_owner => Ok(()),
+            () = cores.group.watch_lag() => Ok(()),
+            error = runtime::when_woken(admin_socket) => Err(error),
+            () = self.admin_handler.serve_onionbalance() => Ok(()),
+            () = self.admin_handler.serve_dashboard() => Ok(()),
+            () = runtime::when_woken(self.process.drain()) => Ok(()),
+        }
+    }
+
+    /// Start the Tor stack, and run its tasks until `other_tasks` end.
+    async fn serve_with_tor(
+        &self,
+        other_tasks: LocalBoxFuture<'_, Result<(), String>>,
+    ) -> Result<(), String> {
+        let ProcessContext { components, lifecycle, options, state_dir, .. } = &*self.process;
         let Components { cores, stacks, registry, daemons, listeners, memory, turbo, .. } =
             components;
         let stack = TorStack::new(&options.arti, stacks.plan(), stacks.share())
             .map_err(|error| error.to_string())?;
         let owns_dir = || lifecycle.state_dir_ownership();
-        let mut admin = std::pin::pin!(self.admin_handler.serve());
-        let follow_services =
-            progress::follow_services(progress, components, self.process.is_node(), owns_dir());
-        let run_cluster = async {
-            let Components { cluster, hydra, .. } = components;
-            lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
-            cluster.start_membership(lifecycle.state().is_successor());
-            cluster.run(registry, hydra).await;
-        };
         // Start and stop managed C tor daemons when the operator changes their number.
         let follow_daemon_count = turbo.follow_daemons(listeners);
         let (end_daemons, daemons_end) = watch::channel(false);
@@ -132,20 +175,12 @@ impl ControlCore {
         let mut daemons = std::pin::pin!(daemons);
         let ended = tokio::select! {
             ended = self.publish(Arc::clone(&stack)) => ended,
-            error = start_steps => Err(error),
+            ended = other_tasks => ended,
             error = stack.watch_protocols() => Err(error.to_string()),
-            () = follow_services => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
-            () = turbo.run() => Ok(()),
             () = outages::watch(registry, cores, stacks) => Ok(()),
             () = link_ports::keep(state_dir.path(), owns_dir()) => Ok(()),
-            () = run_cluster => Ok(()),
             () = follow_daemon_count => Ok(()),
-            () = cores.group.watch_lag() => Ok(()),
-            error = runtime::when_woken(&mut admin) => Err(error),
-            () = self.admin_handler.serve_onionbalance() => Ok(()),
-            () = self.admin_handler.serve_dashboard() => Ok(()),
-            () = runtime::when_woken(self.process.drain()) => Ok(()),
             () = daemons.as_mut() => Ok(()),
         };
         end_daemons.send_replace(true);
@@ -168,6 +203,10 @@ impl ControlCore {
         let components = self.process.components.clone();
         let recent = Arc::clone(&components.recent);
         runtime::spawn(recent.watch(move || crate::status::full_status(&components)));
+        let components = self.process.components.clone();
+        runtime::spawn(async move {
+            components.events.run(|| crate::status::full_status(&components)).await;
+        });
         if self.process.control_keys.listen.is_some() {
             let log_book = self.process.options.log_book.clone();
             runtime::spawn(control_port::send_events(self.process.components.clone(), log_book));

@@ -1,5 +1,5 @@
-//! [`Error`], which says why a start or a reload has failed. This crate makes such errors, and the
-//! command line or an embedding program reads them.
+//! [`Error`], which says why a start, a reload or a command has failed. This crate makes such
+//! errors, and the command line or an embedding program reads them.
 
 use std::fmt;
 
@@ -8,8 +8,8 @@ use rustbalance_config::ConfigError;
 /// The error of a lower crate from which an [`Error`] was made.
 pub(crate) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why [`Launch::spawn`](crate::Launch::spawn) or
-/// [`Running::reconfigure`](crate::Running::reconfigure) has failed.
+/// Why [`Launch::spawn`](crate::Launch::spawn) or a method of [`Running`](crate::Running) has
+/// failed.
 ///
 /// One call can find several problems. `Display` prints a line for each of them, ready to show to
 /// an operator. [`kind`](Error::kind) and [`source`](std::error::Error::source) belong to the first
@@ -45,8 +45,8 @@ pub enum ErrorKind {
     TakeOver,
     /// The process is ending or is being replaced, or its keys have changed during the call.
     Busy,
-    /// Any other failure, such as a thread that cannot be started. A later release may give such a
-    /// failure a kind of its own.
+    /// Any other failure, such as a thread that cannot be started, or a command that the cluster
+    /// refuses. A later release may give such a failure a kind of its own.
     Other,
 }
 

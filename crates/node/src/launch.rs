@@ -5,10 +5,11 @@
 //! before a thread runs. It then computes the [`Options`] for this machine, and has the module
 //! `lifecycle::start` open the state directory and make the components.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rustbalance_components::daemons::DaemonOptions;
-use rustbalance_components::keys::vault::{SealedKeysContext, sources};
+use rustbalance_components::keys::vault::{SealedKeysContext, source, sources};
 use rustbalance_components::memory::MemoryBudget;
 use rustbalance_config::{Config, FullConfig};
 use rustbalance_host::cpus::Plan;
@@ -20,9 +21,10 @@ use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_vault::unlock::Unlocker;
+use rustbalance_vault::{MasterKey, Protection};
 use tokio::sync::mpsc;
 
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::lifecycle::reload::{ReloadQueue, ReloadRequest};
 use crate::lifecycle::service_options::{cluster_keyed_services, service_options};
 use crate::lifecycle::start::{self, start_error};
@@ -33,6 +35,7 @@ pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::running::Running;
 use crate::state_files::full_disk_warning;
+use crate::test_client::TestClient;
 use crate::{capacity, limits};
 
 /// Starts the services of a configuration.
@@ -49,7 +52,10 @@ pub struct Launch {
     log_book: Option<Arc<dyn LogBook>>,
     take_over: bool,
     unlocker: Unlocker,
+    /// The keys from the program, by service.
+    keys: BTreeMap<String, MasterKey>,
     reloads: ReloadQueue,
+    uses_tor: bool,
 }
 
 impl Launch {
@@ -64,7 +70,9 @@ impl Launch {
             trim: None,
             log_book: None,
             take_over: false,
+            keys: BTreeMap::new(),
             reloads: None,
+            uses_tor: true,
         }
     }
 
@@ -80,6 +88,19 @@ impl Launch {
     #[must_use]
     pub fn handlers(self, handlers: Handlers) -> Launch {
         Launch { handlers, ..self }
+    }
+
+    /// Serve the configured `service` with a master key from the program's memory.
+    ///
+    /// No node of the cluster stores this key, or credentials that are derived from it. So the
+    /// program has to keep it: when all nodes have stopped, the service stays locked until one of
+    /// them gets the key again, here or by [`Running::provide_key`].
+    ///
+    /// The start fails if the service has a key file, or has had another address.
+    #[must_use]
+    pub fn key(mut self, service: &str, key: MasterKey) -> Launch {
+        self.keys.insert(service.to_owned(), key);
+        self
     }
 
     /// Provide sockets that are already bound. A listener with the address of such a socket accepts
@@ -147,6 +168,7 @@ impl Launch {
         let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker, .. } =
             self;
         let start_kind = if take_over { StartKind::Upgrade } else { StartKind::Normal };
+        provide_keys(self.keys, &config, &unlocker, &mut notify)?;
         // Existing keys are read now, so that a refused start writes nothing.
         let CheckedInputs { arti, keys } =
             preflight::check(&config, &handlers, &sockets, start_kind, &unlocker)?;
@@ -171,6 +193,7 @@ impl Launch {
         let stacks = capacity::stack_count(&config, instances);
         let predecessor = start::find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
         let (state_dir, arti) = start::open_state_dir(&config, arti, turbo, predecessor.as_ref())?;
+        unlocker.store_placeholders().map_err(|error| Error::from_cause(ErrorKind::Key, error))?;
         let old_services = predecessor.as_ref().map(upgrade::served_by);
         let sealed_keys = SealedKeysContext { unlocker: &unlocker, served: Vec::new() };
         let services = service_options(&config, keys, &sealed_keys, old_services, &mut notify)?;
@@ -204,18 +227,54 @@ impl Launch {
             drain: config.drain,
             memory: MemoryBudget { max: memory_max, trim },
         };
-        let process =
+        let mut process =
             start::prepare_with_config(state_dir, options, &config, predecessor.as_ref())?;
+        process.uses_tor = self.uses_tor;
         Running::spawn(process, predecessor, self.reloads, Some(config)).map_err(start_error)
+    }
+
+    /// As [`Launch::spawn`], for a program's own tests: nothing connects to the Tor network, and
+    /// the [`TestClient`] opens streams in place of real clients.
+    ///
+    /// Every service counts as published at once, and no running process is taken over. The state
+    /// directory is used as always, so give the test a temporary one.
+    ///
+    /// # Errors
+    /// As [`Launch::spawn`].
+    pub fn spawn_without_tor(
+        self,
+        notify: impl FnMut(Notice),
+    ) -> Result<(Running, TestClient), Error> {
+        let running = Launch { uses_tor: false, take_over: false, ..self }.spawn(notify)?;
+        let client = TestClient::new(&running.components, &running.calls);
+        Ok((running, client))
     }
 }
 
-/// Install `ring` as the process's default rustls provider, which TLS to relays needs.
-///
-/// Call it once, before [`Launch::spawn`], unless the program installs a provider itself.
-/// Returns `false`, and changes nothing, if a provider is already installed.
-pub fn install_crypto() -> bool {
-    rustls::crypto::ring::default_provider().install_default().is_ok()
+/// Gives `unlocker` the keys of [`Launch::key`]. Writes nothing.
+fn provide_keys(
+    keys: BTreeMap<String, MasterKey>,
+    config: &Config,
+    unlocker: &Unlocker,
+    notify: &mut impl FnMut(Notice),
+) -> Result<(), Error> {
+    for (name, key) in keys {
+        let refused = |why| Error::new(ErrorKind::Key, vec![format!("service {name:?}: {why}")]);
+        let service = config.services.iter().find(|service| service.settings.name == name);
+        let service = service.ok_or_else(|| refused("it gets a key, but is not configured"))?;
+        if service.key_path.is_some() || service.credentials_path.is_some() {
+            return Err(refused("it gets a key from the program, and names a file of keys too"));
+        }
+        if config.vault.requires_memory && key.protection() == Protection::Plain {
+            return Err(refused("[vault] memory = \"require\", but no more memory can be locked"));
+        }
+        if config.vault.stored_periods > 0 {
+            let text = format!("service {name:?}: `stored_periods` stores nothing of its key");
+            notify(Notice::Warning(text));
+        }
+        unlocker.provide(source(config, service).path().to_owned(), key);
+    }
+    Ok(())
 }
 
 /// Bound arti's queues to their part of the memory budget.

@@ -11,6 +11,9 @@
 //! | `admin_handler` | answers requests from the admin socket, on the same thread |
 //! | `data_core` | a thread `data-N`: carries clients' circuits, and proxies their streams |
 //! | `running` | the handle with which a program controls the running services |
+//! | `commands` | the commands that the handle and the admin socket share |
+//! | `events` | turns changes of the status into events for a program |
+//! | `test_client` | opens streams for a program's test, without Tor |
 //! | `added` | adds and removes services at run time |
 //! | `status` | builds the status document |
 //! | `standalone_probe` | visits an onion service with a Tor stack of its own |
@@ -26,12 +29,14 @@ mod admin_handler;
 #[path = "no_admin_handler.rs"]
 mod admin_handler;
 pub mod capacity;
+mod commands;
 mod compat;
 mod control_core;
 mod control_socket;
 mod data_core;
 mod data_cores;
 mod error;
+mod events;
 mod handlers;
 pub mod launch;
 mod lifecycle;
@@ -44,6 +49,7 @@ mod running;
 pub mod standalone_probe;
 pub mod state_files;
 mod status;
+mod test_client;
 mod wiring;
 
 pub use rustbalance_components::change_lock::ChangeError;
@@ -51,12 +57,14 @@ pub use rustbalance_components::keys::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
 pub use self::added::{AddedService, NewService, ServiceError};
-pub use self::compat::{LaunchError, start};
+pub use self::compat::{LaunchError, install_crypto, start};
 pub use self::error::{Error, ErrorKind};
-pub use self::launch::{Launch, install_crypto};
+pub use self::events::{Event, Events};
+pub use self::launch::Launch;
 pub use self::lifecycle::reload::{Changes, ReloadRequest};
 pub use self::lifecycle::start::StartError;
 pub use self::notice::Notice;
 pub use self::options::{Options, ServiceOptions};
 pub use self::progress::Progress;
 pub use self::running::{Running, UnknownService};
+pub use self::test_client::TestClient;

@@ -149,3 +149,16 @@ pub const MEMORY_QUEUES_PERCENT: u64 = 90;
 
 // `MEMORY_REFUSE_PERCENT` is the percentage of the budget from which new clients are refused.
 const _: () = assert!(MEMORY_QUEUES_PERCENT >= MEMORY_REFUSE_PERCENT);
+
+/// The most calls of an embedding program that wait for the control core. A further caller waits
+/// for room.
+pub(crate) const CALLS_WAITING_MAX: usize = 64;
+
+/// The most events that wait for a program's reader. Beyond that, the reader loses the oldest.
+pub(crate) const EVENTS_WAITING_MAX: usize = 1024;
+
+/// How often the status is searched for events, while a program reads them.
+pub(crate) const EVENTS_POLL_MS: u64 = 500;
+
+/// The bytes that a test's stream buffers in each direction.
+pub(crate) const TEST_STREAM_BYTES: usize = 64 * 1024;

@@ -8,7 +8,7 @@ use rustbalance_components::circuits;
 use rustbalance_types::stream::CircuitId;
 
 use crate::lifecycle::context::ProcessContext;
-use crate::lifecycle::upgrade::TakeOver;
+use crate::lifecycle::upgrade::{OldProcess, TakeOver};
 
 /// A handler without sockets, whose `serve` methods never return.
 pub(crate) struct AdminHandler(Arc<ProcessContext>);
@@ -16,6 +16,10 @@ pub(crate) struct AdminHandler(Arc<ProcessContext>);
 impl AdminHandler {
     pub(crate) fn new(process: &Arc<ProcessContext>, _: Option<&TakeOver>) -> AdminHandler {
         AdminHandler(Arc::clone(process))
+    }
+
+    pub(crate) fn running_old_process(&self) -> Option<Arc<OldProcess>> {
+        None
     }
 
     /// Close a client's circuit. The real handler also tries the old process of an upgrade.

@@ -1,32 +1,35 @@
 //! The handle with which the binary or an embedding program controls the running services.
 
-use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+mod clients;
+mod cluster;
+mod keys;
+
+use std::fmt;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures::channel::oneshot;
 use rustbalance_admin::status::{FullStatus, TurboStatus};
 use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, TrafficRefused};
-use rustbalance_admin::{
-    ClusterAnswer, ClusterCommand, ClusterRefused, SwapAnswer, SwapRefused, SwapRequest,
-    TurboCommand, TurboRefused,
-};
+use rustbalance_admin::{TurboCommand, TurboRefused};
 use rustbalance_components::admission;
 use rustbalance_components::change_lock::ChangeError;
 use rustbalance_components::circuits;
-use rustbalance_components::keys::vault::VaultError;
 use rustbalance_config::{FullConfig, restart};
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 use rustbalance_types::stream::CircuitId;
-use rustbalance_vault::sealed::Passphrase;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::added::{AddedService, NewService, ServiceError};
+use crate::admin_handler::AdminHandler;
 use crate::control_core::ControlCore;
-use crate::error::Error;
+use crate::control_core::calls::{self, CallSender};
+use crate::error::{Cause, Error, ErrorKind};
+use crate::events::Events;
 use crate::lifecycle::Lifecycle;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
@@ -47,17 +50,26 @@ pub struct UnknownService(String);
 
 /// The handle to the services that [`crate::Launch::spawn`] has started.
 ///
+/// A clone is cheap and controls the same services, so the handle can be an axum router's state.
 /// Its methods can be called from any thread. To end without cutting streams, call
-/// [`Running::drain`], await [`Running::ended`], and call [`Running::join`]. Dropping the handle
-/// stops the services at once, and blocks until their threads have ended.
+/// [`Running::drain`], await [`Running::ended`], and call [`Running::join`]. Dropping the last
+/// clone stops the services at once, and blocks until their threads have ended.
+#[derive(Clone)]
 pub struct Running {
+    /// Comes first, so that the last clone stops the threads before it drops the components.
+    control: Arc<ControlThread>,
+    pub(crate) components: Arc<Components>,
+    pub(crate) calls: CallSender,
+}
+
+/// Stops the control core when it is dropped.
+struct ControlThread {
     progress: watch::Receiver<Progress>,
     lifecycle: Lifecycle,
-    pub(crate) components: Components,
     /// The configuration at the start, if the process was started from a configuration.
-    started_with: Option<Box<FullConfig>>,
-    /// The thread of the control core. It ends only after the threads of the data cores.
-    control: Option<JoinHandle<()>>,
+    started_with: Option<FullConfig>,
+    /// The thread ends only after the threads of the data cores.
+    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Running {
@@ -71,27 +83,29 @@ impl Running {
         start_data_cores(&process)?;
         let progress = process.progress.subscribe();
         let lifecycle = process.lifecycle.clone();
-        let components = process.components.clone();
-        let control = ControlCore::spawn(process, predecessor, reloads);
-        let control = Some(control.map_err(StartError::Thread)?);
-        Ok(Running { progress, lifecycle, components, control, started_with: config.map(Box::new) })
+        let components = Arc::new(process.components.clone());
+        let (calls, receiver) = calls::queue();
+        let thread = ControlCore::spawn(process, predecessor, reloads, receiver);
+        let thread = Mutex::new(Some(thread.map_err(StartError::Thread)?));
+        let control = Arc::new(ControlThread { progress, lifecycle, started_with: config, thread });
+        Ok(Running { control, components, calls })
     }
 
     /// A receiver of the current [`Progress`]. Its `changed` and `wait_for` await the next update.
     pub fn progress(&self) -> watch::Receiver<Progress> {
-        self.progress.clone()
+        self.control.progress.clone()
     }
 
     /// The onion addresses of the services, with `.onion`, in the order of [`Running::services`].
     pub fn onions(&self) -> Vec<String> {
-        self.progress.borrow().onions.clone()
+        self.control.progress.borrow().onions.clone()
     }
 
     /// Wait until every service is published, and return `true`. Returns `false` if the start has
     /// failed or was stopped. There is no time limit: without a network this keeps waiting, and
     /// [`Progress::text`] says why.
     pub async fn ready(&self) -> bool {
-        let mut progress = self.progress.clone();
+        let mut progress = self.control.progress.clone();
         let outcome = progress.wait_for(|state| state.ready || state.ended.is_some()).await;
         outcome.is_ok_and(|state| state.ended.is_none())
     }
@@ -99,7 +113,7 @@ impl Running {
     /// Wait until all services have ended, for any reason; [`Progress::ended`] has the
     /// reason. The future does not borrow `self`, so it can serve as a server's shutdown signal.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut progress = self.progress.clone();
+        let mut progress = self.control.progress.clone();
         async move {
             // A closed channel also means that the control core has ended.
             let _ = progress.wait_for(|state| state.ended.is_some()).await;
@@ -109,6 +123,12 @@ impl Running {
     /// A snapshot of all states and counters, as `rustbalance status --json` prints it.
     pub fn full_status(&self) -> FullStatus {
         full_status(&self.components)
+    }
+
+    /// Returns a reader of the services' and the cluster's [`Event`](crate::Event)s. Its first
+    /// events describe the present state.
+    pub fn events(&self) -> Events {
+        self.components.events.subscribe()
     }
 
     /// Change to another configuration without a restart, as SIGHUP does for the binary.
@@ -133,7 +153,7 @@ impl Running {
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
         let changes = self.components.reload(config, &mut notify)?;
-        if let Some(start_config) = &self.started_with {
+        if let Some(start_config) = &self.control.started_with {
             for key in restart::differences(start_config, config) {
                 let text = format!("{key}: the change takes effect after a restart");
                 notify(Notice::Warning(text));
@@ -152,17 +172,6 @@ impl Running {
         set_services(&components.registry, &components.change_lock, wanted, &components.extension)
     }
 
-    /// Replace a published instance with a standby instance, as `rustbalance hydra swap` does. An
-    /// instance is a set of introduction points and circuits. The points of a standby instance are
-    /// established, but not published. Returns at once; the status shows the progress.
-    ///
-    /// # Errors
-    /// [`SwapRefused`]; nothing has changed then.
-    #[doc(hidden)]
-    pub fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
-        self.components.hydra.swap(&self.components.registry, request)
-    }
-
     /// Change the number of instances (sets of introduction points and circuits), as `rustbalance
     /// turbo` does.
     ///
@@ -174,70 +183,6 @@ impl Running {
     /// [`TurboRefused`]; nothing has changed then.
     pub fn turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
         self.components.turbo.command(command)
-    }
-
-    /// Erase from memory the keys that were decrypted from sealed (encrypted) key files, as
-    /// `rustbalance vault lock` does. Returns the names of the services whose keys were erased.
-    ///
-    /// Without `all`, descriptors are still published for the time periods that have already begun.
-    /// With `all`, the credentials for these periods are erased too, and nothing is published any
-    /// more.
-    ///
-    /// # Errors
-    /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]. [`VaultError::Left`] means
-    /// that the keys are locked, but a file could not be removed.
-    pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, VaultError> {
-        self.components.vault.lock(all)
-    }
-
-    /// Open the locked keys with `passphrase`, or else as `[vault] unlock` says. Returns the names
-    /// of the services whose keys are now open. Blocks for about a second for each service.
-    ///
-    /// # Errors
-    /// [`VaultError`], if no key was opened.
-    pub fn unlock_keys(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
-        self.components.vault.unlock(passphrase)
-    }
-
-    /// Lock the sealed keys and delete their files, as `rustbalance vault wipe` does. Returns the
-    /// deleted paths. Without a backup, the onion addresses are lost for good.
-    ///
-    /// # Errors
-    /// As [`Running::lock_keys`]. [`VaultError::Left`] means that a file could not be removed; all
-    /// other files are deleted then.
-    pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, VaultError> {
-        self.components.vault.wipe()
-    }
-
-    /// Create, join or leave a cluster, as `rustbalance cluster` does.
-    #[doc(hidden)]
-    pub fn cluster(
-        &self,
-        command: ClusterCommand,
-    ) -> impl Future<Output = Result<ClusterAnswer, ClusterRefused>> + Send + use<> {
-        self.components.cluster.command(command)
-    }
-
-    /// Whether another node of the cluster may be about to open keys that are locked since the
-    /// start. Is `false` after a minute at the latest.
-    #[doc(hidden)]
-    pub fn expects_keys(&self) -> bool {
-        self.components.cluster.expects_keys()
-    }
-
-    /// Returns a file descriptor that passes the decrypted keys to the new process of an upgrade
-    /// (`Unlocker::with_inherited`); `None` if no sealed key is open. Any process that has the
-    /// descriptor can read the keys.
-    ///
-    /// # Errors
-    /// The operating system's error.
-    #[doc(hidden)]
-    pub fn open_keys(&self) -> std::io::Result<Option<OwnedFd>> {
-        let vault = &self.components.vault;
-        // While this guard lives, the operator cannot lock the keys.
-        let key_locks = vault.lock_count();
-        self.lifecycle.update(|machine| machine.keys_exported(*key_locks));
-        vault.unlocker().hand_over()
     }
 
     /// Replace all virtual ports of the service with this name. Open streams keep their backends.
@@ -264,7 +209,7 @@ impl Running {
     ///
     /// Returns `false` if the circuit is not open, or if the limit of banned circuits is reached.
     pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
-        let Components { registry, listeners, .. } = &self.components;
+        let Components { registry, listeners, .. } = &*self.components;
         circuits::set_verdict(registry, listeners, circuit, verdict, lifetime) > 0
     }
 
@@ -287,7 +232,7 @@ impl Running {
         effort: u32,
         duration: Duration,
     ) -> Result<(), Error> {
-        let limits = AdmissionLimits { rate, effort, seconds: duration.as_secs() };
+        let limits = AdmissionLimits::new(rate, effort, duration.as_secs());
         self.command_admission(service, Some(limits))
     }
 
@@ -304,11 +249,11 @@ impl Running {
         service: &str,
         limits: Option<AdmissionLimits>,
     ) -> Result<(), Error> {
-        if !self.lifecycle.state().owns_state_dir() {
+        if !self.control.lifecycle.state().owns_state_dir() {
             let text = TrafficRefused::HandingOver.to_string();
-            return Err(Error::new(crate::ErrorKind::Busy, vec![text]).transient());
+            return Err(Error::new(ErrorKind::Busy, vec![text]).transient());
         }
-        let Components { registry, change_lock, .. } = &self.components;
+        let Components { registry, change_lock, .. } = &*self.components;
         let request = AdmissionRequest { service: Some(service.to_owned()), limits };
         let result = admission::command(registry, change_lock, &request);
         result.map(drop).map_err(|refused| Error::config(vec![refused.to_string()]))
@@ -416,29 +361,56 @@ impl Running {
     /// Returns at once; await [`Running::ended`].
     pub fn drain(&self) {
         let serves_new = self.components.extension.borrow().drain_serves_new;
-        self.lifecycle.update(|machine| machine.drain(serves_new));
+        self.control.lifecycle.update(|machine| machine.drain(serves_new));
     }
 
     /// End now, also during a drain: open streams are cut. Returns at once.
     pub fn stop(&self) {
-        self.lifecycle.update(LifecycleMachine::stop);
+        self.control.lifecycle.update(LifecycleMachine::stop);
     }
 
     /// Block until every thread has ended. Does not itself end the services: call
     /// [`Running::drain`] or [`Running::stop`] first.
-    pub fn join(mut self) {
-        if let Some(control) = self.control.take() {
+    pub fn join(self) {
+        self.control.join();
+    }
+
+    /// Carries out a command on the control core. A refusal becomes an error of this `kind`.
+    async fn call<T: Send, E: Into<Cause> + Send, F>(
+        &self,
+        kind: ErrorKind,
+        command: impl FnOnce(&AdminHandler) -> F + Send + 'static,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        if self.control.lifecycle.state().has_released() {
+            return Err(Error::from_cause(ErrorKind::Busy, ChangeError::HandingOver).transient());
+        }
+        self.calls.call(command).await?.map_err(|refused| Error::from_cause(kind, refused))
+    }
+}
+
+impl fmt::Debug for Running {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Running").finish_non_exhaustive()
+    }
+}
+
+impl ControlThread {
+    fn join(&self) {
+        // The lock is held meanwhile, so that a second caller waits too.
+        let mut thread = self.thread.lock();
+        if let Some(thread) = thread.take() {
             // The panic hook has reported a panic of the control core.
-            let _ = control.join();
+            let _ = thread.join();
         }
     }
 }
 
-impl Drop for Running {
+impl Drop for ControlThread {
     fn drop(&mut self) {
-        self.stop();
-        if let Some(control) = self.control.take() {
-            let _ = control.join();
-        }
+        self.lifecycle.update(LifecycleMachine::stop);
+        self.join();
     }
 }

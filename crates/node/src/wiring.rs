@@ -14,6 +14,7 @@
 //! | [`ConfigExtension`] | the settings for which `Options` has no field | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
 //! | [`RecentCounts`] | samples of the counters from the last five minutes | control core |
+//! | [`EventSource`] | the events for an embedding program | control core |
 //! | [`Hydra`] | which instances are flooded or standby | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances should run | `reload`; admin handler |
 //! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; `lifecycle` |
@@ -52,6 +53,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::added::AddedServices;
 use crate::data_cores::DataCores;
+use crate::events::EventSource;
 
 #[derive(Clone)]
 pub(crate) struct Components {
@@ -73,6 +75,7 @@ pub(crate) struct Components {
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) recent: Arc<RecentCounts>,
+    pub(crate) events: Arc<EventSource>,
     /// The events for the control port's connections.
     pub(crate) control_events: broadcast::Sender<ControlEvent>,
     /// The path of the configuration file, if there is one.

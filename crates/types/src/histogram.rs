@@ -40,6 +40,7 @@ pub struct Durations {
 /// The median and the 99th percentile of some durations. Each is the upper bound of the bucket in
 /// which it lies, and `None` if it is above all bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Percentiles {
     /// Half of the durations are at most this many milliseconds.
     pub median_ms: Option<u64>,
@@ -78,6 +79,7 @@ impl Durations {
 impl Percentiles {
     /// Returns the percentiles of a histogram with these [`Durations::counts`], or `None` if it is
     /// empty.
+    #[doc(hidden)]
     pub fn of(counts: &[u64]) -> Option<Percentiles> {
         let total: u64 = counts.iter().sum();
         let bound_ms = |percent: u64| {

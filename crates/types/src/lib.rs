@@ -13,6 +13,7 @@
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
 //! | permissions | `permissions` (a feature), [`trusted_group`], [`mounts`] |
+//! | the cryptography of TLS | `tls` (a feature) |
 //! | time, locks | [`clock`], [`timers`], [`sync`] |
 //! | large slices | [`copy`] |
 
@@ -52,6 +53,8 @@ pub mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod timers;
+#[cfg(feature = "tls")]
+pub mod tls;
 pub mod token_bucket;
 pub mod trusted_group;
 pub mod whole_file;

@@ -4,10 +4,10 @@
 //! `tracing::info!("published {}", redacted(&address))` prints `published [redacted]`. A line at
 //! debug level logs the value itself, without the wrapper. [`scrub`] searches a finished text for
 //! such values. It is applied to foreign text, such as an error or a line of tor's log. As a safety
-//! net, the binary also applies it to each of its own lines at `info` and above.
+//! net, [`RedactingWriter`] applies it to whole lines of a log.
 
 use std::borrow::Cow;
-use std::fmt;
+use std::{fmt, io};
 
 use crate::stream::CIRCUIT_PREFIX;
 
@@ -42,6 +42,37 @@ impl<T> fmt::Debug for Redacted<T> {
     }
 }
 
+/// Passes log lines on with `[redacted]` in place of each onion address, relay identity and
+/// circuit address. The binary writes its lines at `info` and above through it.
+///
+/// Each call of `write` or `write!` must have whole lines, as those of `tracing_subscriber::fmt`
+/// do. Give that subscriber `.with_writer(|| RedactingWriter::new(std::io::stderr()))`.
+#[derive(Debug)]
+pub struct RedactingWriter<W>(W);
+
+impl<W: io::Write> RedactingWriter<W> {
+    /// Wraps the log's destination.
+    pub fn new(destination: W) -> RedactingWriter<W> {
+        RedactingWriter(destination)
+    }
+}
+
+impl<W: io::Write> io::Write for RedactingWriter<W> {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        self.0.write_all(scrub(&String::from_utf8_lossy(lines)).as_bytes())?;
+        Ok(lines.len())
+    }
+
+    fn write_fmt(&mut self, lines: fmt::Arguments<'_>) -> io::Result<()> {
+        // The default method writes in pieces, which could split a value.
+        self.write_all(lines.to_string().as_bytes())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Length of an onion address without `.onion` (rend-spec-v3, "Encoding onion addresses").
 const ONION_CHARS: usize = 56;
 /// Hexadecimal digits of a relay's RSA identity.
@@ -57,24 +88,38 @@ pub fn scrub(text: &str) -> Cow<'_, str> {
     let mut rest = text;
     let mut is_scrubbed = false;
     while let Some(first) = rest.chars().next() {
-        let in_word = |c: char| c.is_ascii_alphanumeric();
-        let word_bytes = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
-        if let Some(length) = sensitive_length(rest, word_bytes) {
+        if let Some(length) = sensitive_length(rest) {
             is_scrubbed = true;
             out.push_str(REDACTED);
             rest = &rest[length..];
             continue;
         }
-        let length = if word_bytes > 0 { word_bytes } else { first.len_utf8() };
+        let length = escape_length(rest).unwrap_or(word_length(rest).max(first.len_utf8()));
         out.push_str(&rest[..length]);
         rest = &rest[length..];
     }
     if is_scrubbed { Cow::Owned(out) } else { Cow::Borrowed(text) }
 }
 
-/// If `rest` begins with a value to redact, returns the length of that value in bytes. `word_bytes`
-/// is the length of the run of letters and digits at the beginning of `rest`.
-fn sensitive_length(rest: &str, word_bytes: usize) -> Option<usize> {
+/// Returns the length of the run of letters and digits at the beginning of `rest`.
+fn word_length(rest: &str) -> usize {
+    rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(rest.len())
+}
+
+/// If `rest` begins with a terminal's colour or an escape of JSON, returns its length. Both end in
+/// a letter, which does not belong to the value that follows.
+fn escape_length(rest: &str) -> Option<usize> {
+    if let Some(colour) = rest.strip_prefix("\x1b[") {
+        let after = colour.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';');
+        return Some(rest.len() - after.strip_prefix('m')?.len());
+    }
+    let escaped = rest.strip_prefix('\\')?;
+    (escaped.starts_with(['n', 'r', 't']) && sensitive_length(escaped).is_none()).then_some(2)
+}
+
+/// If `rest` begins with a value to redact, returns the length of that value in bytes.
+fn sensitive_length(rest: &str) -> Option<usize> {
+    let word_bytes = word_length(rest);
     let prefix_length = |text: &str, allowed: fn(char) -> bool| {
         text.find(|c: char| !allowed(c)).unwrap_or(text.len())
     };
@@ -150,6 +195,8 @@ mod tests {
             (format!("ed25519:{ed}, {hex}."), "[redacted], [redacted]."),
             ("from fc00:DEAD:beef:4dad:0:1:0:29a it".to_owned(), "from [redacted] it"),
             ("C tor's fc00:dead:beef:4dad::29a".to_owned(), "C tor's [redacted]"),
+            (format!("onion\x1b[2m=\x1b[0m{onion}"), "onion\x1b[2m=\x1b[0m[redacted]"),
+            (format!(r"a\n{onion} \n{}", &onion[1..]), r"a\n[redacted] \[redacted]"),
             (format!("({})", circuit.address()), "([redacted])"),
         ] {
             assert_eq!(scrub(&text), scrubbed);

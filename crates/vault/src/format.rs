@@ -90,11 +90,19 @@ const AGE_ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 pub(crate) const PLACEHOLDER_HEADER: &[u8] =
     b"rustbalance: credentials that are kept in memory only\n";
 
-/// Whether a file is encrypted by `age` (binary or armored). A placeholder for credentials that are
-/// kept in memory also counts as sealed.
+/// The first line of the placeholder for a key from a program's memory, or for its credentials.
+/// Earlier releases refuse such a file, and so never run a service with these keys.
+pub(crate) const MEMORY_KEY_HEADER: &[u8] = b"rustbalance: no node stores the keys of\n";
+
+/// Whether a file stands for keys that are in memory only.
+pub(crate) fn is_placeholder(bytes: &[u8]) -> bool {
+    bytes.starts_with(PLACEHOLDER_HEADER) || bytes.starts_with(MEMORY_KEY_HEADER)
+}
+
+/// Whether a file is encrypted by `age` (binary or armored). A placeholder also counts as sealed.
 pub(crate) fn is_sealed(bytes: &[u8]) -> bool {
     let begins = |prefix: &[u8]| bytes.trim_ascii_start().starts_with(prefix);
-    begins(AGE_BINARY) || begins(AGE_ARMORED) || begins(PLACEHOLDER_HEADER)
+    begins(AGE_BINARY) || begins(AGE_ARMORED) || is_placeholder(bytes.trim_ascii_start())
 }
 
 /// Returns the version of the `age` format that a sealed file states in its first line.

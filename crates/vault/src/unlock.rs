@@ -5,8 +5,9 @@
 //! passphrase or an *identity* (a secret key of `age`). The operator can *lock* the keys: no sealed
 //! file is then opened until they are unlocked.
 //!
-//! A node of a cluster may keep its credentials in memory only. Their file is then a *placeholder*
-//! with no keys in it. A placeholder counts as sealed, but cannot be decrypted.
+//! A node's credentials, and [a program's key](memory_keys), may be in memory only. Their file is
+//! then a *placeholder* with no keys in it. A placeholder counts as sealed, but cannot be
+//! decrypted.
 //!
 //! A plain file is simply parsed. For a sealed file, the first of these cases applies:
 //!
@@ -22,8 +23,9 @@
 
 #[cfg(feature = "cluster")]
 pub mod cluster_keys;
+pub mod memory_keys;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
@@ -39,11 +41,12 @@ use rustbalance_types::sync::Mutex;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
 
+use crate::address::OnionAddress;
 use crate::config::Unlock;
 use crate::credentials::Credentials;
 use crate::error::{KeyError, SealedError};
 use crate::file_protection::FileProtection;
-use crate::format::{PLACEHOLDER_HEADER, is_sealed, sealed_version};
+use crate::format::{is_placeholder, is_sealed, sealed_version};
 use crate::key::MasterKey;
 use crate::limits::{
     CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, PASSPHRASE_TRIES_MAX, SHARED_SECONDS_MAX,
@@ -93,6 +96,10 @@ pub struct Unlocker {
     handed_over: Mutex<Vec<(Instant, Mapping)>>,
     /// Whether the operator has locked the sealed keys.
     is_locked: AtomicBool,
+    /// The keys that the program has provided for the start, by the path of their placeholder.
+    provided: Mutex<BTreeMap<PathBuf, Arc<ServiceKeys>>>,
+    /// The addresses whose master key comes from a program's memory.
+    memory_only: Mutex<HashSet<OnionAddress>>,
 }
 
 impl KeySource {
@@ -147,6 +154,8 @@ impl Unlocker {
             inherited: Mutex::default(),
             handed_over: Mutex::default(),
             is_locked: AtomicBool::new(false),
+            provided: Mutex::default(),
+            memory_only: Mutex::default(),
         }
     }
 
@@ -204,6 +213,7 @@ impl Unlocker {
         *self.passphrase.lock() = None;
         *self.prompt.lock() = None;
         self.inherited.lock().clear();
+        self.provided.lock().clear();
     }
 
     /// Lock the keys: refuse to open any sealed file until [`Unlocker::unlock`] succeeds. The
@@ -287,6 +297,9 @@ impl Unlocker {
     /// decrypted.
     pub fn load(&self, source: &KeySource) -> Result<Found, KeyError> {
         let path = source.path();
+        if let Some(keys) = self.provided_keys(path)? {
+            return Ok(Found::Keys(keys));
+        }
         let (bytes, file_protection) =
             file::read(path, source.bytes_max()).map_err(|error| match (error, source) {
                 (KeyError::Missing { path, .. }, KeySource::Credentials(..)) => {
@@ -297,6 +310,7 @@ impl Unlocker {
         if !is_sealed(&bytes) {
             return Ok(Found::Keys(Arc::new(source.parse(bytes, file_protection)?)));
         }
+        self.memory_only.lock().extend(memory_keys::address_in(&bytes));
         let digest: SealedDigest = Sha3_256::digest(&*bytes).into();
         let entry = self.opened.lock().iter().find(|(stored, _)| *stored == digest).cloned();
         let open_keys = entry.and_then(|(_, keys)| keys.upgrade());
@@ -355,7 +369,7 @@ impl Unlocker {
             KeyError::io("read", path, error, "run that RustBalance, or seal the key with this one")
         })?;
         let Some(unlock) = self.unlock.lock().clone() else { return Ok(None) };
-        if self.is_locked() || sealed.starts_with(PLACEHOLDER_HEADER) {
+        if self.is_locked() || is_placeholder(sealed) {
             return Ok(None);
         }
         let remembered = self.passphrase.lock().clone();
@@ -423,10 +437,9 @@ pub fn opener(unlock: &Unlock, sealed: &Path) -> Result<Option<Opener>, KeyError
     opener.map(Some).map_err(failed)
 }
 
-/// Whether a file is a placeholder for credentials that a node keeps in memory only.
+/// Whether a file is a placeholder for keys that are kept in memory only.
 pub fn is_in_memory(path: &Path) -> bool {
-    file::read(path, KEY_FILE_BYTES_MAX)
-        .is_ok_and(|(bytes, _)| bytes.starts_with(PLACEHOLDER_HEADER))
+    file::read(path, KEY_FILE_BYTES_MAX).is_ok_and(|(bytes, _)| is_placeholder(&bytes))
 }
 
 impl fmt::Debug for Unlocker {

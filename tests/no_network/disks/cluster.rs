@@ -1,7 +1,5 @@
 //! Three nodes with the master key. The disk of `b` fails while a command is given.
 
-use std::net::TcpListener;
-
 use serde_json::Value;
 use support::running::Process;
 
@@ -9,11 +7,10 @@ use super::{DiskFault, PASSPHRASE, PRIVATE, Server, fails, succeeds, wait};
 
 fn servers() -> [Server; 3] {
     ["a", "b", "c"].map(|name| {
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let key = if name == "a" { "" } else { "key = \"cluster\"" };
         Server::new(&format!(
             "{key}\n{PRIVATE}\n[cluster]\nenabled = true\nname = \"{name}\"\nlisten = \"{}\"",
-            free.expect("loopback has ports")
+            support::free_address()
         ))
     })
 }

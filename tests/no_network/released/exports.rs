@@ -38,6 +38,34 @@ fn exports(code: &str, module: &str) -> Vec<String> {
     paths
 }
 
+/// The source of the crates whose types the library exports. Of two types with one name, the
+/// exported one comes first.
+fn source_of_exports() -> String {
+    let crates = ["admin", "node", "types", "proxy", "policy", "config", "components", "vault"];
+    crates.map(|name| source(&repository().join("crates").join(name))).concat()
+}
+
+#[test]
+fn every_type_of_the_status_has_a_path_in_the_module_status() {
+    let source = source_of_exports();
+    let mut reached = BTreeSet::new();
+    let mut waiting = vec!["FullStatus"];
+    while let Some(name) = waiting.pop() {
+        let body = |kind| Some(source.split_once(&format!("\npub {kind} {name} {{"))?.1);
+        let Some(body) = body("struct").or_else(|| body("enum")) else { continue };
+        if reached.insert(format!("status::{name}")) {
+            let lines = body.lines().take_while(|line| *line != "}");
+            let fields = lines.filter(|line| line.starts_with("    pub "));
+            let words = fields.flat_map(|field| field.split(|c: char| !c.is_alphanumeric()));
+            waiting.extend(words.filter(|word| word.starts_with(char::is_uppercase)));
+            waiting.sort_unstable();
+            waiting.dedup();
+        }
+    }
+    let exported = exports(&code("src/lib.rs"), "").into_iter();
+    assert_eq!(reached, exported.filter(|path| path.starts_with("status::")).collect());
+}
+
 #[test]
 fn the_forwards_are_lists_of_released_items() {
     let released: BTreeSet<&str> = names("item!").collect();
@@ -60,10 +88,16 @@ fn the_forwards_are_lists_of_released_items() {
 #[test]
 fn a_new_type_of_the_root_can_grow() {
     let released: BTreeSet<&str> = names("item!").collect();
-    let source = source(&repository().join("crates"));
+    let source = source_of_exports();
     let exported = exports(&code("src/lib.rs"), "");
     assert!(exported.iter().any(|name| name == "FullConfig"), "nothing was read");
-    for name in exported.iter().filter(|name| !released.contains(name.as_str())) {
+    // A released type keeps its shape under a new path too.
+    let is_released = |name: &str| {
+        let modules = ["", "admin::", "admin::status::", "base::histogram::"];
+        modules.iter().any(|module| released.contains(format!("{module}{name}").as_str()))
+    };
+    let names = exported.iter().filter_map(|path| path.rsplit("::").next());
+    for name in names.filter(|name| !is_released(name)) {
         for kind in ["struct", "enum"] {
             let Some((before, after)) = source.split_once(&format!("\npub {kind} {name} {{"))
             else {

@@ -126,8 +126,14 @@ impl PendingKeyRequest {
         let nonce = Name32(rand::random());
         let to = Name32(*key.public());
         let sender = ticket.signer;
-        let request =
-            KeyRequest { ticket: text.to_owned(), to, nonce, services, grant_details: None };
+        let request = KeyRequest {
+            ticket: text.to_owned(),
+            to,
+            nonce,
+            services,
+            grant_details: None,
+            obeys_memory_only: true,
+        };
         (PendingKeyRequest { cluster, sender, receiver: machine, nonce, key }, request)
     }
 
@@ -174,8 +180,7 @@ pub(crate) fn hand_out(
         let purpose = purpose(&cluster, &me, &machine, service, &request.nonce);
         let sealed = seal(&request.to.0, &purpose, &keys.contents);
         let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
-        let terms =
-            host.vault().map(|vault| vault.grant_terms(&keys, machine, request.grant_details));
+        let terms = host.vault().map(|vault| vault.grant_terms(&keys, machine, request));
         Ok(Sealed { service: service.clone(), kind: keys.kind, sealed, terms: terms.transpose()? })
     };
     Ok(request.services.iter().map(seal_keys).collect())

@@ -29,6 +29,7 @@ mod commands;
 mod credentials;
 mod exchange;
 mod grant_holders;
+mod grant_terms;
 pub mod record;
 pub mod storage;
 #[cfg(test)]
@@ -75,6 +76,8 @@ pub struct LocalService {
     pub keys: Arc<ServiceKeys>,
     /// Whether the keys come from a sealed file.
     pub is_sealed: bool,
+    /// Whether the master key comes from a program's memory. Such keys count as sealed too.
+    pub is_memory_only: bool,
     /// Whether the service needs keys from another node: its keys are locked, or its credentials
     /// expire soon.
     pub needs_keys: bool,
@@ -466,7 +469,8 @@ impl ClusterVault {
         state.request = (!wanted.is_empty()).then(|| {
             let key = state.request.take().map(|(_, key)| key);
             let key = key.unwrap_or_else(|| Arc::new(ReceiverKey::generate()));
-            (VaultKeyRequest { to: Name32(*key.public()), wanted, takes_credentials }, key)
+            let to = Name32(*key.public());
+            (VaultKeyRequest { to, wanted, takes_credentials, obeys_memory_only: true }, key)
         });
         let advice = self.refusal_advice(state);
         if advice != state.logged_advice
@@ -515,70 +519,6 @@ impl ClusterVault {
         state.record.evict(machine, at_ms);
         self.poll_again.notify_one();
         at_ms
-    }
-
-    /// Returns the data that accompanies keys for a joining `machine`: its grant, and how it must
-    /// store the keys. Also records the hand-over. Blocks.
-    ///
-    /// `details` has the machine's address, and whether the machine is strict. A machine that runs
-    /// an earlier release sends no details.
-    ///
-    /// # Errors
-    /// [`NotGiven`]: the keys must not be sent.
-    pub(crate) fn grant_terms(
-        &self,
-        handed: &Handed,
-        machine: Name32,
-        details: Option<(SocketAddr, bool)>,
-    ) -> Result<GrantTerms, NotGiven> {
-        let name = &handed.service;
-        let kind = handed.kind;
-        let service = self.keys.local_services().into_iter().find(|service| service.name == *name);
-        let service =
-            service.ok_or_else(|| NotGiven(format!("service {name:?} has just stopped")))?;
-        if service.is_locked() {
-            return Err(NotGiven(format!(
-                "service {name:?} has just been locked on the other node"
-            )));
-        }
-        if service.is_sealed && details.is_none() {
-            return Err(NotGiven(format!(
-                "service {name:?} has a sealed key, which this version of RustBalance would store \
-                 unsealed; upgrade this node"
-            )));
-        }
-        let has_file = service.is_sealed && kind == KeysKind::Master;
-        let sealed_file = has_file.then(|| self.keys.sealed_file(name)).transpose()?;
-        self.reload_membership();
-        let mut state = self.state();
-        let grant = service.master().zip(details).map(|(master, (address, is_strict))| {
-            let at_ms = state.timestamp();
-            let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
-            MasterSigned::new(master, grant)
-        });
-        grant.iter().for_each(|grant| state.record.note_grant(grant));
-        state.note_hand_over(machine, kind);
-        let is_from_sealed = service.is_sealed;
-        let is_informed = state.record.is_informed;
-        Ok(GrantTerms { grant, is_from_sealed, sealed_file, is_informed })
-    }
-
-    /// Returns this node's address and whether it is strict. A grant for this node states both.
-    pub(crate) fn grant_details(&self) -> (SocketAddr, bool) {
-        (self.host.address, self.keys.is_strict())
-    }
-
-    /// Records the grant that came with the keys that this node received when it joined. Blocks.
-    pub fn note_granted(&self, terms: &GrantTerms) {
-        self.reload_membership();
-        let mut state = self.state();
-        terms.grant.iter().for_each(|grant| state.record.note_grant(grant));
-        state.record.locked_ms = None;
-        state.record.is_informed |= terms.is_informed;
-        drop(state);
-        // `run` repeats a failed write.
-        let _ = self.store();
-        self.poll_again.notify_one();
     }
 }
 

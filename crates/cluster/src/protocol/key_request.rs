@@ -23,4 +23,7 @@ pub(crate) struct KeyRequest {
     /// the keys. `None` if the machine runs a version that ignores the answer's `GrantTerms`.
     #[serde(default, rename = "asker", skip_serializing_if = "Option::is_none")]
     pub(crate) grant_details: Option<(SocketAddr, bool)>,
+    /// Whether the node stores no keys that are marked `is_memory_only`. An earlier release would.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) obeys_memory_only: bool,
 }

@@ -166,6 +166,9 @@ pub(crate) struct VaultKeyRequest {
     /// than its own. Empty from an earlier release.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) takes_credentials: BTreeSet<String>,
+    /// Whether the node stores no keys that are marked `is_memory_only`. An earlier release would.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) obeys_memory_only: bool,
 }
 
 impl VaultKeyRequest {
@@ -207,6 +210,9 @@ pub(crate) enum KeysRefusal {
     /// The unlocked ("open") node, which would give the keys, may have missed an eviction.
     #[error("the open node has not heard all other nodes since it started or was paused")]
     Uninformed,
+    /// The keys come from a program's memory, and the node's release could store credentials.
+    #[error("the node's release cannot keep keys in memory only; upgrade it")]
+    EarlierRelease,
     /// A reason that only a later version knows.
     #[serde(other)]
     #[error("the open node refuses; its log says why")]
@@ -243,6 +249,9 @@ pub(crate) struct SealedKeys {
     pub(crate) grant: MasterSigned<NodeGrant>,
     /// Whether the keys come from a sealed file, and so must not be stored unsealed.
     pub(crate) is_from_sealed: bool,
+    /// Whether the master key comes from a program's memory, so that nothing may be stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_memory_only: bool,
     /// The encrypted keys, in Base64.
     pub(crate) sealed: String,
 }
@@ -254,6 +263,9 @@ pub(crate) struct SealedCredentials {
     pub(crate) onion: String,
     /// Whether the credentials come from a sealed key, and so must not be stored unsealed.
     pub(crate) is_from_sealed: bool,
+    /// Whether the master key comes from a program's memory, so that nothing may be stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_memory_only: bool,
     /// Whether the sender knows of all evictions, or has these credentials from a node that did.
     pub(crate) is_informed: bool,
     /// The encrypted credentials, in Base64.
@@ -267,6 +279,9 @@ pub struct GrantTerms {
     pub grant: Option<MasterSigned<NodeGrant>>,
     /// Whether the keys come from a sealed file, and so must not be stored unsealed.
     pub is_from_sealed: bool,
+    /// Whether the master key comes from a program's memory, so that nothing may be stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_memory_only: bool,
     /// The contents of the sender's sealed key file, if the keys are a master key.
     pub sealed_file: Option<Vec<u8>>,
     /// Whether the sender knows of all evictions. If so, the receiver counts as knowing them too.

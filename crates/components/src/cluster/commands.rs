@@ -7,11 +7,10 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::status::RouletteLevel;
-use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
-#[cfg(feature = "admin")]
-use rustbalance_admin::{ClusterVaultAnswer, ClusterVaultCommand};
+use rustbalance_admin::{
+    ClusterAnswer, ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand,
+};
 use rustbalance_cluster::command::{Name32, Rejection};
-#[cfg(feature = "admin")]
 use rustbalance_cluster::keys::vault::{CommandResults, LockOrWipe};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::member::granted_keys::Granted;
@@ -41,7 +40,6 @@ impl Cluster {
 
     /// Carry out a vault command: lock or wipe the services' keys in the cluster, or approve a
     /// node's request for keys.
-    #[cfg(feature = "admin")]
     pub fn command_vault(&self, command: ClusterVaultCommand) -> PendingAnswer<ClusterVaultAnswer> {
         self.on_cluster_thread(|local_node| async move {
             let command = match command {

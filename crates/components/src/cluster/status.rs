@@ -108,8 +108,10 @@ impl LocalNode {
     pub(super) fn update_history(&self, node: &Node) {
         let member = node.member();
         let now = clock::unix_time().as_secs();
-        let state = member.current();
-        let events = self.history.lock().poll(member.cluster_id(), member.id(), &state, now);
+        // Read the state under the lock, so that no caller presents an older state after a newer.
+        let mut history = self.history.lock();
+        let events = history.poll(member.cluster_id(), member.id(), &member.current(), now);
+        drop(history);
         for event in events {
             tracing::info!("{event}");
         }

@@ -197,8 +197,19 @@ impl LocalKeys for KeyTransfer {
             let name = shared.name().to_owned();
             let onion = shared.onion.clone();
             let is_sealed = self.vault.is_sealed(shared);
+            let is_memory_only =
+                is_sealed && self.vault.unlocker().is_memory_only(keys.onion_address());
             let clients = shared.service.client_entries();
-            LocalService { name, onion, keys, is_sealed, needs_keys, takes_credentials, clients }
+            LocalService {
+                name,
+                onion,
+                keys,
+                is_sealed,
+                is_memory_only,
+                needs_keys,
+                takes_credentials,
+                clients,
+            }
         };
         self.registry.cluster_wide().iter().map(local).collect()
     }
@@ -478,6 +489,9 @@ impl KeyTransfer {
                 return Err(NotTaken::NoLaterExpiry);
             }
             _ => {}
+        }
+        if terms.is_memory_only {
+            self.vault.unlocker().note_memory_only(received.onion_address());
         }
         let receiver = self.receiving_service(name);
         let installed = match (before.as_deref(), received) {

@@ -15,6 +15,7 @@
 #[cfg(feature = "cluster")]
 mod cluster;
 mod disk;
+pub mod provided;
 mod removal;
 pub mod renewal;
 #[cfg(feature = "admin")]
@@ -270,10 +271,12 @@ impl SealedKeysContext<'_> {
             KeySource::Credentials(..) => KeysKind::Credentials,
             KeySource::Master(_) => KeysKind::Master,
         };
-        tracing::warn!(
-            service = name,
-            "its keys are locked: `rustbalance vault unlock` opens them"
-        );
+        let remedy = if self.unlocker.is_memory_only(address) {
+            "the program or another node has to provide them"
+        } else {
+            "`rustbalance vault unlock` opens them"
+        };
+        tracing::warn!(service = name, "its keys are locked: {remedy}");
         // `all` tells the publisher to drop any credentials that it holds for the current time
         // periods. It can still publish with the `stored` credentials.
         let locked = Locked { address, kind, since: clock::wall(), all: true, stored };
@@ -549,8 +552,8 @@ impl Vault {
             }
             Found::Keys(_) => Err(VaultError::OtherAddress(name())),
             Found::Sealed(_) if is_in_memory(source.path()) => {
-                let why = "this node keeps its credentials in memory only; run `rustbalance vault \
-                           unlock` on a node that has the sealed key";
+                let why = "this node keeps its keys in memory only; run `rustbalance vault unlock` \
+                           on a node that has the sealed key, or have its program provide the key";
                 let action = "open it";
                 let path = source.path().to_owned();
                 let source = std::io::Error::other("it holds no keys");

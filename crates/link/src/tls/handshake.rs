@@ -36,13 +36,17 @@ struct AnyCertificate(WebPkiSupportedAlgorithms);
 #[derive(Default)]
 struct TrafficSecrets(Mutex<[Option<Zeroizing<Vec<u8>>>; 2]>);
 
-/// Returns the TLS configuration for links, with the process's default crypto provider.
+/// Returns the TLS configuration for links. It is the same in every program.
 pub(crate) fn client_config() -> ClientConfig {
-    let builder = ClientConfig::builder();
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustbalance_types::tls::provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider has suites for TLS 1.2 and 1.3");
     let verifier = AnyCertificate(builder.crypto_provider().signature_verification_algorithms);
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = builder.with_no_client_auth();
     config.resumption = Resumption::disabled();
+    // A program can switch on features of rustls that add an extension for compression.
+    config.cert_decompressors.clear();
     config.enable_secret_extraction = true;
     config
 }

@@ -35,7 +35,6 @@ pub(crate) const SUITES: [SupportedCipherSuite; 4] = [
 
 /// Writes `key.pem` and `certificate.pem`.
 fn write_certificate(folder: &Path) {
-    let _ = ring::default_provider().install_default();
     let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=relay \
         -keyout key.pem -out certificate.pem";
     let made = Command::new("openssl").args(arguments.split(' ')).current_dir(folder).output();

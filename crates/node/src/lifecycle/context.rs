@@ -24,6 +24,8 @@ pub(crate) struct ProcessContext {
     pub(crate) options: Options,
     /// The control port's settings (`[control]`), as they were at the start.
     pub(crate) control_keys: ControlKeys,
+    /// `false` in a program's test, which reaches no Tor network.
+    pub(crate) uses_tor: bool,
     /// Reports the process's state, such as readiness, to the `Running` handle.
     pub(crate) progress: watch::Sender<Progress>,
     /// Carries the control port's connections through an upgrade.

@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_config::{Config, FullConfig};
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
@@ -13,6 +14,7 @@ use super::machine::LifecycleMachine;
 use crate::added::CheckedService;
 
 pub(crate) type Predecessor = Infallible;
+pub(crate) type OldProcess = Infallible;
 
 pub(crate) enum TakeOver {}
 
@@ -48,4 +50,12 @@ pub(crate) fn import_services(
     _: &Handlers,
 ) -> Result<Vec<CheckedService>, String> {
     match *predecessor {}
+}
+
+pub(crate) async fn send_clients(
+    old_process: Arc<OldProcess>,
+    _: &ServiceRegistry,
+    _: &str,
+) -> Result<(), Infallible> {
+    match *old_process {}
 }

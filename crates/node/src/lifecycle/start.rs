@@ -167,6 +167,7 @@ pub(crate) fn prepare(
         state_dir,
         options,
         control_keys,
+        uses_tor: true,
         progress: watch::Sender::new(Progress { onions, ..Progress::default() }),
         controllers: Default::default(),
     })
@@ -286,6 +287,7 @@ fn make_components(
         extension: watch::Sender::new(extension),
         config_file: None,
         hostname_files: Arc::default(),
+        events: Arc::default(),
         recent: Arc::default(),
         control_events: broadcast::Sender::new(CONTROL_EVENTS_MAX),
         command: lifecycle.commands(),

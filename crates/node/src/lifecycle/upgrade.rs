@@ -19,9 +19,10 @@ mod commands;
 mod hand_over;
 mod links;
 mod ration;
-pub(crate) mod revocations;
+mod revocations;
 mod take_over;
 
+pub(crate) use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::services::{self, InheritedService};
 pub(crate) use rustbalance_admin::upgrade::Predecessor;
 use rustbalance_config::{Config, FullConfig};
@@ -30,6 +31,7 @@ use rustbalance_tor::ArtiSettings;
 use rustbalance_vault::control_port;
 
 pub(crate) use self::hand_over::HandOverHandler;
+pub(crate) use self::revocations::send_clients;
 pub(crate) use self::take_over::TakeOver;
 use super::machine::LifecycleMachine;
 use crate::added::{CheckedService, ServiceDefinition};

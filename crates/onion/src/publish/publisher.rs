@@ -137,7 +137,7 @@ pub struct Publisher {
     status: watch::Sender<PublisherStatus>,
 }
 
-enum Event {
+enum PublisherEvent {
     /// The introduction points have changed.
     Points,
     /// Tor's directory has changed.
@@ -275,21 +275,21 @@ impl Publisher {
     /// Applies one event, and returns the actions to carry out.
     fn apply(
         &mut self,
-        event: Event,
+        event: PublisherEvent,
         now: Now,
         view: &NetworkView,
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
         let instant = now.instant;
         match event {
-            Event::Points => self.note_points(instant),
-            Event::Directory => self.note_directory(view, instant),
-            Event::Keys => self.note_keys(instant),
-            Event::Announced(done) => self.note_announced(&done, now),
-            Event::UploadEnded(done) => self.note_done(done, now, rng),
-            Event::Answer(answer) => self.note_answer(answer, now, rng),
-            Event::ProbeResult(probe_result) => self.note_probe_result(&probe_result, now),
-            Event::Tick => {}
+            PublisherEvent::Points => self.note_points(instant),
+            PublisherEvent::Directory => self.note_directory(view, instant),
+            PublisherEvent::Keys => self.note_keys(instant),
+            PublisherEvent::Announced(done) => self.note_announced(&done, now),
+            PublisherEvent::UploadEnded(done) => self.note_done(done, now, rng),
+            PublisherEvent::Answer(answer) => self.note_answer(answer, now, rng),
+            PublisherEvent::ProbeResult(probe_result) => self.note_probe_result(&probe_result, now),
+            PublisherEvent::Tick => {}
         }
         self.periods.poll(now);
         self.update_permit(view, instant);

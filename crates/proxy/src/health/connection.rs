@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rustbalance_runtime::net;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -102,10 +102,9 @@ impl CheckConnection {
     }
 }
 
-/// Returns a TLS client for the server `host`. It uses its own crypto provider, since a program
-/// that embeds the library may have installed none.
+/// Returns a TLS client for the server `host`.
 fn tls_client(host: &str) -> Result<ClientConnection, rustls::Error> {
-    let provider = ring::default_provider();
+    let provider = rustbalance_types::tls::provider();
     let verifier = UncheckedCertificate(provider.signature_verification_algorithms);
     let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()?

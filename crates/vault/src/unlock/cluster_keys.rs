@@ -9,7 +9,8 @@ use digest::Digest as _;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
 
-use super::{KeyError, KeySource, PLACEHOLDER_HEADER, ServiceKeys, Unlocker, file, is_sealed};
+use super::{KeyError, KeySource, ServiceKeys, Unlocker, file, is_sealed};
+use crate::format::PLACEHOLDER_HEADER;
 
 impl Unlocker {
     /// Accept `contents` as the decrypted contents of the sealed file of `source`. This ends a lock

@@ -15,7 +15,7 @@
 //! with `*` has any ending.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -87,8 +87,7 @@ impl Served<'_> {
 fn holds_in_a_process(kind: &str, problem: impl Fn(&Served<'_>, &str) -> Option<String>) {
     holds(kind, |release: &Release| {
         let place = place();
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-        let port = free.expect("a port is free").port();
+        let port = support::free_address().port();
         let config = release.lines("process")[0];
         let has_http = config.contains("$PORT");
         let config = config.replace("$PORT", &port.to_string());

@@ -14,6 +14,7 @@ use crate::limits::{VAULT_START_KEYS_SECONDS_MAX, VAULT_START_REPORTS_SECONDS_MA
 use crate::protocol::vault::HeldKeys;
 
 const UNLOCK: &str = "run `rustbalance vault unlock` on a node that has the sealed key";
+const PROVIDE: &str = "the program that keeps the key has to provide it";
 
 impl ClusterVault {
     /// Whether a machine has a valid grant for the keys of some service.
@@ -74,16 +75,16 @@ impl ClusterVault {
 
     /// Returns why this node lacks the keys of an onion address, and what the operator can do.
     pub fn advice(&self, onion: &str) -> Option<String> {
+        let services = self.keys.local_services();
+        let service = services.iter().find(|service| service.onion == onion)?;
+        let remedy = if service.is_memory_only { PROVIDE } else { UNLOCK };
         let unlock = self.unlock_deadline(onion).map(|until| {
             let until = rfc3339(until);
-            format!("no node has the master key open, and the credentials end at {until}; {UNLOCK}")
+            format!("no node has the master key open, and the credentials end at {until}; {remedy}")
         });
-        let services = self.keys.local_services();
         let state = self.state();
-        if services.iter().any(|service| service.onion == onion && service.is_locked())
-            && state.record.is_locked_by_command(onion)
-        {
-            return Some(format!("a command has locked the keys; {UNLOCK}"));
+        if service.is_locked() && state.record.is_locked_by_command(onion) {
+            return Some(format!("a command has locked the keys; {remedy}"));
         }
         let is_requested =
             state.request.as_ref().is_some_and(|(request, _)| request.wanted.contains_key(onion));
@@ -96,7 +97,7 @@ impl ClusterVault {
                 Some(format!("this node gets no keys: {advice}; {unlock}"))
             }
             (None, Some(unlock)) => Some(unlock),
-            (None, None) => Some(format!("this node waits for keys from an open node; {UNLOCK}")),
+            (None, None) => Some(format!("this node waits for keys from an open node; {remedy}")),
         }
     }
 

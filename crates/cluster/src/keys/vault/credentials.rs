@@ -75,6 +75,7 @@ impl ClusterVault {
         Ok(SealedCredentials {
             onion: onion.clone(),
             is_from_sealed: service.is_sealed,
+            is_memory_only: service.is_memory_only,
             is_informed: state.record.is_informed || state.vouched.covers(service),
             sealed,
         })
@@ -121,7 +122,11 @@ impl ClusterVault {
         }
         let name = service.name.clone();
         let handed = Handed { service: name, kind: KeysKind::Credentials, contents };
-        let terms = GrantTerms { is_from_sealed: sent.is_from_sealed, ..GrantTerms::default() };
+        let terms = GrantTerms {
+            is_from_sealed: sent.is_from_sealed,
+            is_memory_only: sent.is_memory_only,
+            ..GrantTerms::default()
+        };
         let is_wanted = || !self.state().record.is_locked_by_command(onion);
         if let Err(why) = self.keys.accept(&handed, &terms, &is_wanted) {
             tracing::warn!(service = handed.service, "credentials from another node: {why}");

@@ -318,7 +318,12 @@ impl ClusterVault {
             NodeGrant { machine: machine.0, kind, address, is_strict: theirs.is_strict, at_ms };
         let grant = MasterSigned::new(master, grant);
         state.record.note_grant(&grant);
-        Ok(SealedKeys { grant, is_from_sealed: service.is_sealed, sealed })
+        Ok(SealedKeys {
+            grant,
+            is_from_sealed: service.is_sealed,
+            is_memory_only: service.is_memory_only,
+            sealed,
+        })
     }
 
     /// Returns a service's keys of this `kind`, encrypted for the request of `machine`, in Base64.
@@ -343,7 +348,7 @@ impl ClusterVault {
         let Some((request, key)) = self.state().request.clone() else { return };
         let me = self.me();
         let services = self.keys.local_services();
-        for SealedKeys { grant, is_from_sealed, sealed } in &sent.keys {
+        for SealedKeys { grant, is_from_sealed, is_memory_only, sealed } in &sent.keys {
             let onion = &grant.onion;
             let kind = grant.says.kind;
             let previous_ms = self.state().record.grant(me, onion).map(|previous| previous.at_ms);
@@ -359,7 +364,11 @@ impl ClusterVault {
             };
             let is_valid = is_new && is_requested && grant.is_authentic();
             let Some(handed) = is_valid.then(decrypt).flatten() else { continue };
-            let terms = GrantTerms { is_from_sealed: *is_from_sealed, ..GrantTerms::default() };
+            let terms = GrantTerms {
+                is_from_sealed: *is_from_sealed,
+                is_memory_only: *is_memory_only,
+                ..GrantTerms::default()
+            };
             let is_wanted = || !self.state().record.is_locked_by_command(onion);
             if let Err(why) = self.keys.accept(&handed, &terms, &is_wanted) {
                 tracing::warn!(service = handed.service, "keys from another node: {why}");
@@ -521,6 +530,10 @@ impl VaultState {
         let is_approved = peer.approved_code.as_ref() == Some(&code);
         let mut refused = None;
         services.retain(|service| {
+            if service.is_memory_only && !request.obeys_memory_only {
+                refused = Some(KeysRefusal::EarlierRelease);
+                return false;
+            }
             let onion = &service.onion;
             let has_master = service.master().is_some();
             let kind = if has_master { request.wanted[onion] } else { KeysKind::Credentials };

@@ -57,6 +57,7 @@ impl LocalKeys for TestKeys {
             onion: self.keys.onion_address().to_string(),
             keys: Arc::clone(&self.keys),
             is_sealed: true,
+            is_memory_only: false,
             needs_keys: false,
             takes_credentials: false,
             clients: Some(self.clients.lock().clone()),
@@ -178,8 +179,12 @@ impl TestVault {
     fn ask_for_keys(&self) -> VaultKeyRequest {
         let key = Arc::new(ReceiverKey::generate());
         let wanted = [(self.keys.keys.onion_address().to_string(), KeysKind::Master)].into();
-        let request =
-            VaultKeyRequest { to: Name32(*key.public()), wanted, takes_credentials: [].into() };
+        let request = VaultKeyRequest {
+            to: Name32(*key.public()),
+            wanted,
+            takes_credentials: [].into(),
+            obeys_memory_only: true,
+        };
         self.vault.state().request = Some((request.clone(), key));
         request
     }
@@ -201,7 +206,7 @@ impl TestVault {
         let me = self.vault.me();
         let sealed = seal(&request.to.0, &request.purpose(&me, &machine, &onion), b"the key");
         let sealed = STANDARD.encode(sealed.expect("the request has a valid key"));
-        let keys = vec![SealedKeys { grant, is_from_sealed: true, sealed }];
+        let keys = vec![SealedKeys { grant, is_from_sealed: true, is_memory_only: false, sealed }];
         let sent = HandOver {
             keys,
             credentials: Vec::new(),

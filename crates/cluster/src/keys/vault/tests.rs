@@ -24,16 +24,19 @@ use crate::protocol::vault::{
 };
 use crate::ticket::{Grant, PeerEndpoint};
 
-/// The keys of one service, which come from a sealed file.
-struct MemoryKeys(Mutex<Arc<ServiceKeys>>);
+/// The keys of one service, which come from a sealed file or from a program.
+struct MemoryKeys {
+    keys: Mutex<Arc<ServiceKeys>>,
+    is_memory_only: Mutex<bool>,
+}
 
 impl MemoryKeys {
     fn get(&self) -> Arc<ServiceKeys> {
-        Arc::clone(&self.0.lock())
+        Arc::clone(&self.keys.lock())
     }
 
     fn set(&self, keys: ServiceKeys) {
-        *self.0.lock() = Arc::new(keys);
+        *self.keys.lock() = Arc::new(keys);
     }
 }
 
@@ -45,6 +48,7 @@ impl LocalKeys for MemoryKeys {
             name: "shop".to_owned(),
             onion: keys.onion_address().to_string(),
             is_sealed: true,
+            is_memory_only: *self.is_memory_only.lock(),
             needs_keys,
             takes_credentials: needs_keys && keys.until().is_none(),
             clients: None,
@@ -85,6 +89,7 @@ impl LocalKeys for MemoryKeys {
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), NotGiven> {
         assert!(terms.is_from_sealed && is_wanted());
+        *self.is_memory_only.lock() = terms.is_memory_only;
         let before = self.get();
         let credentials = || Credentials::from_bytes(handed.contents.clone()).expect("they parse");
         self.set(match (handed.kind, &*before) {
@@ -170,7 +175,10 @@ impl TestNode {
             is_strict: false,
             at_ms: 1,
         };
-        let keys = Arc::new(MemoryKeys(Mutex::new(Arc::new(keys))));
+        let keys = Arc::new(MemoryKeys {
+            keys: Mutex::new(Arc::new(keys)),
+            is_memory_only: Mutex::default(),
+        });
         let vault = start_vault(number, &state_dir, &keys);
         vault.state().record.note_grant(&MasterSigned::new(master, grant));
         let node = TestNode { number, state_dir, keys, vault };
@@ -447,4 +455,44 @@ fn a_record_that_cannot_be_written_is_warned_of_once() {
     (0..3).for_each(|_| assert!(node.vault.store().is_err()));
     let later = clock::now() + Duration::from_secs(3600);
     assert_eq!(node.vault.store_failures.say_at(later).map(|left_out| left_out.0), Some(2));
+}
+
+#[test]
+fn a_programs_keys_reach_a_restarted_node_only_if_its_release_stores_none() {
+    for sender_has_master in [true, false] {
+        let master = MasterKey::generate();
+        let sent =
+            if sender_has_master { copy_of(&master) } else { derived_from(&master, window()) };
+        let mut nodes = [1, 2, 3].map(|number| TestNode::new(number, &master, copy_of(&master)));
+        call_all(&nodes);
+        nodes[1].restart();
+        let [sender, receiver, _] = &nodes;
+        sender.keys.set(sent);
+        *sender.keys.is_memory_only.lock() = true;
+        let mut earlier = serde_json::json!(receiver.vault.report(sender.me()));
+        earlier["request"].as_object_mut().expect("the node asks").remove("obeys_memory_only");
+        sender.answer(receiver, &serde_json::from_value(earlier).expect("the field is optional"));
+        assert_eq!(sender.vault.report(receiver.me()).refusal, Some(KeysRefusal::EarlierRelease));
+        assert!(sender.vault.state().hand_overs.is_empty());
+
+        sender.call(receiver);
+        assert!(*receiver.keys.is_memory_only.lock(), "the keys have come with their terms");
+    }
+}
+
+#[test]
+fn a_programs_key_reaches_a_joining_node_only_if_its_release_stores_none() {
+    let [sender, joiner, _] = cluster(&MasterKey::generate());
+    *sender.keys.is_memory_only.lock() = true;
+    let handed = sender.keys.keys_for("shop", Grant::Master).expect("the key is open");
+    let earlier = serde_json::json!({
+        "ticket": "", "to": joiner.me(), "nonce": joiner.me(), "services": ["shop"],
+        "asker": joiner.vault.grant_details(),
+    });
+    let mut request = serde_json::from_value(earlier).expect("release 1d08e5ac sends this");
+    let refused = sender.vault.grant_terms(&handed, joiner.me(), &request);
+    assert!(refused.is_err_and(|why| why.0.contains("upgrade")));
+    request.obeys_memory_only = true;
+    let terms = sender.vault.grant_terms(&handed, joiner.me(), &request).expect("the node obeys");
+    assert!(terms.is_memory_only && terms.sealed_file.is_none());
 }

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | master key | sealed | the same sealed file, unless this node already has one |
 //! | credentials | derived from a sealed key | a marker that the credentials are in memory only |
+//! | either kind | from a program's memory | a placeholder with the onion address |
 //! | either kind | not sealed | the keys, unsealed |
 
 use std::sync::Arc;
@@ -14,8 +15,9 @@ use rustbalance_cluster::keys::Handed;
 use rustbalance_cluster::protocol::vault::GrantTerms;
 use rustbalance_types::whole_file;
 use rustbalance_vault::unlock::cluster_keys::in_memory_file;
+use rustbalance_vault::unlock::memory_keys::placeholder;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
-use rustbalance_vault::{KeyError, KeysKind, ServiceKeys, file};
+use rustbalance_vault::{KeyError, KeysKind, OnionAddress, ServiceKeys, file};
 
 use super::error::NotTaken;
 use crate::keys::receiving::ReceivingService;
@@ -34,14 +36,16 @@ pub(super) fn store(
     terms: &GrantTerms,
     received: &ServiceKeys,
 ) -> Result<Option<(Arc<ServiceKeys>, String)>, NotTaken> {
+    let address = received.onion_address();
     let source = match (handed.kind, receiver, vault.existing_source(&handed.service)) {
         (KeysKind::Master, _, Some(existing @ KeySource::Master(_))) => existing,
-        (KeysKind::Master, Some(receiver), _) => store_master(receiver, handed, terms)?,
+        (KeysKind::Master, Some(receiver), _) => store_master(receiver, handed, terms, address)?,
         (KeysKind::Credentials, _, Some(KeySource::Master(_))) | (_, None, _) => return Ok(None),
-        (KeysKind::Credentials, Some(receiver), _) => store_credentials(receiver, handed, terms)?,
+        (KeysKind::Credentials, Some(receiver), _) => {
+            store_credentials(receiver, handed, terms, address)?
+        }
     };
     let path = source.path().to_owned();
-    let address = received.onion_address();
     // Read the file without decrypting it. If it is sealed, `adopt` takes the received keys as its
     // decrypted contents.
     let (keys, is_sealed) = match Unlocker::closed().load(&source)? {
@@ -50,8 +54,10 @@ pub(super) fn store(
         Found::Sealed(_) => (vault.unlocker().adopt(&source, handed.contents.clone())?, true),
     };
     vault.set_source(&handed.service, source, is_sealed.then_some(address));
+    let is_placeholder = is_in_memory(&path);
     let path = path.display();
     let how = match (handed.kind, is_sealed) {
+        (KeysKind::Master, true) if is_placeholder => "the master key is in memory only".to_owned(),
         (KeysKind::Master, true) => {
             format!("the master key is open in memory, and sealed in {path}")
         }
@@ -70,9 +76,11 @@ fn store_master(
     receiver: &ReceivingService,
     handed: &Handed,
     terms: &GrantTerms,
+    address: OnionAddress,
 ) -> Result<KeySource, KeyError> {
     let path = receiver.key_file.clone();
     let contents = match &terms.sealed_file {
+        _ if terms.is_memory_only => &placeholder(address, KeysKind::Master)[..],
         // The sender's key is sealed, but its file was not sent. The key must not be written
         // unsealed.
         None if terms.is_from_sealed => return Ok(KeySource::Master(path)),
@@ -95,14 +103,22 @@ fn store_credentials(
     receiver: &ReceivingService,
     handed: &Handed,
     terms: &GrantTerms,
+    address: OnionAddress,
 ) -> Result<KeySource, NotTaken> {
     let path = receiver.credentials_file.clone();
-    if is_in_memory(&path) {
+    let has_marker = is_in_memory(&path);
+    if terms.is_from_sealed && !has_marker && path.exists() {
+        file::wipe(&path)?;
+    }
+    if terms.is_memory_only {
+        let placeholder = placeholder(address, KeysKind::Credentials);
+        // A renewal has to succeed on a full disk too.
+        if !file::read(&path, placeholder.len()).is_ok_and(|(stored, _)| *stored == placeholder) {
+            whole_file::replace(&path, &placeholder)?;
+        }
+    } else if has_marker {
         // Keep the marker.
     } else if terms.is_from_sealed {
-        if path.exists() {
-            file::wipe(&path)?;
-        }
         whole_file::replace(&path, &in_memory_file())?;
     } else {
         whole_file::replace(&path, &handed.contents)?;

@@ -70,8 +70,8 @@ pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
 }
 
 impl Vault {
-    /// Store credentials for the time periods of `window`. With `None`, remove the stored
-    /// credentials.
+    /// Store credentials for the time periods of `window`. With `None`, or for a key from a
+    /// program's memory, remove the stored credentials.
     pub(super) fn store_credentials(
         &self,
         service: &Arc<ServiceShared>,
@@ -87,7 +87,8 @@ impl Vault {
         let state_dir = self.state_dir();
         let name = service.name();
         let path = stored_credentials::path(state_dir, name);
-        let Some(window) = window else {
+        let may_store = !self.unlocker.is_memory_only(keys.onion_address());
+        let Some(window) = window.filter(|_| may_store) else {
             if path.exists()
                 && let Err(error) = file::wipe(&path)
             {

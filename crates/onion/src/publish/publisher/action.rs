@@ -8,7 +8,7 @@ use super::probe_request::ProbeRequest;
 use super::queued_upload::QueuedUpload;
 use super::verifier::{Question, QuestionId};
 
-/// An action that the publisher has decided on; its result comes back as an `Event`.
+/// An action that the publisher has decided on; its result comes back as an `PublisherEvent`.
 pub(super) enum PublisherAction {
     /// Announce new descriptors to the other nodes of the cluster, before they are uploaded.
     Announce(Announcement),

@@ -27,7 +27,7 @@ use super::probe_request::{ProbeRequest, ProbeResult};
 use super::queued_upload::QueuedUpload;
 use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verifier::{HsdirAnswer, Question};
-use super::{Event, Publisher, SparePool};
+use super::{Publisher, PublisherEvent, SparePool};
 use crate::descriptor::download::download;
 use crate::descriptor::period::ReadKeys;
 use crate::external::remote::point_probe::{Presence, probe};
@@ -62,7 +62,7 @@ struct Network {
     fence: Option<Arc<dyn Fence>>,
     observer: Option<UploadObserver>,
     /// The results of the actions. Each action's task pushes, and the loop receives.
-    results: Mailbox<Event>,
+    results: Mailbox<PublisherEvent>,
     /// Bounds how many HSDirs are asked at the same time.
     questions: Arc<Semaphore>,
 }
@@ -94,26 +94,26 @@ impl Publisher {
 
     async fn follow_events(&mut self, network: Network) {
         let mut directory_events = network.pool.directory().events();
-        let mut event = Event::Directory;
+        let mut event = PublisherEvent::Directory;
         loop {
             // Checks the links to relays, and reads the clock skew that new links report.
             network.stack.meet_links().await;
             let sleep_time = self.handle_event(event, &network);
             event = tokio::select! {
-                () = self.service.points_changed() => Event::Points,
-                Some(_) = directory_events.next() => Event::Directory,
-                Ok(()) = self.keys.changed() => Event::Keys,
+                () = self.service.points_changed() => PublisherEvent::Points,
+                Some(_) = directory_events.next() => PublisherEvent::Directory,
+                Ok(()) = self.keys.changed() => PublisherEvent::Keys,
                 result = network.results.recv() => result,
-                () = self.service.check_requests.added() => Event::Tick,
-                () = self.service.publish_right.reason_cleared() => Event::Tick,
-                () = runtime::sleep(sleep_time) => Event::Tick,
+                () = self.service.check_requests.added() => PublisherEvent::Tick,
+                () = self.service.publish_right.reason_cleared() => PublisherEvent::Tick,
+                () = runtime::sleep(sleep_time) => PublisherEvent::Tick,
             };
         }
     }
 
     /// Applies an event and starts the resulting actions. Returns how long to sleep if no event
     /// arrives.
-    fn handle_event(&mut self, event: Event, network: &Network) -> Duration {
+    fn handle_event(&mut self, event: PublisherEvent, network: &Network) -> Duration {
         let view = network.view();
         for action in self.apply(event, Now::read(), &view, &mut rand::rng()) {
             network.spawn_action(action);
@@ -151,17 +151,19 @@ impl Network {
                 PublisherAction::Announce(Announcement { round, key, counter, documents }) => {
                     let Some(fence) = &network.fence else { return };
                     let end = fence.announce(key, counter, documents).await;
-                    Event::Announced(AnnouncementDone { round, end })
+                    PublisherEvent::Announced(AnnouncementDone { round, end })
                 }
-                PublisherAction::Probe(request) => Event::ProbeResult(network.probe(request).await),
+                PublisherAction::Probe(request) => {
+                    PublisherEvent::ProbeResult(network.probe(request).await)
+                }
                 PublisherAction::Upload(queued, slot) => {
-                    Event::UploadEnded(network.upload(queued, slot).await)
+                    PublisherEvent::UploadEnded(network.upload(queued, slot).await)
                 }
                 PublisherAction::Ask(question, id, slot) => {
                     let Question { hsdir, keys, .. } = *question;
                     let held = network.ask_hsdir(hsdir, &keys).await;
                     drop(slot);
-                    Event::Answer(HsdirAnswer { id, held })
+                    PublisherEvent::Answer(HsdirAnswer { id, held })
                 }
             };
             // The queue is full only when the publisher has stopped and reads no results.

@@ -18,7 +18,7 @@ use std::time::Duration;
 use rustbalance_vault::{Locked, ServiceKeys};
 
 use self::world::{Begun, DAY, HOUR, MINUTE, QUIET, SECOND, STORM, World, seed};
-use super::Event;
+use super::PublisherEvent;
 use super::network_view::NetworkView;
 use crate::limits;
 use crate::service::permit::Reason;
@@ -164,7 +164,7 @@ fn after_a_hand_over_that_fails_at_once_this_process_publishes_again() {
     let right = &world.processes[&0].service.publish_right;
     right.withhold(Reason::HandedOver);
     right.give_back(Reason::HandedOver);
-    world.apply_all(|| Event::Tick);
+    world.apply_all(|| PublisherEvent::Tick);
     world.pass(SECOND);
     assert_eq!(world.begun.len(), before + 2, "one for each period");
 }
@@ -308,13 +308,13 @@ fn a_clock_that_is_proven_to_be_fast_stops_rounds_until_it_is_set() {
     let before = world.begun.len();
     world.view.clock_skew_ms = Some(-400_000);
     world.view.proof_of_fast_clock = Some("3 relays tell".to_owned());
-    world.apply_all(|| Event::Tick);
+    world.apply_all(|| PublisherEvent::Tick);
     let reason = world.processes[&0].publisher.obstacle.clone().expect("it is in the way");
     assert!(reason.contains("400 s fast, as 3 relays tell"), "{reason}");
     world.pass(HOUR * 2);
     assert_eq!(world.begun.len(), before, "nothing is published");
     world.view = NetworkView { netdir: Some(world.directory()), ..NetworkView::default() };
-    world.apply_all(|| Event::Tick);
+    world.apply_all(|| PublisherEvent::Tick);
     world.pass(MINUTE);
     assert!(world.begun.len() >= before + 2, "what was due in between is made up for");
 }
@@ -382,7 +382,7 @@ fn while_keys_are_locked_live_periods_are_published_and_a_new_one_waits() {
         let (address, since) = (open.onion_address(), world.now().wall);
         let locked = Locked { address, kind: open.kind(), since, all, stored: None };
         world.keys.send_replace(Arc::new(ServiceKeys::Locked(locked)));
-        world.apply_all(|| Event::Keys);
+        world.apply_all(|| PublisherEvent::Keys);
     };
     world.pass(HOUR);
     let live = |world: &World| world.begun.iter().map(|one| one.period).max().expect("published");
@@ -407,7 +407,7 @@ fn while_keys_are_locked_live_periods_are_published_and_a_new_one_waits() {
     assert!(reason.contains(&expected) && reason.contains("vault unlock"), "{reason}");
 
     world.keys.send_replace(Arc::clone(&open));
-    world.apply_all(|| Event::Keys);
+    world.apply_all(|| PublisherEvent::Keys);
     world.pass(MINUTE);
     assert_eq!((live(&world), status(&world).state), (last + 1, ServiceState::Ready));
     assert!(!world.lacks_keys());
@@ -426,7 +426,7 @@ fn while_keys_are_locked_live_periods_are_published_and_a_new_one_waits() {
     let (address, since) = (open.onion_address(), world.now().wall);
     let locked = Locked { address, kind: open.kind(), since, all: true, stored };
     world.keys.send_replace(Arc::new(ServiceKeys::Locked(locked)));
-    world.apply_all(|| Event::Keys);
+    world.apply_all(|| PublisherEvent::Keys);
     world.pass(DAY);
     let now = status(&world);
     assert_eq!((now.state, now.keys.state), (ServiceState::Ready, KeysState::Locked));

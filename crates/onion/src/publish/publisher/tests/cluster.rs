@@ -9,7 +9,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use super::world::{DAY, MINUTE, QUIET, SECOND, World, seed};
 use crate::descriptor::tests::point;
 use crate::instance_table::external_instance::ExternalConfig;
-use crate::publish::publisher::Event;
+use crate::publish::publisher::PublisherEvent;
 use crate::status::Engine;
 
 /// Returns a cluster of two whose first publisher has published, and has not been replaced yet.
@@ -40,7 +40,7 @@ impl World {
     /// Lets time pass after a change of the first process's points. Returns for each of `points`
     /// whether its descriptors list it.
     fn listed_after(&mut self, span: Duration, points: &[IntroPointDesc; 2]) -> [bool; 2] {
-        self.apply_all(|| Event::Points);
+        self.apply_all(|| PublisherEvent::Points);
         self.pass(span);
         let periods = &self.processes[&0].publisher.periods;
         points.each_ref().map(|point| periods.rounds().any(|round| round.contains(point)))
@@ -58,7 +58,7 @@ fn a_lone_survivor_publishes_a_change_of_clients_points_or_settings_within_a_min
     let entry = ClientEntry { at_ms: 1, disconnects: false, key: Some(generate().0) };
     let service = &world.processes[&survivor].service;
     let _ = service.merge_clients(&[("alice".to_owned(), entry)].into());
-    world.apply_all(|| Event::Points);
+    world.apply_all(|| PublisherEvent::Points);
     world.expect_round("a new client");
 
     world.set_points(survivor, 1, 3);

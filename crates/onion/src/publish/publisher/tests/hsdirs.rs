@@ -7,7 +7,7 @@ use tor_netdir::MdReceiver as _;
 use tor_netdoc::doc::microdesc::MicrodescAndHash;
 
 use super::world::{DAY, HOUR, MINUTE, QUIET, Weather, World, seed};
-use crate::publish::publisher::Event;
+use crate::publish::publisher::PublisherEvent;
 use crate::status::ServiceState;
 
 #[test]
@@ -28,7 +28,7 @@ fn an_hsdir_whose_microdescriptor_comes_late_gets_the_descriptor_and_is_verified
     early.retain(|text| parse(text).digest() != late.md().digest());
     let mut growing = netdir(&early);
     world.view.netdir = Some(Arc::clone(&growing));
-    world.apply_all(|| Event::Directory);
+    world.apply_all(|| PublisherEvent::Directory);
     world.pass(MINUTE * 5);
     assert!(world.holds_one());
 
@@ -36,7 +36,7 @@ fn an_hsdir_whose_microdescriptor_comes_late_gets_the_descriptor_and_is_verified
     world.view.netdir = Some(growing);
     assert!(!world.holds_one(), "the new HSDir has nothing");
     world.processes[&0].service.want_check();
-    world.apply_all(|| Event::Directory);
+    world.apply_all(|| PublisherEvent::Directory);
     world.pass(MINUTE * 5);
     assert!(world.holds_one());
     let status = world.processes[&0].publisher.status.borrow().clone();

@@ -12,7 +12,7 @@ use crate::descriptor::period::ReadKeys;
 use crate::descriptor::tests::point;
 use crate::instance_table::ClusterTerms;
 use crate::instance_table::external_instance::ExternalConfig;
-use crate::publish::publisher::Event;
+use crate::publish::publisher::PublisherEvent;
 use crate::status::Engine;
 use crate::{Instances, ServiceSettings};
 
@@ -20,7 +20,7 @@ impl World {
     /// Set the first process's terms, and let their round pass.
     fn set_terms(&mut self, terms: ClusterTerms) {
         self.processes[&0].service.set_cluster_terms(terms);
-        self.apply_all(|| Event::Points);
+        self.apply_all(|| PublisherEvent::Points);
         self.pass(MINUTE * 2);
     }
 

@@ -36,7 +36,7 @@ use crate::publish::publisher::probe_request::ProbeRequest;
 use crate::publish::publisher::queued_upload::QueuedUpload;
 use crate::publish::publisher::round::{DueUpload, UploadDone, UploadEnd};
 use crate::publish::publisher::verifier::{HsdirAnswer, Question, QuestionId};
-use crate::publish::publisher::{Event, Publisher};
+use crate::publish::publisher::{Publisher, PublisherEvent};
 use crate::publish::revision::Revisions;
 use crate::service::permit::Reason;
 use crate::status::ServiceState;
@@ -302,7 +302,7 @@ impl World {
             service.publish_right.withhold(Reason::NotDrawn);
         }
         self.processes.insert(number, Process { service, publisher, rounds: BTreeMap::new() });
-        self.apply(number, Event::Directory);
+        self.apply(number, PublisherEvent::Directory);
         for instance in 0..INSTANCES {
             self.set_points(number, instance, 3);
         }
@@ -317,11 +317,11 @@ impl World {
         }
         let service = &self.processes[&process].service;
         service.set_points(&service.local_instances()[instance], points);
-        self.apply(process, Event::Points);
+        self.apply(process, PublisherEvent::Points);
     }
 
     /// A process takes in an event; what it decides begins.
-    fn apply(&mut self, number: usize, event: Event) {
+    fn apply(&mut self, number: usize, event: PublisherEvent) {
         let now = self.now();
         let Some(process) = self.processes.get_mut(&number) else { return };
         let actions = process.publisher.apply(event, now, &self.view, &mut self.rng);
@@ -433,7 +433,10 @@ impl World {
                 let end = self.upload(&attempt);
                 drop(slot);
                 let error = Some("it did not come to that".to_owned());
-                self.apply(process, Event::UploadEnded(UploadDone { id: attempt.id, end, error }));
+                self.apply(
+                    process,
+                    PublisherEvent::UploadEnded(UploadDone { id: attempt.id, end, error }),
+                );
             }
             Happening::Asked(process, question, id, slot) => {
                 self.count("answers");
@@ -441,7 +444,7 @@ impl World {
                 let held = self.held.get(&place).cloned();
                 let held = held.map_or(Held::Nothing, |kept| Held::Descriptor(kept.into()));
                 drop(slot);
-                self.apply(process, Event::Answer(HsdirAnswer { id, held }));
+                self.apply(process, PublisherEvent::Answer(HsdirAnswer { id, held }));
             }
             Happening::Hour => {
                 self.count("hours");
@@ -449,7 +452,7 @@ impl World {
                 self.plan(HOUR, Happening::Hour);
                 if self.view.netdir.is_some() {
                     self.view.netdir = Some(self.directory());
-                    self.apply_all(|| Event::Directory);
+                    self.apply_all(|| PublisherEvent::Directory);
                 }
             }
             Happening::Points => self.change_points(),
@@ -464,7 +467,7 @@ impl World {
                 self.view =
                     NetworkView { netdir: Some(self.directory()), ..NetworkView::default() };
                 self.directory_since = self.at;
-                self.apply_all(|| Event::Directory);
+                self.apply_all(|| PublisherEvent::Directory);
                 self.plan_within(self.weather.outages, Happening::Outage);
             }
         }
@@ -486,12 +489,12 @@ impl World {
         let window = Window::new(from, periods, 1440, 720).expect("it is in range");
         let credentials = Credentials::derive(master, window).expect("any key can be blinded");
         self.keys.send_replace(Arc::new(ServiceKeys::Credentials(credentials)));
-        self.apply_all(|| Event::Keys);
+        self.apply_all(|| PublisherEvent::Keys);
         window
     }
 
     /// Every process takes in an event.
-    pub(super) fn apply_all(&mut self, event: impl Fn() -> Event) {
+    pub(super) fn apply_all(&mut self, event: impl Fn() -> PublisherEvent) {
         for process in self.processes.keys().copied().collect::<Vec<_>>() {
             self.apply(process, event());
         }
@@ -525,7 +528,7 @@ impl World {
         let Some((&new, _)) = self.processes.iter().nth(1) else {
             first.service.publish_right.withhold(Reason::HandedOver);
             self.count("hand-overs");
-            self.apply(old, Event::Tick);
+            self.apply(old, PublisherEvent::Tick);
             self.launch();
             return self.plan_within(Some(HOUR), Happening::Settle);
         };
@@ -536,7 +539,7 @@ impl World {
             self.count("returns");
             self.processes.remove(&new);
             self.processes[&old].service.publish_right.give_back(Reason::HandedOver);
-            self.apply(old, Event::Tick);
+            self.apply(old, PublisherEvent::Tick);
         }
         self.plan_within(self.weather.hand_overs, Happening::HandOver);
     }
@@ -585,7 +588,7 @@ impl World {
             assert!(turns < 1000, "it wakes again and again at {:?}", self.at);
             last = self.at;
             match due {
-                Some((at, process)) if at < next => self.apply(process, Event::Tick),
+                Some((at, process)) if at < next => self.apply(process, PublisherEvent::Tick),
                 _ => {
                     let (_, happening) = self.to_come.pop_first().expect("it is there");
                     self.happen(happening);

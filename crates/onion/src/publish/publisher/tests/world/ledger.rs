@@ -14,7 +14,7 @@ use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::Period;
 use crate::publish::fence::{Announced, Fence, NotAnnounced};
 use crate::publish::hsdir::{Held, HeldDescriptor};
-use crate::publish::publisher::Event;
+use crate::publish::publisher::PublisherEvent;
 use crate::publish::publisher::announcement::{Announcement, AnnouncementDone};
 use crate::publish::publisher::probe_request::{ProbeRequest, ProbeResult};
 use crate::service::permit::Reason;
@@ -172,7 +172,7 @@ impl World {
                 false => process.service.publish_right.withhold(Reason::NotDrawn),
             }
         }
-        self.apply_all(|| Event::Tick);
+        self.apply_all(|| PublisherEvent::Tick);
         self.plan_within(Some(MINUTE * 20), Happening::Turn);
     }
 
@@ -187,7 +187,7 @@ impl World {
                     *lost -= 1;
                     let held = Held::Unreachable("no answer".to_owned());
                     let probe_result = ProbeResult::Hsdir { number: *number, key, held };
-                    return self.apply(process, Event::ProbeResult(probe_result));
+                    return self.apply(process, PublisherEvent::ProbeResult(probe_result));
                 }
                 let held = self.held.get(&(relay(hsdir), name(key))).cloned();
                 let held = held.map_or(Held::Nothing, |kept| {
@@ -206,7 +206,7 @@ impl World {
                 ProbeResult::Points { number: *number, are_gone }
             }
         };
-        self.apply(process, Event::ProbeResult(probe_result));
+        self.apply(process, PublisherEvent::ProbeResult(probe_result));
     }
 
     /// A node's announcement is taken, or refused.
@@ -221,7 +221,7 @@ impl World {
             false => ledger.take(process, key, counter, documents),
         };
         self.count(if end.is_ok() { "announcements" } else { "refused announcements" });
-        self.apply(process, Event::Announced(AnnouncementDone { round, end }));
+        self.apply(process, PublisherEvent::Announced(AnnouncementDone { round, end }));
     }
 
     /// The publisher dies, and the others lose each other.
@@ -233,7 +233,7 @@ impl World {
         let points = dead.service.own_points().points;
         self.to_come.retain(|_, one| !matches!(one, Happening::Turn));
         self.leave_alone(self.processes.keys().copied().collect(), (points, self.at));
-        self.apply_all(|| Event::Tick);
+        self.apply_all(|| PublisherEvent::Tick);
     }
 
     /// All nodes but the publisher vanish, and their relays do not notice.
@@ -248,7 +248,7 @@ impl World {
         });
         self.to_come.retain(|_, one| !matches!(one, Happening::Turn));
         self.leave_alone(self.processes.keys().copied().collect(), (points, self.at));
-        self.apply_all(|| Event::Points);
+        self.apply_all(|| PublisherEvent::Points);
     }
 
     /// A further process starts as a node that does not publish. Returns its number.
@@ -263,7 +263,7 @@ impl World {
         let new = self.start_node();
         self.processes[&new].service.inherit_descriptors(&old.service);
         self.leave_alone(BTreeSet::from([new]), (Vec::new(), Duration::ZERO));
-        self.apply_all(|| Event::Tick);
+        self.apply_all(|| PublisherEvent::Tick);
     }
 
     /// These nodes hear no other one. Descriptors that are published before `until` have `points`
@@ -330,7 +330,7 @@ impl World {
             (false, false) => permit.withhold(Reason::Alone),
             _ => return,
         }
-        self.apply(number, Event::Tick);
+        self.apply(number, PublisherEvent::Tick);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Adds the running configuration's [`NodeSettings`] to the tickets that an operator asks for, so
-//! that `cluster join --listen` can configure the new node.
+//! Adds the running configuration's [`NodeSettings`] to the tickets that an operator or a program
+//! asks for, so that `cluster join --listen` can configure the new node.
 //!
 //! Only a ticket that grants keys gets them: it is for one known machine, which needs no file of
 //! its own to serve.

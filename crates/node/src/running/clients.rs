@@ -1,0 +1,77 @@
+//! The methods of [`Running`] for the authorized clients of a private service.
+
+use std::collections::BTreeMap;
+
+use rustbalance_admin::{ClientsAnswer, ClientsCommand};
+
+use super::Running;
+use crate::commands;
+use crate::error::{Error, ErrorKind};
+use crate::notice::Notice;
+use crate::wiring::Components;
+
+/// # Authorized clients
+///
+/// These methods do what `rustbalance client` does, for a service with
+/// `ServiceBuilder::authorized_clients`. A change reaches every node, and outlives a restart. The
+/// notices say where it is not in force yet.
+impl Running {
+    /// Returns the public key of each authorized client of `service`, by the client's name.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Key`] if there is no such private service.
+    pub async fn authorized_clients(
+        &self,
+        service: &str,
+    ) -> Result<BTreeMap<String, String>, Error> {
+        let command = ClientsCommand::List { service: Some(service.to_owned()) };
+        let clients = self.command_clients(command).await?.clients;
+        Ok(clients.into_iter().map(|client| (client.name, client.key)).collect())
+    }
+
+    /// Authorize a client. `public_key` is the line of a file `NAME.auth`: `descriptor:x25519:`,
+    /// and the key in Base32.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Key`] if the service, the name or the key is refused.
+    pub async fn authorize_client(
+        &self,
+        service: &str,
+        name: &str,
+        public_key: &str,
+    ) -> Result<Vec<Notice>, Error> {
+        let service = Some(service.to_owned());
+        let key = public_key.to_owned();
+        let command = ClientsCommand::Add { service, name: name.to_owned(), key };
+        self.command_clients(command).await.map(warnings)
+    }
+
+    /// Revoke a client's authorization. With `disconnect`, open circuits are closed too: those of
+    /// all clients, because the service cannot tell them apart.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Key`] if there is no such client. Also if the client is revoked, but a disk
+    /// does not have that yet; the message then says so.
+    pub async fn revoke_client(
+        &self,
+        service: &str,
+        name: &str,
+        disconnect: bool,
+    ) -> Result<Vec<Notice>, Error> {
+        let service = Some(service.to_owned());
+        let command = ClientsCommand::Remove { service, name: name.to_owned(), disconnect };
+        self.command_clients(command).await.map(warnings)
+    }
+
+    async fn command_clients(&self, command: ClientsCommand) -> Result<ClientsAnswer, Error> {
+        let components = Components::clone(&self.components);
+        let answer = self.call(ErrorKind::Key, |handler| {
+            commands::clients(components, handler.running_old_process(), command)
+        });
+        answer.await
+    }
+}
+
+fn warnings(answer: ClientsAnswer) -> Vec<Notice> {
+    answer.warnings.into_iter().map(Notice::Warning).collect()
+}

@@ -1,0 +1,118 @@
+//! The methods of [`Running`] for the keys: those of this process, and those of all nodes.
+
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+
+use rustbalance_admin::ClusterVaultCommand;
+use rustbalance_components::keys::vault::VaultError;
+use rustbalance_vault::MasterKey;
+use rustbalance_vault::sealed::Passphrase;
+
+use super::Running;
+use crate::error::{Error, ErrorKind};
+
+/// # Keys
+impl Running {
+    /// Open a service that has had its key from [`Launch::key`](crate::Launch::key), here or on
+    /// another node. Call it after a lock, or when all nodes have restarted without the key. The
+    /// other nodes then get the key from this one. Blocks while it reads a small file.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Key`] if the service has another address, a key file, or a grant of
+    /// credentials only. [`ErrorKind::Busy`] in the old process of an upgrade.
+    pub fn provide_key(&self, service: &str, key: MasterKey) -> Result<(), Error> {
+        let begun = self.components.change_lock.begin();
+        let _one_at_a_time =
+            begun.map_err(|error| Error::from_cause(ErrorKind::Busy, error).transient())?;
+        let provided = self.components.vault.provide(service, key);
+        provided.map_err(|error| Error::from_cause(ErrorKind::Key, error))
+    }
+
+    /// Erase from memory the keys that came from a program or from sealed (encrypted) key files, as
+    /// `rustbalance vault lock` does. Returns the names of the services whose keys were erased.
+    ///
+    /// Without `all`, descriptors are still published for the time periods that have already begun.
+    /// With `all`, the credentials for these periods are erased too, and nothing is published any
+    /// more.
+    ///
+    /// # Errors
+    /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]. [`VaultError::Left`] means
+    /// that the keys are locked, but a file could not be removed.
+    pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, VaultError> {
+        self.components.vault.lock(all)
+    }
+
+    /// Open the locked keys with `passphrase`, or else as `[vault] unlock` says. Returns the names
+    /// of the services whose keys are now open. Blocks for about a second for each service.
+    ///
+    /// # Errors
+    /// [`VaultError`], if no key was opened.
+    pub fn unlock_keys(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
+        self.components.vault.unlock(passphrase)
+    }
+
+    /// Lock the sealed keys and delete their files, as `rustbalance vault wipe` does. Returns the
+    /// deleted paths. Without a backup, the onion addresses are lost for good.
+    ///
+    /// # Errors
+    /// As [`Running::lock_keys`]. [`VaultError::Left`] means that a file could not be removed; all
+    /// other files are deleted then.
+    pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, VaultError> {
+        self.components.vault.wipe()
+    }
+
+    /// As [`Running::lock_keys`], on every node of the cluster.
+    ///
+    /// # Errors
+    /// Unless every node has obeyed and stored the lock. [`Error::problems`] then names each node
+    /// that has not; the others stay locked.
+    pub async fn lock_cluster_keys(&self, all: bool) -> Result<(), Error> {
+        self.command_vaults(ClusterVaultCommand::Lock { all }).await
+    }
+
+    /// As [`Running::wipe_keys`], on every node of the cluster. The nodes then need new tickets.
+    ///
+    /// # Errors
+    /// As [`Running::lock_cluster_keys`].
+    pub async fn wipe_cluster_keys(&self) -> Result<(), Error> {
+        self.command_vaults(ClusterVaultCommand::Wipe).await
+    }
+
+    /// Hand the keys to a restarted node that needs an approval, as `rustbalance cluster approve`
+    /// does. That node shows the `code` in its log, and in `vault.reason` of its status.
+    ///
+    /// # Errors
+    /// If no node asks with this code, or that node may not have the keys.
+    pub async fn approve_node(&self, code: &str) -> Result<(), Error> {
+        self.command_vaults(ClusterVaultCommand::Approve { code: code.to_owned() }).await
+    }
+
+    /// Whether another node of the cluster may be about to open keys that are locked since the
+    /// start. Is `false` after a minute at the latest.
+    #[doc(hidden)]
+    pub fn expects_keys(&self) -> bool {
+        self.components.cluster.expects_keys()
+    }
+
+    /// Returns a file descriptor that passes the decrypted keys to the new process of an upgrade
+    /// (`Unlocker::with_inherited`); `None` if no sealed key is open. Any process that has the
+    /// descriptor can read the keys.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    #[doc(hidden)]
+    pub fn open_keys(&self) -> std::io::Result<Option<OwnedFd>> {
+        let vault = &self.components.vault;
+        // While this guard lives, the operator cannot lock the keys.
+        let key_locks = vault.lock_count();
+        self.control.lifecycle.update(|machine| machine.keys_exported(*key_locks));
+        vault.unlocker().hand_over()
+    }
+
+    async fn command_vaults(&self, command: ClusterVaultCommand) -> Result<(), Error> {
+        let cluster = self.components.cluster.clone();
+        let answer = self.call(ErrorKind::Key, move |_| cluster.command_vault(command)).await?;
+        let failures = answer.failures();
+        if failures.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Key, failures)) }
+    }
+}
