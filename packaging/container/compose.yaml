@@ -4,7 +4,7 @@
 #   docker compose up --detach --wait                          # ready when clients can come
 #   docker compose exec onion rustbalance key show /data/rustbalance/main.key
 #
-# Keep rustbalance.toml beside this file. docs/install.md explains each part.
+# Keep rustbalance.toml beside this file. docs/tasks/containers.md explains each part.
 
 name: onion
 

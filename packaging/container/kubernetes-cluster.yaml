@@ -8,7 +8,7 @@
 #   for n in 1 2; do node $n cluster join "$(node 0 cluster ticket --for "$(node $n cluster identity)")"; done
 #
 # First name your registry's image, and replace 10.96.0.40 to 10.96.0.42 by free addresses from your
-# range for services. docs/install.md and docs/cluster-tasks.md explain each part.
+# range for services. docs/tasks/containers.md and docs/tasks/cluster.md explain each part.
 
 apiVersion: v1
 kind: Namespace

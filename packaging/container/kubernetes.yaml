@@ -4,7 +4,7 @@
 #   kubectl --namespace onion rollout status deployment/onion --timeout 10m
 #   kubectl --namespace onion exec deployment/onion -- rustbalance status
 #
-# Name your registry's image in it first. docs/install.md explains each part.
+# Name your registry's image in it first. docs/tasks/containers.md explains each part.
 
 apiVersion: v1
 kind: Namespace

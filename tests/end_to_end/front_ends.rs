@@ -146,7 +146,7 @@ fn the_recipe_for_cerberus_gives_haproxy_an_id_for_each_circuit() {
     let changes = [("virtual = 80", "virtual = 81"), ("127.0.0.1:10000", &address)];
     let spec = Spec {
         instances: 1,
-        service_lines: recipe("migrating.md", "Cerberus", &changes),
+        service_lines: recipe("docs/tasks/from-tor.md", "Cerberus", &changes),
         backends: vec![address.clone()],
         port_lines: "proxy_protocol = \"tor\"".to_owned(),
         ..Spec::default()
@@ -207,7 +207,7 @@ fn the_recipe_for_endgame_lets_a_script_close_the_circuit_that_nginx_names() {
         ("/run/rustbalance", &here),
         ("16:...", &hashed_password()),
     ];
-    let service_lines = recipe("migrating.md", "EndGame", &changes);
+    let service_lines = recipe("docs/tasks/from-tor.md", "EndGame", &changes);
     let service = Service::start(lab, &Spec { service_lines, ..Spec::default() });
     let hostname = std::fs::read_to_string(root.path().join("hostname"));
     let hostname = hostname.expect("the start has written the file");

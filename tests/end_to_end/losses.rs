@@ -1,5 +1,5 @@
 //! Changes of introduction points that no request may notice, but for one that C tor's client gives
-//! up by itself: docs/operating.md.
+//! up by itself: docs/reference/failures.md.
 
 use rustbalance_lab::Lab;
 

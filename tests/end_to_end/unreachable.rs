@@ -26,7 +26,7 @@ fn run(service: &Service, line: &str) -> (Option<i32>, String) {
 
 /// Follows the manual's first step until the process says that `step` fails, or else `ready`.
 fn wait_for_step(service: &Service, step: Option<&str>) {
-    let command = recipe("unreachable.md", "1. Ask the process", &[]);
+    let command = recipe("docs/runbooks/unreachable.md", "1. Ask the process", &[]);
     let expected = step.map_or("ready\n".to_owned(), |step| format!("main: not ready ({step}: "));
     let begun = clock::now();
     wait_until(&expected, 90, || {
@@ -48,7 +48,7 @@ fn the_manuals_steps_name_a_dead_backend_and_a_lost_network_without_any_client()
     let service =
         Service::start(&lab, &Spec { backends: vec![backend.clone()], ..Spec::default() });
     assert_eq!(run(&service, "rustbalance status --ready"), (Some(0), "ready\n".to_owned()));
-    let verify = recipe("unreachable.md", "2. Ask the HSDirs", &[]);
+    let verify = recipe("docs/runbooks/unreachable.md", "2. Ask the HSDirs", &[]);
     wait_until("all HSDirs have it", 90, || (run(&service, &verify).0 == Some(0)).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
 
@@ -65,8 +65,11 @@ fn the_manuals_steps_name_a_dead_backend_and_a_lost_network_without_any_client()
     assert!(service.status()["network"]["trouble"].is_string());
     far.unblock_all();
     wait_for_step(&service, None);
-    let probe =
-        recipe("unreachable.md", "3. Visit the service", &[("ADDRESS.onion", &service.onion)]);
+    let probe = recipe(
+        "docs/runbooks/unreachable.md",
+        "3. Visit the service",
+        &[("ADDRESS.onion", &service.onion)],
+    );
     // The HSDirs may still list points from before the outage.
     wait_until("a probe is served", 90, || (run(&service, &probe).0 == Some(0)).then_some(()))
         .unwrap_or_else(|error| panic!("{error}: {}\n{}", run(&service, &probe).1, service.log()));

@@ -153,8 +153,8 @@ fn upgrade_under_requests(
         fetching.join().expect("the client does not panic")
     });
     println!("{fetched} requests during an upgrade, {} failed: {failed:?}", failed.len());
-    // The daemons end with the old process, with their points and circuits: docs/migrating.md says
-    // that their clients can lose requests.
+    // The daemons end with the old process, with their points and circuits: docs/tasks/c-tor.md
+    // says that their clients can lose requests.
     assert!(fetched > 5 && failed.len() * 4 <= fetched, "{failed:?}\n{}", service.log());
     let log = service.log();
     let since = log.split_once("a new process starts").expect("the old one says so").1;

@@ -64,7 +64,9 @@ fn the_package_has_the_alert_rules_the_grafana_dashboard_and_the_manual() {
     let unit = dir.path().join("usr/lib/systemd/system/rustbalance.service");
     let unit = std::fs::read_to_string(unit).expect("it is in the package");
     assert!(unit.contains("\nExecStart=/usr/bin/rustbalance "), "{unit}");
-    assert!(file("docs/operating.md").contains("install -m 0755 rustbalance /usr/bin/rustbalance"));
+    assert!(
+        file("docs/tasks/upgrade.md").contains("install -m 0755 rustbalance /usr/bin/rustbalance")
+    );
 }
 
 #[test]

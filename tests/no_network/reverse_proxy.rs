@@ -62,7 +62,7 @@ fn nginx(place: &Place, port: u16, dashboard: &str) -> Proxy {
         ("tor.example.org", NAME),
         ("/etc/nginx/", ""),
     ];
-    let server = recipe("operating.md", "Behind a reverse proxy", &changes);
+    let server = recipe("docs/tasks/dashboard.md", "Behind a reverse proxy", &changes);
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path {kind};\n"))
         .concat();

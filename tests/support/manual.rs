@@ -2,10 +2,10 @@
 
 use rustbalance_lab::repository;
 
-/// The first block of code below `heading` in a page of `docs/`, with each of `changes` made: from
-/// the page's text to the test's.
+/// The first block of code below `heading` in `page`, a path in the repository, with each of
+/// `changes` made: from the page's text to the test's.
 pub fn recipe(page: &str, heading: &str, changes: &[(&str, &str)]) -> String {
-    let text = std::fs::read_to_string(repository().join("docs").join(page));
+    let text = std::fs::read_to_string(repository().join(page));
     let text = text.expect("the manual has the page");
     let (_, section) =
         text.split_once(&format!("# {heading}\n")).expect("the page has the heading");

@@ -97,7 +97,7 @@ mod tests {
 
     use super::format_report;
 
-    /// A report with the fields that `docs/probe.md` lists.
+    /// A report with the fields that `docs/reference/probe.md` lists.
     const REPORT: &str = r#"{ "address": "x.onion:81", "served": false, "time_ms": 950,
       "failed_step": "stream", "cause": "refused", "http_status": null, "steps": [
         { "step": "hsdir", "number": 2, "ok": true, "time_ms": 310, "detail": "revision 7" },

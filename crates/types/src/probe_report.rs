@@ -1,5 +1,6 @@
 //! The report of `rustbalance probe`, which visits an onion service as a client does. The crate
-//! `onion` makes the report, and the admin socket carries it. `docs/probe.md` describes its fields.
+//! `onion` makes the report, and the admin socket carries it. `docs/reference/probe.md` describes
+//! its fields.
 
 use std::fmt;
 

@@ -251,10 +251,10 @@ mod tests {
             assert_eq!(wrong.parse::<CircuitId>(), Err(NoCircuitId), "{wrong:?}");
         }
     }
-    /// Returns the rows of the table of addresses in `docs/backends.md`: an address, and its
-    /// circuit's ID.
+    /// Returns the rows of the table of addresses in `docs/reference/backends.md`: an address, and
+    /// its circuit's ID.
     fn documented() -> Vec<(String, String)> {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/backends.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/backends.md");
         let page = std::fs::read_to_string(path).expect("the page is committed");
         let cells = |line: &str| {
             let mut cells = line.split('|').map(|cell| cell.trim().trim_matches('`').to_owned());

@@ -1,4 +1,4 @@
-//! The tutorial `docs/cluster.md`, word for word, as root on three machines with systemd.
+//! The tutorial `docs/tutorials/cluster.md`, word for word, as root on three machines with systemd.
 
 mod container;
 
@@ -39,7 +39,7 @@ fn ten_commands_make_a_cluster_and_lose_no_visitor() {
     let plain_key = std::fs::read(machines[0].path(KEY)).expect("the service has made its key");
     fetch_page(&client, &onion).expect("the service runs");
 
-    let page = include_str!("../../../docs/cluster.md");
+    let page = include_str!("../../../docs/tutorials/cluster.md");
     let (setup, recovery) = page.split_once("## After all nodes were down").expect("a heading");
     let load = OpenLoop::start(std::slice::from_ref(&client), &onion, 1);
     let typed = type_commands(setup, &machines);
@@ -76,7 +76,7 @@ fn replace_lost_node(lab: &Lab, machines: &mut Vec<Container>) {
     machines.pop();
     machines.push(Container::new("c").expect("the name is free again"));
     install(lab, &mut machines[2], 3);
-    type_commands(&recipe("cluster-tasks.md", "Replacing a lost node", &[]), machines);
+    type_commands(&recipe("docs/runbooks/lost-node.md", "Replacing a lost node", &[]), machines);
     wait_for_cluster(machines);
 }
 
@@ -86,7 +86,7 @@ fn restore_backup(lab: &Lab, lost: Vec<Container>, onion: &str) {
     let mut machines = [Container::new("a").expect("the name is free again")];
     install(lab, &mut machines[0], 1);
     std::fs::write(machines[0].path("backup.tar"), backup).expect("there is room");
-    type_commands(&recipe("cluster-tasks.md", "When all nodes are lost", &[]), &machines);
+    type_commands(&recipe("docs/runbooks/lost-node.md", "When all nodes are lost", &[]), &machines);
     wait_for_all(&machines, "serve", |status| status["services"][0]["state"] == "ready");
     let client = lab.client("restored").expect("a client starts");
     fetch_page(&client, onion).expect("the address is back");

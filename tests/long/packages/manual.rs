@@ -1,5 +1,5 @@
-//! What a newcomer does, in a virtual machine: every command of `docs/install.md` in its order,
-//! from a Debian without RustBalance to a page that a Tor client gets, and back.
+//! What a newcomer does, in a virtual machine: every command of `docs/tasks/install.md` in its
+//! order, from a Debian without RustBalance to a page that a Tor client gets, and back.
 
 use rustbalance_lab::{Lab, Size};
 
@@ -19,7 +19,7 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let client = lab.client("newcomer").expect("a client starts");
     let mut guest = VirtualMachine::boot(&lab, &[]);
-    let commands = commands(include_str!("../../../docs/install.md"));
+    let commands = commands(include_str!("../../../docs/tasks/install.md"));
     assert!(commands.len() > 10, "{commands:?}");
 
     guest.does(commands[0]);

@@ -17,7 +17,7 @@ pub(super) const LONG: &str = "Tune this machine for an onion service: show what
         sudo rustbalance tune rollback      put the originals back\n\n\
         `apply` never lowers a value that the profile only raises. It skips what this \
         machine does not have, and keeps what a file of yours in sysctl.d says. No change survives \
-        a reboot: docs/tuning.md has a unit that applies it again.\n\n\
+        a reboot: docs/tasks/tuning.md has a unit that applies it again.\n\n\
         The original values are saved in /var/lib/rustbalance.tune, or in $STATE_DIRECTORY if only \
         root can change that.")]
 pub struct TuneArgs {

@@ -33,7 +33,7 @@ table! {
         /// the descriptor lists the introduction points of all.
         ///
         /// A node publishes nothing until it has founded or joined a cluster. See
-        /// [cluster](docs/cluster.md).
+        /// [cluster](docs/tutorials/cluster.md).
         enabled: Switch = switch(false), Restart, |config| config.cluster.enabled;
 
         /// This node's name in the log and status of all nodes, up to 64 letters, digits, dots,
@@ -92,7 +92,7 @@ table! {
         /// Standby nodes, 0 to 63: their introduction points are not published. A standby replaces
         /// a node that dies, or one that `rustbalance cluster swap` takes out.
         ///
-        /// See [Hydra](docs/defences.md#standby-nodes).
+        /// See [Hydra](docs/tasks/defences.md#standby-nodes).
         standby: Number = number(0), Restart, |config| config.cluster.hydra.standby;
 
         /// `"auto"`: a standby replaces a node whose introduction points are flooded, if that node
@@ -137,7 +137,7 @@ table! {
         /// `"off"`; `"calm"`: a new selection of nodes after each epoch; `"panic"`: every five
         /// minutes. `rustbalance cluster roulette` overrides this key, until you change the key.
         ///
-        /// See [Roulette](docs/defences.md#roulette).
+        /// See [Roulette](docs/tasks/defences.md#roulette).
         level: Text = text("off"), Restart,
             |config| word(&RouletteLevel::ALL, &config.cluster.roulette.level);
 
@@ -159,7 +159,7 @@ table! {
         /// ones in each turn, and the old ones close after `grace_s`.
         ///
         /// Each fresh point is one more relay that sees circuits of the service: see
-        /// [Roulette](docs/defences.md#fresh-points).
+        /// [Roulette](docs/tasks/defences.md#fresh-points).
         reuse_points: Switch = switch(true), Restart,
             |config| config.cluster.roulette.reuse_points;
 

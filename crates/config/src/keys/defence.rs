@@ -21,7 +21,7 @@ table! {
         /// A rendezvous point is overused when clients choose it more than this many times as often
         /// as its share of the consensus weight predicts, 0 to 1000.
         ///
-        /// See [guard discovery](docs/defences.md#guard-discovery).
+        /// See [guard discovery](docs/reference/guards.md#checks-against-guard-discovery).
         rendezvous_use_ratio: Number = number(RENDEZVOUS_USE_RATIO_DEFAULT as u64), Reload,
             |config| config.defence().rendezvous_use_ratio;
 

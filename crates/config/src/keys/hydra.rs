@@ -29,7 +29,7 @@ table! {
         /// `"auto"`: a flooded instance is replaced at once. `"manual"`: the log reports the flood,
         /// and `rustbalance hydra swap` replaces an instance. `"off"`: no flood detection.
         ///
-        /// See [Hydra](docs/defences.md#hydra).
+        /// See [Hydra](docs/tasks/defences.md#hydra).
         mode: Text = text("manual"), Reload, |config| word(&HydraMode::ALL, &config.hydra.mode);
 
         /// Standby instances in this process, fewer than all instances: their introduction points

@@ -59,7 +59,7 @@ table! {
         /// they are looked up outside Tor, when the configuration is read, at each interval, and
         /// sooner while the backend is down.
         ///
-        /// See [Host names](docs/backends.md#host-names).
+        /// See [Host names](docs/tasks/backends.md#host-names).
         allow_hostnames: Texts = unset("none", "[\"app.internal\"]"), "looked up past Tor", Reload,
             |port| show_host_names(&port.config);
 
@@ -160,7 +160,7 @@ table! {
         /// `"preferred"` or `"banned"`: it gets the streams of such circuits and no other
         /// (`rustbalance circuit`).
         ///
-        /// See [Circuits](docs/defences.md#limits-and-bans-for-circuits).
+        /// See [Circuits](docs/runbooks/under-attack.md#limits-and-bans-for-circuits).
         lane: Text = text("normal"), Reload, |backend| match backend.lane {
             Verdict::Normal => Shown::Nothing,
             lane => Shown::from(word(&LANES, &lane)),

@@ -49,7 +49,7 @@ table! {
         /// The number of a group that may share the state directory and the keys, as with
         /// Kubernetes' `fsGroup`. Every user of that group can take the onion address.
         ///
-        /// See [A trusted group](docs/keys.md#a-trusted-group).
+        /// See [A trusted group](docs/reference/keys.md#a-trusted-group).
         trusted_group: Number = unset("no group", "65532"), Restart,
             |config| config.extension.trusted_group;
 
@@ -117,7 +117,7 @@ table! {
         /// `"credential:NAME"`, either of these in a systemd credential; `"wait"`, nothing until
         /// `rustbalance vault unlock`.
         ///
-        /// See [vault](docs/keys.md#sealed-keys).
+        /// See [vault](docs/tasks/keys.md#sealed-keys).
         unlock: Text = text("prompt"), Reload, |config| config.vault.unlock.to_string();
 
         /// `"auto"`: a master key is kept in memory that no other process can read, or that is not
@@ -287,7 +287,7 @@ table! {
         /// A second unix socket that reports status in OnionBalance's format, for existing
         /// monitoring; below `state_dir` where it is relative.
         ///
-        /// See [the status socket](docs/migrating.md#the-status-socket).
+        /// See [the status socket](docs/tasks/from-onionbalance.md#the-status-socket).
         onionbalance_socket: Text = unset("none", "\"/run/onionbalance/control\""), Restart,
             |config| config.onionbalance_socket().as_deref();
 
@@ -295,7 +295,7 @@ table! {
         /// off. `rustbalance admin token` prints the access token.
         ///
         /// An address that is not loopback brings a warning: plain HTTP shows the token to the
-        /// network. See [the dashboard](docs/operating.md#dashboard).
+        /// network. See [the dashboard](docs/tasks/dashboard.md).
         listen: Text = text(""), Restart,
             |config| config.admin.listen.map(|address| address.to_string()).unwrap_or_default();
 

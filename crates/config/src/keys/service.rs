@@ -39,10 +39,10 @@ table! {
         /// or Docker mounts. A file that is named here must exist. By default it is made at the
         /// first start. Any machine with this file can serve the address: keep a copy offline.
         ///
-        /// `"cluster"`: another node of the [cluster](docs/cluster.md) gives the key, and with it
-        /// the address, when this one joins. Until then the service does not run.
+        /// `"cluster"`: another node of the [cluster](docs/tutorials/cluster.md) gives the key, and
+        /// with it the address, when this one joins. Until then the service does not run.
         ///
-        /// See [Keys](docs/keys.md#key-files).
+        /// See [Keys](docs/tasks/keys.md#key-files).
         key: Text = text("/var/lib/rustbalance/main.key").in_words("`<name>.key` in `state_dir`"),
             Reload, |service| match service.credentials_path {
                 Some(_) => Shown::Nothing,
@@ -54,7 +54,7 @@ table! {
         /// derive` makes where the master key is. Such a node serves and publishes like any other
         /// until they expire, and the address cannot be stolen from it.
         ///
-        /// See [offline master key](docs/keys.md#offline-master-key).
+        /// See [offline master key](docs/tasks/keys.md#offline-master-key).
         credentials: Text = unset("the master key is on this machine", "\"main.periods\""), Reload,
             |service| service.credentials_path.as_deref();
 
@@ -150,7 +150,7 @@ table! {
         /// the key has signed and that was not published here, in seconds, 60 to 604800, half of it
         /// random; 0: never. The HSDir sees one more fetch.
         ///
-        /// See [the alarm](docs/keys.md#the-theft-alarm).
+        /// See [the alarm](docs/tasks/keys.md#the-theft-alarm).
         theft_check_s: Number = number(THEFT_CHECK_SECONDS_DEFAULT), "0: never", Reload,
             |service| service.settings.theft_check_interval.unwrap_or_default();
 

@@ -19,7 +19,7 @@ table! {
     RawSingleOnion "[single_onion]", Uncommented, of FullConfig {
         /// For all services of the process and all nodes of a cluster. Needs `location_is_public`.
         ///
-        /// See [Single onion mode](docs/single-onion.md).
+        /// See [Single onion mode](docs/tasks/single-onion.md).
         enabled: Switch = switch(false), Restart, |config| config.single_onion().is_some();
 
         /// Confirms that this machine's location may become public. Each of the two keys needs the

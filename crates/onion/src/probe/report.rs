@@ -1,5 +1,5 @@
 //! Times the steps of a probe, and collects them into the report that `rustbalance probe` prints.
-//! `docs/probe.md` describes the report's fields.
+//! `docs/reference/probe.md` describes the report's fields.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
-//! The case `production`: RustBalance with the configuration of `docs/production.md`, beside a C
-//! tor that has one `HiddenServicePort` for each backend. Each has its own machine, web site and
-//! visitors, and each event happens to both at once.
+//! The case `production`: RustBalance with the configuration of `docs/tutorials/production.md`,
+//! beside a C tor that has one `HiddenServicePort` for each backend. Each has its own machine, web
+//! site and visitors, and each event happens to both at once.
 //!
 //! The schedule has fifteen equal slots. An event lasts for half of its slot, and counts
 //! the pages of the whole slot. Five slots without a visitor precede the last one.
@@ -129,7 +129,7 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> 
 
 /// Returns the first block of this language on the manual's page.
 fn recipe(language: &str) -> Result<String> {
-    let page = std::fs::read_to_string(repository().join("docs/production.md"))?;
+    let page = std::fs::read_to_string(repository().join("docs/tutorials/production.md"))?;
     let block =
         page.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```"));
     Ok(block.with_context(|| format!("production.md has no {language} block"))?.0.to_owned())
