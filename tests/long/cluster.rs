@@ -5,7 +5,7 @@ mod defences;
 mod demo;
 mod lost_tor;
 mod partition;
-mod tutorial;
+pub mod tutorial;
 
 use std::process::Command;
 use std::time::Duration;

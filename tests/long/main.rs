@@ -18,6 +18,7 @@ mod outages;
 mod packages;
 mod peers;
 mod pow;
+mod production;
 mod programs;
 mod relays;
 mod remotes;

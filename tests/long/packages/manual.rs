@@ -1,10 +1,15 @@
-//! What a newcomer does, in a virtual machine: every command of `docs/tasks/install.md` in its
-//! order, from a Debian without RustBalance to a page that a Tor client gets, and back.
+//! What a newcomer does, in a virtual machine: every command of `docs/tutorials/first-page.md` in
+//! its order, from a Debian without RustBalance to a page that a Tor client gets; then the removal
+//! and the scripts of `docs/tasks/install.md`.
 
 use rustbalance_lab::{Lab, Size};
 
 use super::vm::VirtualMachine;
 
+const PAGES: &str = concat!(
+    include_str!("../../../docs/tutorials/first-page.md"),
+    include_str!("../../../docs/tasks/install.md")
+);
 const CONFIG: &str = "/etc/rustbalance/rustbalance.toml";
 const KEY: &str = "/var/lib/rustbalance/main.key";
 
@@ -18,8 +23,12 @@ fn commands(page: &str) -> Vec<&str> {
 fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_key() {
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let client = lab.client("newcomer").expect("a client starts");
-    let mut guest = VirtualMachine::boot(&lab, &[]);
-    let commands = commands(include_str!("../../../docs/tasks/install.md"));
+    let site = tempfile::tempdir().expect("a temporary directory can be made");
+    std::fs::write(site.path().join("page"), "my site").expect("it is writable");
+    let nginx = lab.nginx(site.path()).expect("nginx starts");
+    let mut guest = VirtualMachine::boot(&lab, &[nginx.address.to_string()]);
+    guest.does(&format!("systemd-run socat TCP-LISTEN:8080,fork TCP:{}", nginx.address));
+    let commands = commands(PAGES);
     assert!(commands.len() > 10, "{commands:?}");
 
     guest.does(commands[0]);
@@ -31,6 +40,11 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
     guest.does(&format!("cat lab.toml >>{CONFIG}"));
     let mut onion = String::new();
     for command in &commands[1..] {
+        if *command == "rustbalance descriptor verify" {
+            // The reader has waited for a day; here an upload may still be under way.
+            guest.wait_for(command);
+            continue;
+        }
         let output = guest.does(command);
         if *command == "rustbalance status" && onion.is_empty() {
             onion.extend(output.lines().next().and_then(|line| line.split(' ').next_back()));
@@ -38,6 +52,8 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
             assert!(String::from_utf8_lossy(&page.body).contains("RustBalance"));
         } else if *command == "systemctl reload rustbalance" {
             guest.wait_for("rustbalance status | grep 127.0.0.1:8080");
+            let page = client.fetch_fresh(&onion, 80, "/page").expect("the backend is connected");
+            assert_eq!(page.body, b"my site");
         } else if command.starts_with("scripts/install") {
             assert!(output.contains(&onion) && output.contains(KEY), "the address has stayed");
         }
