@@ -12,10 +12,37 @@ const MACHINE_PATHS: &[&str] =
 /// The page of decisions, each below a heading `## ADR NNNN: title`.
 const DECISIONS: &str = "docs/decisions.md";
 
+/// The links that a release prints or ships, each with a text of the answer that its reader seeks,
+/// or of the link that forwards to it. Never remove one: users keep their copies of those files.
+const RELEASED_LINKS: &[(&str, &str)] = &[
+    ("docs/cluster.md", "(tasks/cluster.md#setting-a-node-up-by-hand)"),
+    ("docs/embedding.md#services-at-run-time", "service add"),
+    ("docs/install.md", "(tasks/containers.md)"),
+    ("docs/reference/configuration.md", "## `[[service]]`"),
+    ("docs/reference/descriptors.md", "descriptor verify"),
+    ("docs/reference/rustbalance.example.toml", "[[service]]"),
+    ("docs/reference/status.md", "status --json"),
+    ("docs/reference/systemd.md", "## Socket activation"),
+    ("docs/tasks/cluster.md", "## Setting a node up by hand"),
+    ("docs/tasks/containers.md", "## Kubernetes"),
+    ("docs/tasks/tuning.md", "rustbalance-tune.service"),
+    ("docs/tuning.md", "(tasks/tuning.md#kernel-settings)"),
+    ("tuning/README.md", "`kind`"),
+];
+
+/// The released alerts, each of which links to `docs/monitoring.md#rustbalance<name>`.
+const RELEASED_ALERTS: &str = "
+    backenddown backendsfull clockskew consensusexpired corehangs coresbusy credentialsend
+    descriptorold diskfull down fault guarddiscovery guardrefusescircuits hsdirsmissing
+    instancefailed instancesmissing introductionflood introductionsdropped keyalarm keyslocked
+    loglineslost manyguards memoryshort needsunlock networktrouble nobackend noclientserved
+    nodemissing quorumlost refusesclients rendezvousfail servicedegraded servicenotready";
+
 /// Everything that is wrong with the documents.
 pub fn check(tree: &Tree) -> Findings {
     let mut findings = titles(tree);
     findings.extend(links(tree));
+    findings.extend(released_links(tree));
     findings.extend(mentions(tree));
     findings.extend(machine_paths(tree));
     findings.extend(decisions(tree));
@@ -56,6 +83,23 @@ fn links(tree: &Tree) -> Findings {
             {
                 findings.push(format!("{place}: {full} has no heading `#{heading}`"));
             }
+        }
+    }
+    findings
+}
+
+/// Links of releases that no longer lead to their answer.
+fn released_links(tree: &Tree) -> Findings {
+    let alerts = RELEASED_ALERTS.split_whitespace();
+    let alerts = alerts.map(|name| (format!("docs/monitoring.md#rustbalance{name}"), "## Alerts"));
+    let others = RELEASED_LINKS.iter().map(|(link, answer)| ((*link).to_owned(), *answer));
+    let mut findings = Vec::new();
+    for (link, answer) in alerts.chain(others) {
+        let (path, heading) = link.split_once('#').unwrap_or((&link, ""));
+        let text = tree.get(path).map_or("", |file| &file.text);
+        let has_heading = heading.is_empty() || headings(text).any(|slug| slug == heading);
+        if !has_heading || !text.contains(answer) {
+            findings.push(format!("{link}: a release links here for `{answer}`: restore it"));
         }
     }
     findings
@@ -179,7 +223,7 @@ fn join(file: &str, relative: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{MACHINE_PATHS, decisions, links, machine_paths, mentions, titles};
+    use super::{MACHINE_PATHS, decisions, links, machine_paths, mentions, released_links, titles};
     use crate::tree::Tree;
 
     #[test]
@@ -201,6 +245,15 @@ mod tests {
             ("c.md", "# C\n## The end\n"),
         ]);
         assert_eq!(links(&tree).len(), 2, "{:?}", links(&tree));
+    }
+
+    #[test]
+    fn a_released_link_without_its_page_heading_or_answer_is_found() {
+        let found = |text: &str| released_links(&Tree::of(&[("docs/embedding.md", text)])).len();
+        let all = released_links(&Tree::of(&[])).len();
+        assert_eq!(found("## Services at run time\nservice add\n"), all - 1);
+        assert_eq!(found("## Services at run time\n"), all);
+        assert_eq!(found("## Added services\nservice add\n"), all);
     }
 
     #[test]
