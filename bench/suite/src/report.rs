@@ -92,20 +92,28 @@ fn machine() -> String {
 
 /// The main figures beside C tor's; empty if the run has none of their suites.
 fn first_page(run: Run<'_>) -> String {
-    let suites = [bytes::NAME, rendezvous::NAME, memory::NAME];
-    if !run.samples.iter().any(|sample| suites.contains(&sample.suite)) {
-        return String::new();
+    let tables =
+        [answers(run, &Kind::DEFAULT), answers(run, &Kind::rustbalance(2)), memory_answer(run)];
+    let tables = tables.concat();
+    if tables.is_empty() {
+        return tables;
     }
     format!(
-        "\n## In one page\n\n{}\nFull vanguards are RustBalance's default, and vanguards lite are \
-         C tor's. A subject has lite unless its name or its case says otherwise.\n\n{}{}",
-        answers(run, &Kind::DEFAULT),
-        answers(run, &Kind::rustbalance(2)),
-        memory_answer(run)
+        "\n## In one page\n{tables}\nFull vanguards are RustBalance's default, and vanguards lite \
+         are C tor's. A subject has lite unless its name or its case says otherwise.\n"
     )
 }
 
-/// Is it cheaper, and by what ratio?
+/// Returns a table after an empty line, or an empty text if there are no rows.
+fn table(head: &str, rows: &str) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let rule = "---|".repeat(head.split('|').count());
+    format!("\n| {head} |\n|{rule}\n{rows}")
+}
+
+/// Is it cheaper, and by what ratio? Has a row for each figure that was measured.
 fn answers(run: Run<'_>, kind: &Kind) -> String {
     let samples = run.samples;
     let ours = kind.name();
@@ -119,15 +127,13 @@ fn answers(run: Run<'_>, kind: &Kind) -> String {
         ("CPU for a new client", rendezvous::NAME, rendezvous::SATURATED, "cpu_ms_per_client"),
         ("time until served, p50", rendezvous::NAME, rendezvous::OPEN_LOOP, "served_ms_p50"),
     ];
-    let mut text = format!(
-        "| {ours} | C tor | {classic} | to C tor | to all three programs | A/A |\n\
-         |---|---|---|---|---|---|\n"
-    )
-    .replacen("| ", "| what | ", 1)
-    .replacen("|---|", "|---|---|", 1);
+    let mut text = String::new();
     for (what, suite, case, figure) in rows {
         let of = |subjects: &[&str]| summary(samples, suite, case, subjects, figure);
         let (own, tor, all) = (of(&[&ours]), of(&C_TORS), of(&[&classic]));
+        if own.is_none() {
+            continue;
+        }
         let ratio = |subjects| paired_ratio(samples, (suite, case), subjects, figure);
         let noise = ratio((C_TORS[1], &[C_TOR])).map_or("-".to_owned(), |one| format!("{one:.2}"));
         let _ = writeln!(
@@ -140,10 +146,12 @@ fn answers(run: Run<'_>, kind: &Kind) -> String {
             cheaper(ratio((&ours, &[&classic])))
         );
     }
-    text
+    let head =
+        format!("what | {ours} | C tor | {classic} | to C tor | to all three programs | A/A");
+    table(&head, &text)
 }
 
-/// The line on memory.
+/// The table on memory.
 fn memory_answer(run: Run<'_>) -> String {
     let mut text = String::new();
     for count in memory::counts(run.level) {
@@ -156,14 +164,14 @@ fn memory_answer(run: Run<'_>) -> String {
         if own.is_some() {
             let _ = writeln!(
                 text,
-                "| MB for {case}, beside as many daemons | {} | {} | - | {} | - | - |",
+                "| MB for {case}, beside as many daemons | {} | {} | {} |",
                 value(own),
                 value(tor),
                 cheaper(own.zip(tor).map(|(own, tor)| own.median / tor.median))
             );
         }
     }
-    text
+    table("what | RustBalance, vanguards full | C tor | to C tor", &text)
 }
 
 /// Figures that are compared, whether less of them is better, and what they are called.
@@ -222,7 +230,7 @@ fn better_and_worse(samples: &[Sample]) -> String {
     }
     let part = |title: &str, list: String| match list.is_empty() {
         true => String::new(),
-        false => format!("\n### {title}\n\n{list}"),
+        false => format!("\n## {title}\n\n{list}"),
     };
     part("Worse than C tor", worse)
         + &part("Better than C tor", better)
@@ -375,4 +383,15 @@ fn pictures(dir: &Path, run: Run<'_>, text: &mut String) -> Result<()> {
         let _ = write!(text, "\n![{unit}]({name}.svg)\n");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Level, Run, first_page, table};
+
+    #[test]
+    fn a_table_without_figures_is_left_out() {
+        assert_eq!(first_page(Run { samples: &[], level: Level::Smoke }), "");
+        assert_eq!(table("a | b", "| 1 | 2 |\n"), "\n| a | b |\n|---|---|\n| 1 | 2 |\n");
+    }
 }
