@@ -93,7 +93,7 @@ mod tests {
     /// The manual's page with the main figures.
     const MANUAL: &str = "docs/performance.md";
 
-    /// The README's chart.
+    /// The chart of the README's figures, which the manual shows.
     const CHART: &str = "docs/pictures/figures.svg";
 
     /// What the page has in place of a figure that no run has.
