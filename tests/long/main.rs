@@ -19,6 +19,7 @@ mod outages;
 mod packages;
 mod peers;
 mod pow;
+mod production;
 mod programs;
 mod relays;
 mod remotes;
