@@ -69,7 +69,7 @@
 //! # Dependencies and build
 //!
 //! A program links one SQLite, and arti uses it. So rusqlite 0.36 to 0.40 and sqlx 0.9 resolve
-//! beside this crate; sqlx 0.8 with SQLite, and an `arti-client` other than 0.47, do not.
+//! beside this crate; sqlx 0.8 with SQLite, and an `arti-client` with another SQLite, do not.
 //!
 //! A dependency cannot choose the allocator or the build flags. The binary uses mimalloc,
 //! `codegen-units = 1` and `-C target-cpu=x86-64-v3`; `docs/embedding.md` says what each gains.
