@@ -12,8 +12,10 @@
 //! * `found` founds the cluster, and turns Roulette on.
 //! * `invite IDENTITY` prints a ticket, and `join TICKET` uses it on the other node.
 //! * `attack` reports an attack, as the page does when it is overloaded.
-//! * `lock` erases the key on all nodes. `unlock`, with the key on the next lines, brings it back.
+//! * `lock` locks all nodes. `unlock`, with the key on the next lines, opens them again.
 //! * `stop` drains the node, and ends the program.
+//!
+//! A real program also wipes its own copies of the key, and turns core dumps off.
 
 use std::error::Error;
 use std::time::Duration;

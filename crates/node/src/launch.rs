@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rustbalance_components::daemons::DaemonOptions;
-use rustbalance_components::keys::vault::{SealedKeysContext, source, sources};
+use rustbalance_components::keys::vault::{SealedKeysContext, sources};
 use rustbalance_components::memory::MemoryBudget;
 use rustbalance_config::{Config, FullConfig};
 use rustbalance_host::cpus::Plan;
@@ -20,8 +20,8 @@ use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
 use rustbalance_types::log_book::LogBook;
+use rustbalance_vault::MasterKey;
 use rustbalance_vault::unlock::Unlocker;
-use rustbalance_vault::{MasterKey, Protection};
 use tokio::sync::mpsc;
 
 use crate::error::{Error, ErrorKind};
@@ -33,6 +33,7 @@ use crate::notice::Notice;
 use crate::options::{Options, TurboOptions};
 pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
+use crate::provided_keys::provide_keys;
 use crate::running::Running;
 use crate::state_files::full_disk_warning;
 use crate::test_client::TestClient;
@@ -96,7 +97,9 @@ impl Launch {
     /// program has to keep it: when all nodes have stopped, the service stays locked until one of
     /// them gets the key again, here or by [`Running::provide_key`].
     ///
-    /// The start fails if the service has a key file, or has had another address.
+    /// After [`Running::lock_cluster_keys`], only `provide_key` opens the cluster again.
+    ///
+    /// The start fails if the service has a key file, or has had another key from memory.
     #[must_use]
     pub fn key(mut self, service: &str, key: MasterKey) -> Launch {
         self.keys.insert(service.to_owned(), key);
@@ -149,7 +152,7 @@ impl Launch {
     /// interrupting the service: this process publishes first, and then the old one drains and
     /// ends.
     ///
-    /// If no such process runs, or without the feature `admin`, the start is an ordinary one.
+    /// A key from memory has to be given to [`Launch::key`] again. If no such process runs, or without the feature `admin`, the start is an ordinary one.
     #[must_use]
     pub fn take_over(self, take_over: bool) -> Launch {
         Launch { take_over, ..self }
@@ -249,32 +252,6 @@ impl Launch {
         let client = TestClient::new(&running.components, &running.calls);
         Ok((running, client))
     }
-}
-
-/// Gives `unlocker` the keys of [`Launch::key`]. Writes nothing.
-fn provide_keys(
-    keys: BTreeMap<String, MasterKey>,
-    config: &Config,
-    unlocker: &Unlocker,
-    notify: &mut impl FnMut(Notice),
-) -> Result<(), Error> {
-    for (name, key) in keys {
-        let refused = |why| Error::new(ErrorKind::Key, vec![format!("service {name:?}: {why}")]);
-        let service = config.services.iter().find(|service| service.settings.name == name);
-        let service = service.ok_or_else(|| refused("it gets a key, but is not configured"))?;
-        if service.key_path.is_some() || service.credentials_path.is_some() {
-            return Err(refused("it gets a key from the program, and names a file of keys too"));
-        }
-        if config.vault.requires_memory && key.protection() == Protection::Plain {
-            return Err(refused("[vault] memory = \"require\", but no more memory can be locked"));
-        }
-        if config.vault.stored_periods > 0 {
-            let text = format!("service {name:?}: `stored_periods` stores nothing of its key");
-            notify(Notice::Warning(text));
-        }
-        unlocker.provide(source(config, service).path().to_owned(), key);
-    }
-    Ok(())
 }
 
 /// Bound arti's queues to their part of the memory budget.

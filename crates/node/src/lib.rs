@@ -45,6 +45,7 @@ mod notice;
 pub mod options;
 pub mod preflight;
 mod progress;
+mod provided_keys;
 mod running;
 pub mod standalone_probe;
 pub mod state_files;

@@ -14,14 +14,18 @@ use support::program::Place;
 use tokio::task::unconstrained;
 
 /// Returns a function that starts the node, with the key if there is one.
-fn node(place: &Place, name: &str) -> impl Fn(Option<&KeptKey>) -> Running {
+fn node(
+    place: &Place,
+    name: &str,
+    adapt: fn(ConfigBuilder) -> ConfigBuilder,
+) -> impl Fn(Option<&KeptKey>) -> Running {
     let service = ServiceBuilder::new("main")
         .key_from_cluster()
         .authorized_clients(place.path(name).join("clients"))
         .port(PortBuilder::new(80).set("hello", true));
     let cluster = ClusterBuilder::new(support::free_address()).name(name);
     let builder = ConfigBuilder::new(place.path(name)).service(service).cluster(cluster);
-    let config = builder.require_rejoin_approval().build_full().expect("the settings are right");
+    let config = adapt(builder).build_full().expect("the settings are right");
     move |key| {
         let launch = Launch::new_full(config.clone());
         let launch = key.into_iter().fold(launch, |launch, key| launch.key("main", key.master()));
@@ -44,8 +48,9 @@ async fn wait_for(running: &Running, is_wanted: impl Fn(&Event) -> bool) {
 async fn a_program_steers_members_clients_and_keys() -> Result<(), Error> {
     let place = Place::new();
     let key = KeptKey::generate();
-    let start_b = node(&place, "b");
-    let [a, b, c] = [node(&place, "a")(Some(&key)), start_b(None), node(&place, "c")(None)];
+    let strict = |name| node(&place, name, ConfigBuilder::require_rejoin_approval);
+    let start_b = strict("b");
+    let [a, b, c] = [strict("a")(Some(&key)), start_b(None), strict("c")(None)];
     a.found_cluster().await?;
     a.found_cluster().await.expect_err("the node is in a cluster");
     a.refound_cluster().await.expect_err("the cluster is not lost");
@@ -89,5 +94,21 @@ async fn a_program_steers_members_clients_and_keys() -> Result<(), Error> {
     assert!(!place.path("b/main.key").exists());
     b.leave_cluster().await?;
     wait_for(&b, |event| matches!(event, Event::Quorum { reached: false, .. })).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_key_that_is_provided_right_after_a_start_lifts_the_clusters_lock() -> Result<(), Error> {
+    let place = Place::new();
+    let key = KeptKey::generate();
+    let start_a = node(&place, "a", |builder| builder);
+    let [a, b] = [start_a(Some(&key)), node(&place, "b", |builder| builder)(None)];
+    a.found_cluster().await?;
+    admit(&a, &b).await?;
+    a.lock_cluster_keys(true).await?;
+    drop(a);
+    let a = start_a(None);
+    a.provide_key("main", key.master())?;
+    wait_for(&b, |event| matches!(event, Event::Keys { state: KeysState::Open, .. })).await;
     Ok(())
 }

@@ -32,6 +32,10 @@ fn the_key_outlives_a_reload_and_only_the_program_brings_it_back() {
     assert_eq!(keys_state(&running), KeysState::Open);
     assert_eq!(running.full_status().extension.services[0].key_on_disk, Some(KeyOnDisk::None));
 
+    let mut renamed = load(&place);
+    renamed.services[0].settings.name = "shop".to_owned();
+    running.reconfigure(&renamed, drop).expect_err("the service would lose its address");
+
     running.lock_keys(true).expect("a key from memory can be locked");
     reload();
     running.unlock_keys(None).expect_err("no file has the key");
@@ -68,6 +72,7 @@ fn a_key_that_does_not_fit_is_refused_and_no_file_is_lost() {
 
     let file = place.path("state/main.key");
     std::fs::remove_file(&file).expect("the placeholder is there");
+    refuses("main", MasterKey::generate(), "has had another onion address");
     key.master().create_new(&file).expect("there is room");
     refuses("main", key.master(), "has this key file");
     assert_eq!(key.copies_in(&place.path("")), [file]);

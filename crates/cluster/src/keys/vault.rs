@@ -363,7 +363,9 @@ impl ClusterVault {
             Ok(record) if state.has_write_failed && record == state.stored => {}
             Ok(record) => {
                 state.stored = record.clone();
-                state.record = record;
+                let earlier = std::mem::replace(&mut state.record, record);
+                // A program may provide its key before this thread runs.
+                earlier.commands.unlocks.iter().for_each(|unlock| state.record.note_unlock(unlock));
             }
             Err(error) => tracing::warn!("{error}"),
         }

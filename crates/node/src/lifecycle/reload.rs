@@ -27,6 +27,7 @@ use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
 use crate::options::{FromCluster, ServiceOptions};
 use crate::preflight::{check_handlers, check_standby, existing_keys, unused_socket_warnings};
+use crate::provided_keys::rename_error;
 use crate::wiring::Components;
 
 /// A controller's `SIGNAL RELOAD`. The program that receives it reloads its configuration, and
@@ -70,6 +71,7 @@ impl Components {
         })?;
         let mut problems = self.lost_key_errors(config, &keys);
         problems.extend(self.address_change_errors(config, &keys));
+        problems.extend(rename_error(config, &keys, &self.registry, unlocker));
         if !problems.is_empty() {
             return Err(Error::new(ErrorKind::Key, problems));
         }

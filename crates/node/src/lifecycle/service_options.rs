@@ -67,7 +67,7 @@ pub(crate) fn service_options(
                     return Err(refused(format!(
                         "service {name:?}: its keys are sealed, and a process that takes over has \
                          to open them: unlock the running process (`rustbalance vault unlock`), or \
-                         give --passphrase-fd"
+                         give --passphrase-fd; a program has to give its key to `Launch::key`"
                     )));
                 }
                 sealed_keys.keys(config, service, found).map_err(refused)?

@@ -10,6 +10,7 @@ use rustbalance_vault::sealed::Passphrase;
 
 use super::Running;
 use crate::error::{Error, ErrorKind};
+use crate::provided_keys::check_provided_key;
 
 /// # Keys
 impl Running {
@@ -24,6 +25,9 @@ impl Running {
         let begun = self.components.change_lock.begin();
         let _one_at_a_time =
             begun.map_err(|error| Error::from_cause(ErrorKind::Busy, error).transient())?;
+        if let Some(config) = self.components.added.config() {
+            check_provided_key(&config, service, &key)?;
+        }
         let provided = self.components.vault.provide(service, key);
         provided.map_err(|error| Error::from_cause(ErrorKind::Key, error))
     }

@@ -37,6 +37,9 @@ pub(super) fn store(
     received: &ServiceKeys,
 ) -> Result<Option<(Arc<ServiceKeys>, String)>, NotTaken> {
     let address = received.onion_address();
+    // The sender may still have a file of a key that this node knows to be a program's.
+    let in_memory = GrantTerms { is_from_sealed: true, is_memory_only: true, ..Default::default() };
+    let terms = if vault.unlocker().is_memory_only(address) { &in_memory } else { terms };
     let source = match (handed.kind, receiver, vault.existing_source(&handed.service)) {
         (KeysKind::Master, _, Some(existing @ KeySource::Master(_))) => existing,
         (KeysKind::Master, Some(receiver), _) => store_master(receiver, handed, terms, address)?,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rustbalance_vault::unlock::KeySource;
 use rustbalance_vault::unlock::memory_keys::store_placeholder;
 use rustbalance_vault::{KeyError, MasterKey};
 
@@ -13,7 +14,10 @@ pub enum ProvideError {
     /// No running service of this name has the key's address.
     #[error("no configured service {0:?} runs with the onion address of this key")]
     NoService(String),
-    /// The service has a key file, or its placeholder cannot be written.
+    /// The service has a key file, or a grant of credentials only.
+    #[error("service {0:?} has not had a master key from a program's memory")]
+    OtherKeys(String),
+    /// The placeholder cannot be written.
     #[error(transparent)]
     Placeholder(#[from] KeyError),
 }
@@ -30,6 +34,9 @@ impl Vault {
         let generations = self.registry.generations(&address.to_string());
         if generations.iter().all(|generation| generation.name() != name) {
             return Err(ProvideError::NoService(name.to_owned()));
+        }
+        if !matches!(source, KeySource::Master(_)) || !self.unlocker.is_memory_only(address) {
+            return Err(ProvideError::OtherKeys(name.to_owned()));
         }
         // A wipe has removed the placeholder too.
         store_placeholder(source.path(), address)?;

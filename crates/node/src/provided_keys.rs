@@ -1,0 +1,85 @@
+//! The checks for a master key that a program provides from its memory: at a start, when the
+//! program provides it again, and at a reload.
+
+use std::collections::BTreeMap;
+
+use rustbalance_components::keys::vault::{address_file, source};
+use rustbalance_components::limits::LINE_FILE_BYTES_MAX;
+use rustbalance_components::registry::ServiceRegistry;
+use rustbalance_config::Config;
+use rustbalance_types::bounded_file::read_text;
+use rustbalance_vault::unlock::{Found, Unlocker};
+use rustbalance_vault::{MasterKey, Protection};
+
+use crate::error::{Error, ErrorKind};
+use crate::notice::Notice;
+
+/// Gives `unlocker` the keys of a start, by the names of their services. Writes nothing.
+pub(crate) fn provide_keys(
+    keys: BTreeMap<String, MasterKey>,
+    config: &Config,
+    unlocker: &Unlocker,
+    notify: &mut impl FnMut(Notice),
+) -> Result<(), Error> {
+    for (name, key) in keys {
+        let service = config.services.iter().find(|service| service.settings.name == name);
+        let service =
+            service.ok_or_else(|| refusal(&name, "it gets a key, but is not configured"))?;
+        if service.key_path.is_some() || service.credentials_path.is_some() {
+            return Err(refusal(&name, "it gets a key from the program, and names a key file too"));
+        }
+        check_provided_key(config, &name, &key)?;
+        if config.vault.stored_periods > 0 {
+            let text = format!("service {name:?}: `stored_periods` stores nothing of its key");
+            notify(Notice::Warning(text));
+        }
+        unlocker.provide(source(config, service).path().to_owned(), key);
+    }
+    Ok(())
+}
+
+/// Checks that `key` is protected as configured, and has the stored address of the service `name`.
+pub(crate) fn check_provided_key(
+    config: &Config,
+    name: &str,
+    key: &MasterKey,
+) -> Result<(), Error> {
+    if config.vault.requires_memory && key.protection() == Protection::Plain {
+        return Err(refusal(
+            name,
+            "[vault] memory = \"require\", but no more memory can be locked",
+        ));
+    }
+    let file = address_file(&config.state_dir, name);
+    let stored = read_text(&file, LINE_FILE_BYTES_MAX);
+    if stored.is_ok_and(|stored| stored.trim() != key.onion_address().to_string()) {
+        let fix = format!("provide the earlier key, or remove {} and {name}.key", file.display());
+        return Err(refusal(name, &format!("it has had another onion address; {fix}")));
+    }
+    Ok(())
+}
+
+/// Returns an error message if a reload looks like a new name for a service with a key from memory.
+/// The service would get a new address, and a plain key. `keys` has those of `config`'s services.
+pub(crate) fn rename_error(
+    config: &Config,
+    keys: &[Option<Found>],
+    registry: &ServiceRegistry,
+    unlocker: &Unlocker,
+) -> Option<String> {
+    let (keyless, _) = config.services.iter().zip(keys).find(|(_, keys)| keys.is_none())?;
+    let dropped = registry.configured().into_iter().find(|shared| {
+        config.services.iter().all(|service| service.settings.name != shared.name())
+            && unlocker.is_memory_only(shared.keys.borrow().onion_address())
+    })?;
+    Some(format!(
+        "service {:?} has no key, and cannot take the one that {:?} has from a program; restart to \
+         rename the service, or remove and add in two steps",
+        keyless.settings.name,
+        dropped.name()
+    ))
+}
+
+fn refusal(service: &str, reason: &str) -> Error {
+    Error::new(ErrorKind::Key, vec![format!("service {service:?}: {reason}")])
+}
