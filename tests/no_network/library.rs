@@ -31,7 +31,7 @@ fn spawn(place: &Place) -> Result<Running, Error> {
 }
 
 fn refusal(place: &Place) -> Error {
-    spawn(place).err().expect("the start is refused")
+    spawn(place).expect_err("the start is refused")
 }
 
 fn system_error(error: &Error) -> Option<io::ErrorKind> {
@@ -90,7 +90,7 @@ fn each_thing_that_an_operator_has_to_mend_has_its_kind() {
     configure(&place, "hello = true", "");
     let config = load(&place);
     std::fs::write(place.path("state"), "").expect("the place is writable");
-    let error = Launch::new_full(config.clone()).spawn(drop).err().expect("`state` is a file");
+    let error = Launch::new_full(config.clone()).spawn(drop).expect_err("`state` is a file");
     assert_eq!(error.kind(), ErrorKind::StateDir, "{error}");
     std::fs::remove_file(place.path("state")).expect("the file is there");
 

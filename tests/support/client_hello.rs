@@ -7,6 +7,7 @@ use rustbalance_lab::wait_until;
 
 use crate::program::NO_NETWORK;
 
+const SERVER_NAME: &[u8] = &[0, 0];
 const KEY_SHARE: &[u8] = &[0, 51];
 
 /// Calls `start` with `[arti]` tables whose only relay is a socket of this function. Returns the
@@ -25,7 +26,8 @@ pub fn record<T>(start: impl FnOnce(&str) -> T) -> Vec<Vec<u8>> {
     link.read_exact(&mut hello).expect("the record is whole");
 
     let rest = &mut &hello[..];
-    let mut fields = vec![[&header, take(rest, 4 + 2)].concat()];
+    // The lengths depend on the server name, which is random.
+    let mut fields = vec![[&header[..3], &take(rest, 4 + 2)[4..]].concat()];
     let _random_and_session = take(rest, 32 + 1 + 32);
     fields.push(take_list(rest).to_vec());
     let _compression = take(rest, 2);
@@ -33,7 +35,12 @@ pub fn record<T>(start: impl FnOnce(&str) -> T) -> Vec<Vec<u8>> {
     while !extensions.is_empty() {
         let kind = take(extensions, 2);
         let data = take_list(extensions);
-        fields.push([kind, if kind == KEY_SHARE { &data[..6] } else { data }].concat());
+        let constant = match kind {
+            SERVER_NAME => &[],
+            KEY_SHARE => &data[..6],
+            _ => data,
+        };
+        fields.push([kind, constant].concat());
     }
     assert!(fields.len() > 8, "{fields:?}");
     fields.sort();

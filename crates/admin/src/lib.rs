@@ -88,6 +88,20 @@ pub enum TurboRefused {
     },
 }
 
+/// The result of a reload. Each text is a line for the operator.
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub struct ReloadAnswer {
+    /// The settings that have changed, and hold now.
+    pub applied: Vec<String>,
+    /// The settings that need a restart, the new keys, and other warnings.
+    pub notices: Vec<String>,
+    /// Why the reload was refused; empty if it has succeeded.
+    pub problems: Vec<String>,
+    /// Whether the same file may succeed later.
+    pub is_transient: bool,
+}
+
 /// The published instance that a standby shall replace.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]

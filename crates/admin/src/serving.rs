@@ -21,6 +21,7 @@ pub mod http;
 pub mod metrics;
 pub mod onionbalance;
 pub mod probe;
+pub mod reload;
 mod requests;
 pub mod revocations;
 pub mod seal;
@@ -112,6 +113,12 @@ pub trait StatusSource: Send + Sync + 'static {
         command: VaultCommand,
     ) -> BoxFuture<'static, Result<VaultAnswer, VaultRefused>> {
         ready(Err(VaultRefused("no key is sealed".to_owned()))).boxed()
+    }
+
+    /// Read the configuration again. Returns `None`, as by default, if the process cannot do that.
+    #[doc(hidden)]
+    fn reload_configuration(&self) -> BoxFuture<'static, Option<crate::ReloadAnswer>> {
+        ready(None).boxed()
     }
 
     /// Seal the plain key files. By default the command is refused.

@@ -8,9 +8,9 @@ use rustbalance_config::{Config, DASHBOARD_SERVICE, Overrides};
 use rustbalance_vault::MasterKey;
 
 use crate::args::{AdminArgs, AdminSubcommand, TokenArgs};
-use crate::configuration;
 use crate::output::{finish, print_stdout};
 use crate::target::{TargetError, locate};
+use crate::{configuration, package};
 
 /// Runs `rustbalance admin`.
 pub fn run(args: &AdminArgs) -> ExitCode {
@@ -27,6 +27,10 @@ pub fn run(args: &AdminArgs) -> ExitCode {
 /// state directory of that process.
 fn load_config(args: &TokenArgs) -> Result<Config, TargetError> {
     let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
+    // A link needs the dashboard's settings, and the default configuration has none.
+    let needs_file = (args.url || args.onion) && args.state_dir.is_none();
+    let default_file = package::file().filter(|_| needs_file);
+    let config = config.or_else(|| configuration::from_files(default_file, None));
     let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()));
     let overrides = Overrides { state_dir: args.state_dir.clone(), ..Overrides::default() };
     let config = config.and_then(|full| full.config.with_overrides(&overrides));
@@ -54,6 +58,7 @@ fn token_or_url(args: &TokenArgs, config: &Config) -> Result<String, String> {
         let service =
             config.services.iter().find(|service| service.settings.name == DASHBOARD_SERVICE);
         let service = service.filter(|_| config.admin.onion).ok_or(NO_ONION_ERROR)?;
+        configuration::enter_service_user(config)?;
         let key = MasterKey::load(&config.key_file(service)).map_err(|error| error.to_string())?;
         let onion = key.onion_address().to_string();
         return Ok(login_url(&onion, &load_token(ADMIN_TOKEN)?).to_string());

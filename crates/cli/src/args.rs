@@ -19,12 +19,14 @@ mod ctor;
 mod descriptor;
 mod doctor;
 mod events;
+mod help;
 mod hydra;
 mod import;
 mod key;
 mod log;
 mod man;
 mod probe;
+mod reload;
 mod run;
 mod service;
 mod speed;
@@ -39,7 +41,7 @@ mod vault;
 
 use std::ffi::OsString;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 pub use self::admin::{AdminArgs, AdminSubcommand, TokenArgs};
 pub(crate) use self::admission::{AdmissionArgs, AdmissionSubcommand};
@@ -63,6 +65,7 @@ pub use self::key::{OpeningArgs, PublishedBy};
 pub use self::log::LogArgs;
 pub use self::man::ManArgs;
 pub(crate) use self::probe::ProbeArgs;
+pub(crate) use self::reload::ReloadArgs;
 pub use self::run::RunArgs;
 pub(crate) use self::service::{AddServiceArgs, ServiceArgs, ServiceSubcommand};
 pub(crate) use self::speed::SpeedArgs;
@@ -108,7 +111,7 @@ pub(crate) struct Cli {
     pub command: CliCommand,
 }
 
-/// The subcommands, in the order of `--help`.
+/// The subcommands. Each needs a place in `help::GROUPS`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CliCommand {
     /// Run the onion service until SIGTERM
@@ -142,7 +145,7 @@ pub(crate) enum CliCommand {
     Turbo(TurboArgs),
     /// Replace a flooded instance with a standby
     Hydra(HydraArgs),
-    /// Lock, unlock or wipe sealed keys
+    /// Seal, lock, unlock or wipe keys
     Vault(VaultArgs),
     /// Serve one address with several machines: create, join or leave a cluster
     #[command(long_about = cluster::LONG)]
@@ -170,6 +173,9 @@ pub(crate) enum CliCommand {
     /// Measure the circuit engine on this machine's cores
     #[command(long_about = speed::LONG)]
     Speed(SpeedArgs),
+    /// Apply a changed configuration to the running service
+    #[command(long_about = reload::LONG)]
+    Reload(ReloadArgs),
     /// Replace the running process with the installed program, without a gap
     #[command(long_about = upgrade::LONG)]
     Upgrade(UpgradeArgs),
@@ -178,13 +184,19 @@ pub(crate) enum CliCommand {
     Probe(ProbeArgs),
 }
 
+/// Returns the definition of the command line, with all its help.
+pub(crate) fn command() -> clap::Command {
+    help::complete(Cli::command())
+}
+
 /// Parses the command line. The first of the `arguments` is the program's name.
 ///
 /// # Errors
 /// Prints the help, the version or the usage error, and returns the exit code: 0 for `--help` and
 /// `--version`, [`EXIT_USAGE`] for a wrong command line.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, u8> {
-    Cli::try_parse_from(arguments).map_err(print_error)
+    let matches = command().try_get_matches_from(arguments);
+    matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(print_error)
 }
 
 /// Prints clap's help or error, and returns the exit code.

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use rustbalance_config::import::escape::{printable_path, shell_word};
 use rustbalance_config::import::torrc;
-use rustbalance_config::{Config, ConfigError, Overrides, explain};
+use rustbalance_config::{Config, ConfigError, FullConfig, Overrides, explain};
 use rustbalance_host::sizing::chosen_instances;
 use rustbalance_node::capacity;
 use rustbalance_node::launch::existing_keys;
@@ -16,7 +16,8 @@ use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::Unlocker;
 
-use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED};
+use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE};
+use crate::package::{self, PACKAGE_FILE};
 use crate::{configuration, local_backends};
 
 /// Runs `rustbalance check`.
@@ -34,19 +35,25 @@ pub(crate) fn run(args: &CheckArgs) -> ExitCode {
 
 /// Runs the checks, prints their results, and returns the exit code.
 fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::io::Result<u8> {
-    // clap requires one of the two files.
-    let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
-    let Some(config) = config else { return Ok(EXIT_CONFIG) };
-    let overrides = Overrides { state_dir: args.state_dir.clone(), instances: None };
-    let config = match config.and_then(|config| config.with_overrides(&overrides)) {
+    let named = args.onionbalance.as_deref().or(args.config.as_deref());
+    let Some(path) = named.or_else(|| package::file()) else {
+        writeln!(err, "rustbalance: there is no {PACKAGE_FILE}; give --config <FILE>")?;
+        return Ok(EXIT_USAGE);
+    };
+    let config = match load(args, path) {
         Ok(config) => config,
         Err(error) => return print_error(&error, args.config.as_deref(), err),
     };
-    let file = args.onionbalance.iter().chain(&args.config).next().map(|file| file.display());
-    let file = file.expect("a configuration was loaded from one of the files");
+    let file = path.display();
+    let user_warning = match configuration::enter_service_user(&config) {
+        Ok(warning) => warning,
+        Err(error) => return writeln!(err, "rustbalance: {error}").map(|()| EXIT_FAILED),
+    };
     let start_problems = preflight::problems(&config);
     let mut problems: Vec<String> = crate::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
+    warnings.extend(user_warning);
+    warnings.extend(preflight::metrics_token_warning(&config));
     warnings.extend(file_warnings(&config, &start_problems));
     warnings.extend(preflight::cluster_warning(&config, &start_problems));
     for StartProblem { text, lasts, .. } in start_problems {
@@ -101,6 +108,16 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         )?;
     }
     Ok(0)
+}
+
+/// Loads the files that `args` names, or else `default_file`.
+fn load(args: &CheckArgs, default_file: &Path) -> Result<FullConfig, ConfigError> {
+    let named = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
+    let config = named.unwrap_or_else(|| FullConfig::load(default_file))?;
+    if args.state_dir.is_none() {
+        return package::as_its_unit(config);
+    }
+    config.with_overrides(&Overrides { state_dir: args.state_dir.clone(), instances: None })
 }
 
 /// Prints the error, and returns the exit code. If `file` looks like a torrc, also prints the

@@ -2,11 +2,14 @@
 
 use std::path::Path;
 
+use nix::unistd::{AccessFlags, access};
 use rustbalance_config::import::onionbalance::OnionBalance;
 use rustbalance_config::{Config, ConfigError, FullConfig};
 
 use crate::args::RunArgs;
 use crate::onionbalance;
+use crate::output::error_text;
+use crate::service_user::ServiceUser;
 
 /// Returns the configuration for `rustbalance run`. Loads it from the files that `args` names, or
 /// builds it from the flags if `args` names no file.
@@ -36,6 +39,18 @@ pub(crate) fn from_files(
         None => FullConfig::load(config?),
     };
     Some(loaded.inspect(FullConfig::trust_group))
+}
+
+/// Makes root the service's user for good, if the state directory needs that. Returns a warning if
+/// that user cannot read the configuration's file.
+pub(crate) fn enter_service_user(config: &Config) -> Result<Option<String>, String> {
+    let user = ServiceUser::needed_for(&config.state_dir);
+    user.enter().map_err(error_text)?;
+    let file = config.file.as_ref().filter(|_| user != ServiceUser::Current);
+    Ok(file.and_then(|file| {
+        let error = access(file, AccessFlags::R_OK).err()?;
+        Some(format!("the service's user cannot read {}: {}", file.display(), error.desc()))
+    }))
 }
 
 /// Splits an error's text into its lines, one for each mistake.

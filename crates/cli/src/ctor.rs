@@ -9,14 +9,17 @@ use rustbalance_config::generate::{GenerateError, GenerateRequest, generate};
 use rustbalance_config::{Config, ConfigError, FullConfig, Problem, Service};
 use rustbalance_node::launch::existing_keys;
 use rustbalance_types::bounded_file::read_text;
+use rustbalance_types::secret::SecretText;
 use rustbalance_vault::unlock::Found;
-use rustbalance_vault::{MasterKey, ServiceKeys};
+use rustbalance_vault::{MasterKey, ServiceKeys, control_port};
 
 use crate::args::{CtorArgs, CtorSubcommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs};
 use crate::configuration::error_lines;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{print_stderr, warn};
+use crate::output::error_text;
 use crate::passphrase;
+use crate::service_user::ServiceUser;
 
 /// Runs `rustbalance ctor`. Exits with 0, with 1 after an error message, or with 78 if the
 /// configuration is wrong.
@@ -90,10 +93,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     for warning in &config.warnings {
         warn(warning);
     }
-    let keys = existing_keys(&config, &passphrase::prompting_unlocker(&config.vault.unlock))
-        .map_err(|problems| problems.into_iter().map(|problem| problem.text).collect())
-        .and_then(|keys| master_keys(&config, keys))
-        .map_err(config_error)?;
+    let keys = read_keys(&config).map_err(config_error)?;
     let report = generate(&config, keys, &request).map_err(|error| match error {
         GenerateError::Config(errors) => {
             config_error(errors.iter().map(ToString::to_string).collect())
@@ -111,6 +111,25 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
         report.readme.display()
     ));
     Ok(())
+}
+
+/// Reads the keys as [`master_keys`] returns them. For root, the service's user reads its own keys.
+fn read_keys(config: &Config) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
+    let read = || {
+        existing_keys(config, &passphrase::prompting_unlocker(&config.vault.unlock))
+            .map_err(|problems| problems.into_iter().map(|problem| problem.text).collect())
+            .and_then(|keys| master_keys(config, keys))
+    };
+    let files = config.services.iter().map(|service| config.key_file(service));
+    let mut users = files.map(|file| ServiceUser::of_key_file(&file));
+    let Some(user) = users.find(|user| *user != ServiceUser::Current) else { return read() };
+    let encode = |key: Option<MasterKey>| key.as_ref().map(control_port::print);
+    let texts = user.run(|| Ok(read().map(|keys| Vec::from_iter(keys.into_iter().map(encode)))));
+    let texts: Vec<Option<SecretText>> = texts.map_err(|error| vec![error_text(error)])??;
+    let parse = |text: SecretText| {
+        control_port::parse(text.expose().as_bytes()).map_err(|error| vec![error.to_string()])
+    };
+    texts.into_iter().map(|text| text.map(parse).transpose()).collect()
 }
 
 /// Returns each service's master key, or `None` for a service that has no key yet. Fails for a key

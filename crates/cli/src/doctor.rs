@@ -19,12 +19,14 @@ use rustbalance_vault::unlock::{Found, Unlocker};
 
 use crate::args::{DoctorArgs, EXIT_FAILED};
 use crate::output::{print_stdout, variant_name};
-use crate::{configuration, local_backends};
+use crate::{configuration, local_backends, package};
 
 /// Runs `rustbalance doctor`.
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let mut findings = machine::findings();
     let loaded = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
+    let loaded = loaded.or_else(|| configuration::from_files(package::file_for_root(), None));
+    let loaded = loaded.map(|loaded| loaded.and_then(package::as_its_unit));
     let valid_config = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
     let workload = valid_config.map(|config| config.workload());
     let tuning = machine::tuning(&tune::pending_changes(workload.as_ref()));
@@ -51,8 +53,14 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
         Some(Err(error)) => return vec![finding(Grade::Fail, "configuration", error.to_string())],
         None => Config::from_backends(&[], true).into(),
     };
+    let user_warning = match configuration::enter_service_user(&config) {
+        Ok(warning) => warning,
+        Err(error) => return vec![finding(Grade::Fail, "state_dir", error)],
+    };
     let problems = preflight::problems_without_control_port(&config);
     let mut findings: Vec<Finding> = problems.iter().map(start_problem_finding).collect();
+    let warnings = user_warning.into_iter().chain(preflight::metrics_token_warning(&config));
+    findings.extend(warnings.map(|text| finding(Grade::Warn, "configuration", text)));
     let has_no_problem = |what: &str| problems.iter().all(|problem| problem.what != what);
     if has_no_problem("state_dir") {
         let usability = if config.state_dir.exists() { "can be used" } else { "can be made" };

@@ -5,6 +5,7 @@
 //! without the master key, but only for a range of time periods, their *window*.
 
 mod csr;
+mod files;
 mod service_directory;
 
 use std::io::Write;
@@ -28,10 +29,12 @@ use rustbalance_vault::{
 };
 use zeroize::Zeroizing;
 
+use self::files::one_line;
 use self::service_directory::{KEY_FILE, ServiceDirectory};
 use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
 use crate::passphrase;
+use crate::service_user::ServiceUser;
 
 /// Runs `rustbalance key`. Exits with 0, or with 1 after an error message.
 pub(crate) fn run(args: &KeyArgs) -> ExitCode {
@@ -88,9 +91,12 @@ fn execute(
             verify_sealed_file(file, &contents, passphrase, opening, err).with_context(advice)
         }
         KeySubcommand::Unseal { file, out } => {
-            let (bytes, _) =
-                unlocker()?.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
-            file::create_new(out, &bytes).map_err(one_line)
+            let (bytes, protection) = files::open(file, CREDENTIALS_FILE_BYTES_MAX, &unlocker()?)?;
+            // Root writes nothing that the service has supplied, unless it is a key.
+            if ServiceUser::of_key_file(file) != ServiceUser::Current {
+                address_of(file, &bytes, protection)?;
+            }
+            files::create(out, &bytes)
         }
         KeySubcommand::Derive {
             key,
@@ -104,8 +110,7 @@ fn execute(
             let from = from.unwrap_or_else(clock::wall);
             let window = Window::new(from, *periods, *period_minutes, *offset_minutes);
             let window = window.context("there are no time periods at that time")?;
-            let (bytes, protection) =
-                unlocker()?.read(key, KEY_FILE_BYTES_MAX).map_err(one_line)?;
+            let (bytes, protection) = files::open(key, KEY_FILE_BYTES_MAX, &unlocker()?)?;
             let (key, _) = MasterKey::parse(key, &bytes, protection).map_err(one_line)?;
             derive(&key, file, window, recipient, out)
         }
@@ -115,12 +120,6 @@ fn execute(
         },
         KeySubcommand::Csr { key, nonce } => csr::print_request(key, nonce, &unlocker()?, out),
     }
-}
-
-/// Returns an error with the same message but without a source. The message already contains the
-/// source's text, which would otherwise be printed twice.
-fn one_line(error: KeyError) -> anyhow::Error {
-    anyhow::Error::msg(error.to_string())
 }
 
 /// Returns an [`Unlocker`] that decrypts sealed files with the age identity or the passphrase from
@@ -162,7 +161,7 @@ fn warn_of_leak(
 /// Runs `key new`.
 fn create_key(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     let key = MasterKey::generate();
-    key.create_new(file).map_err(one_line)?;
+    files::create(file, &key.to_tor_file_bytes())?;
     print_address(out, &key)
 }
 
@@ -185,12 +184,12 @@ fn import(
     );
     if !source.is_dir() {
         let (key, format) = read_key(source)?;
-        key.create_new(file).map_err(one_line)?;
+        files::create(file, &key.to_tor_file_bytes())?;
         print_address(out, &key)?;
         return Ok(format);
     }
     let directory = ServiceDirectory::read(source)?;
-    directory.write(file)?;
+    ServiceUser::of_key_file(file).run(|| directory.write(file))?;
     print_address(out, &directory.key)?;
     if !directory.clients.is_empty() {
         writeln!(
@@ -216,7 +215,7 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
         let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));
         (bytes.context("cannot read standard input")?, FileProtection::Permissions)
     } else {
-        file::read(source, KEY_FILE_BYTES_MAX).map_err(|error| match error {
+        files::read(source, KEY_FILE_BYTES_MAX, |error| match error {
             KeyError::Exposed { .. } if source.ends_with(KEY_FILE) => {
                 anyhow::anyhow!("{error}; for a key of tor's user, give its directory as root")
             }
@@ -254,7 +253,7 @@ fn derive(
 ) -> anyhow::Result<()> {
     let credentials = Credentials::derive(key, window)?;
     if recipients.is_empty() {
-        credentials.create_new(file).map_err(one_line)?;
+        files::create(file, credentials.as_bytes())?;
     } else {
         let to = SealTo::recipients(recipients)?;
         create_sealed(file, credentials.as_bytes(), &to, credentials.onion_address())?;
@@ -276,16 +275,25 @@ fn new_passphrase(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<Op
 /// Runs `key seal`: writes an encrypted copy of the key or the credentials in `source` to `file`.
 /// Returns the plain contents.
 fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<Zeroizing<Vec<u8>>> {
-    let (bytes, protection) = file::read(source, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
+    let (bytes, protection) = files::read(source, CREDENTIALS_FILE_BYTES_MAX, one_line)?;
     // Parse the contents first, so that an unusable file is refused before it is sealed.
-    let address = if Credentials::is_one(&bytes) {
-        Credentials::parse(source, bytes.clone(), protection)
+    create_sealed(file, &bytes, to, address_of(source, &bytes, protection)?)?;
+    Ok(bytes)
+}
+
+/// Returns the onion address of the key or the credentials in `bytes`, the contents of `path`.
+fn address_of(
+    path: &Path,
+    bytes: &Zeroizing<Vec<u8>>,
+    protection: FileProtection,
+) -> anyhow::Result<OnionAddress> {
+    let address = if Credentials::is_one(bytes) {
+        Credentials::parse(path, bytes.clone(), protection)
             .map(|credentials| credentials.onion_address())
     } else {
-        MasterKey::parse(source, &bytes, protection).map(|(key, _)| key.onion_address())
+        MasterKey::parse(path, bytes, protection).map(|(key, _)| key.onion_address())
     };
-    create_sealed(file, &bytes, to, address.map_err(one_line)?)?;
-    Ok(bytes)
+    address.map_err(one_line)
 }
 
 /// Checks that the sealed `file` decrypts to `contents`, because the operator removes the plain key
@@ -299,13 +307,12 @@ fn verify_sealed_file(
 ) -> anyhow::Result<()> {
     let opened = match passphrase {
         Some(passphrase) => {
-            let (sealed, _) = file::read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
+            let (sealed, _) = files::read(file, CREDENTIALS_FILE_BYTES_MAX, one_line)?;
             Opener::Passphrase(passphrase).open(&sealed)?
         }
         None if opening.identity.is_some() => {
-            let read = |unlocker: Unlocker| {
-                unlocker.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)
-            };
+            let read =
+                |unlocker: Unlocker| files::open(file, CREDENTIALS_FILE_BYTES_MAX, &unlocker);
             match make_unlocker(opening).and_then(read) {
                 Ok((opened, _)) => opened,
                 // The file may be meant for another machine, whose identity is not here.
@@ -336,6 +343,11 @@ fn create_sealed(
     to: &SealTo,
     address: OnionAddress,
 ) -> anyhow::Result<()> {
+    let sealed = sealed::seal(contents, to)?;
+    ServiceUser::of_key_file(file).run(|| write_with_address(file, &sealed, address))
+}
+
+fn write_with_address(file: &Path, sealed: &[u8], address: OnionAddress) -> anyhow::Result<()> {
     let address_file = file::sealed_address_file(file);
     let text = format!("{address}\n");
     if address_file.exists()
@@ -346,7 +358,7 @@ fn create_sealed(
             "{address_file} exists and belongs to another key; remove it, or choose another name"
         );
     }
-    file::create_new(file, &sealed::seal(contents, to)?).map_err(one_line)?;
+    file::create_new(file, sealed).map_err(one_line)?;
     if address_file.exists() {
         Ok(())
     } else {
@@ -360,7 +372,7 @@ fn show(
     unlocker: &Unlocker,
     out: &mut impl Write,
 ) -> anyhow::Result<Option<KeyFormat>> {
-    let (bytes, protection) = unlocker.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
+    let (bytes, protection) = files::open(file, CREDENTIALS_FILE_BYTES_MAX, unlocker)?;
     if Credentials::is_one(&bytes) {
         let credentials = Credentials::parse(file, bytes, protection).map_err(one_line)?;
         print_credentials(out, &credentials)?;

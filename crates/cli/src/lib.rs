@@ -10,6 +10,7 @@
 //! | `local_backends` | try the backends on this machine, for `check` and `doctor` |
 //! | `output` | error messages, tables and other output that subcommands share |
 //! | `target`, `procfs` | find the running process that a command addresses |
+//! | `package` | finds the package's configuration and state directories |
 //! | `service_user` | makes root the service's user before it works in the state directory |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
 //! | [`compat`] | argument types of earlier releases, for the library's public API only |
@@ -48,15 +49,16 @@ mod logging;
 pub mod man;
 mod onionbalance;
 mod output;
+mod package;
 mod passed;
 mod passphrase;
 mod probe;
 mod process;
 mod procfs;
+mod reload;
 pub mod run;
 mod secret_output;
 mod service;
-#[cfg(feature = "cluster")]
 mod service_user;
 mod signals;
 mod speed;
@@ -119,6 +121,7 @@ pub fn main() -> ExitCode {
         CliCommand::Client(args) => client::run(args),
         CliCommand::Service(args) => service::run(args),
         CliCommand::Speed(args) => speed::run(&args),
+        CliCommand::Reload(args) => reload::run(&args),
         CliCommand::Upgrade(args) => upgrade::run(&args),
         CliCommand::Probe(args) => probe::run(&args),
     }

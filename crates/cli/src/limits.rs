@@ -86,11 +86,9 @@ pub(crate) const STATUS_SELECTION_EVENTS_MAX: usize = 5;
 pub(crate) const STATUS_ADDRESS_CHARS_MAX: usize = 36;
 
 /// The longest result that a command reads from its child process, in bytes.
-#[cfg(feature = "cluster")]
-pub(crate) const CHILD_ANSWER_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const CHILD_ANSWER_BYTES_MAX: u64 = 2 * CREDENTIALS_FILE_BYTES_MAX as u64;
 
 /// The most symbolic links on the way to a file, as in path_resolution(7).
-#[cfg(feature = "cluster")]
 pub(crate) const PATH_LINKS_MAX: usize = 40;
 
 /// How long `cluster init` and `cluster join` wait for the node that they have started.

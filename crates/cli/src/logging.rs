@@ -18,6 +18,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, OnceLock};
 
 use rustbalance_config::{Log, LogFormat};
+use rustbalance_node::Notice;
 use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
 use rustbalance_types::redact::{RedactingWriter, scrub};
 use tracing::level_filters::LevelFilter;
@@ -237,6 +238,14 @@ pub(crate) fn warn(text: &dyn std::fmt::Display) {
             ENTRIES.add(tracing::Level::WARN, None, &text.to_string());
         }
         None => print_stderr(&format_args!("warning: {text}")),
+    }
+}
+
+/// Logs a notice from a start or a reload, after `prefix`.
+pub(crate) fn notice(prefix: &str, notice: &Notice) {
+    match notice {
+        Notice::Warning(_) => warn(&format_args!("{prefix}{notice}")),
+        Notice::NewKey(_) => inform(&format_args!("{prefix}{notice}")),
     }
 }
 

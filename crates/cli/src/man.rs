@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use clap::{Command, CommandFactory as _};
+use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::no_follow;
 
-use crate::args::{Cli, ManArgs};
+use crate::args::{self, ManArgs};
 use crate::output::finish;
 
 /// A term and its description.
@@ -77,7 +77,7 @@ pub fn run(args: &ManArgs) -> ExitCode {
 /// # Errors
 /// A message that names the page that could not be written.
 fn write(directory: &Path) -> Result<Vec<PathBuf>, String> {
-    let mut root = Cli::command().disable_help_subcommand(true);
+    let mut root = args::command().disable_help_subcommand(true);
     root.build();
     let mut paths = Vec::new();
     let mut commands = vec![(root, None)];

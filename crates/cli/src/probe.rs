@@ -15,8 +15,9 @@ use rustbalance_vault::client_keys::read_private;
 
 use self::route::ProbeRoute;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, ProbeArgs};
-use crate::output::{TextTable, fail, json, print_stdout};
+use crate::output::{TextTable, error_text, fail, json, print_stdout};
 use crate::process;
+use crate::service_user::ServiceUser;
 
 /// The advice for a probe that has no process to ask, on a machine that has a service.
 const STANDALONE_ADVICE: &str =
@@ -37,8 +38,10 @@ pub(crate) fn run(args: &ProbeArgs) -> ExitCode {
 fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
     let path = (!args.connect_only).then(|| args.path.clone());
     let target = ProbeTarget { address: args.address, path, seconds: args.timeout };
+    // The route comes first, because its configuration may name a group that shares the key.
+    let route = route::choose(args).map_err(|error| error.report())?;
     let client_key = args.client_key.as_deref().map(read_client_key).transpose()?;
-    match route::choose(args).map_err(|error| error.report())? {
+    match route {
         ProbeRoute::Process(socket) => {
             let time_limit = target.time_limit();
             let report =
@@ -51,6 +54,8 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
             })
         }
         ProbeRoute::Standalone { arti, state_dir } => {
+            let entered = ServiceUser::needed_for(&state_dir).enter();
+            entered.map_err(|error| fail(EXIT_FAILED, error_text(error)))?;
             process::prepare();
             let report = standalone_probe::run(&arti, &state_dir, &target, client_key);
             report.map_err(|error| {

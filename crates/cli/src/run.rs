@@ -13,14 +13,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use rustbalance_config::FullConfig;
-use rustbalance_node::{Changes, Launch, Notice, PassedSockets, Progress, Running};
+use rustbalance_node::{Launch, PassedSockets, Progress, Running};
 use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
 use crate::logging::{self, STDOUT, inform, is_journal, warn};
+use crate::package::PACKAGE_FILE;
 use crate::process::start_successor;
 use crate::procfs::ProcessId;
+use crate::reload::Reloader;
 use crate::signals::{BlockedSignals, SignalCommand, Signals};
 use crate::systemd::{Notifier, feed_watchdog, hang_timeout, is_supervised};
 use crate::upgrade::ReportSender;
@@ -73,6 +75,11 @@ fn serve(
     drop(blocked_signals);
     let config = configuration::from_run_args(args).map_err(Failure::Config)?;
     config.trust_group();
+    // Only with its own file: a trial must not publish with the keys of the package's service.
+    if args.config.as_ref().is_some_and(|file| target::is_same_file(PACKAGE_FILE.as_ref(), file)) {
+        let warning = configuration::enter_service_user(&config).map_err(Failure::Failed)?;
+        warning.iter().for_each(|text| warn(text));
+    }
     logging::check(&config.log).map_err(|error| Failure::Config(vec![error]))?;
     check_predecessor(args, &config).map_err(|error| Failure::Config(vec![error]))?;
     logging::init(&config.log).map_err(Failure::Failed)?;
@@ -87,6 +94,7 @@ fn serve(
             None => Ok(unlocker),
         })
         .map_err(|error| Failure::Failed(format!("{error:#}")))?;
+    let reloader = Reloader { args, in_force: config.clone() };
     let launch = Launch::new_full(config)
         .reloads(reload_sender)
         .io(args.io)
@@ -95,7 +103,7 @@ fn serve(
         .log_book(Arc::new(logging::ProcessLogBook))
         .unlocker(unlocker)
         .take_over(args.take_over);
-    let running = launch.spawn(|notice| log_notice("", notice)).map_err(|error| {
+    let running = launch.spawn(|notice| logging::notice("", &notice)).map_err(|error| {
         if error.is_transient() {
             Failure::Failed(error.to_string())
         } else {
@@ -104,7 +112,7 @@ fn serve(
     })?;
     let serving = async {
         let signals = signals.with_interrupt().map_err(signal_failure)?;
-        main_loop(&running, signals, drain_time, &sockets, args, reports)
+        main_loop(&running, signals, drain_time, &sockets, reloader, reports)
             .await
             .map_err(Failure::Failed)
     };
@@ -123,53 +131,18 @@ fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> 
         .map_err(|error| format!("{error}; name the process to replace with --state-dir"))
 }
 
-/// Logs a notice from a start or a reload, after `prefix`.
-fn log_notice(prefix: &str, notice: Notice) {
-    match notice {
-        Notice::Warning(_) => warn(&format_args!("{prefix}{notice}")),
-        Notice::NewKey(_) => inform(&format_args!("{prefix}{notice}")),
-    }
-}
-
-/// Read the configuration again, and apply it; returns whether that has succeeded. A wrong
-/// configuration changes nothing.
-fn reload(running: &Running, args: &RunArgs) -> bool {
-    let Err(errors) = try_reload(running, args) else { return true };
-    warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
-    errors.iter().for_each(|error| warn(error));
-    false
-}
-
-/// Reloads the configuration, and logs the changes. An error has a message for each mistake.
-fn try_reload(running: &Running, args: &RunArgs) -> Result<(), Vec<String>> {
-    let config = configuration::from_run_args(args)?;
-    logging::check(&config.log).map_err(|error| vec![error])?;
-    let changes = running.reconfigure(&config, |notice| log_notice("SIGHUP: ", notice));
-    let changes = changes.map_err(|error| error.problems().to_vec())?;
-    logging::set_level(&config.log);
-    let Changes { added, changed, removed, listeners } = changes;
-    for (names, verb) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
-        names.iter().for_each(|name| inform(&format_args!("SIGHUP: service {name:?} {verb}")));
-    }
-    if listeners {
-        inform(&"SIGHUP: listeners come or go");
-    }
-    inform(&"SIGHUP: services, listeners and the log's level are as the configuration says now");
-    Ok(())
-}
-
 /// Report progress and handle signals until the service ends.
 async fn main_loop(
     running: &Running,
     mut signals: Signals,
     drain_time: Duration,
     sockets: &PassedSockets,
-    args: &RunArgs,
+    mut reloader: Reloader<'_>,
     reports: &mut ReportSender,
 ) -> Result<(), String> {
     let mut progress = running.progress();
     let mut printer = ProgressPrinter::new();
-    let mut systemd = Notifier::new(args.take_over);
+    let mut systemd = Notifier::new(reloader.args.take_over);
     let (exit_sender, mut successor_exits) = tokio::sync::mpsc::channel::<ExitStatus>(1);
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
     let mut hung = std::pin::pin!(running.hung_cores(hang_timeout()));
@@ -217,10 +190,10 @@ async fn main_loop(
                 }
                 SignalCommand::Reload(request) => {
                     systemd.reloading();
-                    let is_applied = reload(running, args);
+                    let answer = reloader.reload(running);
                     systemd.reloaded();
-                    // The control port's client may have disconnected.
-                    let _ = request.map(|request| request.send(is_applied));
+                    // The client may have disconnected.
+                    let _ = request.map(|request| request.send(answer));
                 }
                 // After the hand-over, only the successor handles upgrades.
                 SignalCommand::Upgrade if current.handed_over => {}

@@ -8,13 +8,17 @@
 #![expect(unsafe_code, reason = "fork(2)")]
 
 use std::collections::BTreeSet;
+use std::ffi::CString;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use nix::sys::wait::waitpid;
-use nix::unistd::{ForkResult, Gid, Uid, fork, geteuid, setgroups, setresgid, setresuid};
+use nix::unistd::{
+    ForkResult, Gid, Uid, User, fork, geteuid, getgrouplist, setgroups, setresgid, setresuid,
+};
+use rustbalance_types::state_dir::{SYSTEM_STATE_DIR, StateDir, StateDirError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -63,10 +67,36 @@ impl ServiceUser {
         Ok(ServiceUser::Other { uid, gid: Gid::from_raw(gid) })
     }
 
-    /// Makes this process that user, without supplementary groups. There is no way back.
+    /// Returns the owner of `state_dir` if root cannot use the directory itself. In every other
+    /// case the command stays as it is, and its own checks report any problem.
+    pub(crate) fn needed_for(state_dir: &Path) -> ServiceUser {
+        let is_refused = || matches!(StateDir::check(state_dir), Err(StateDirError::Owner { .. }));
+        match ServiceUser::of(state_dir) {
+            Ok(owner @ ServiceUser::Other { .. }) if is_refused() => owner,
+            _ => ServiceUser::Current,
+        }
+    }
+
+    /// Returns the user who reads or makes a key file for root: the owner of the state directory in
+    /// which the file is, or the package's user if that user alone controls the path.
+    pub(crate) fn of_key_file(path: &Path) -> ServiceUser {
+        let find = || {
+            let path = std::path::absolute(path).ok()?;
+            let directory = path.parent().filter(|directory| directory.join("format").exists());
+            let user = ServiceUser::needed_for(directory.unwrap_or(Path::new(SYSTEM_STATE_DIR)));
+            let ServiceUser::Other { uid, .. } = user else { return None };
+            let existing = path.ancestors().find(|step| step.exists())?;
+            (path_owners(existing).ok()? == [uid.as_raw()].into()).then_some(user)
+        };
+        find().unwrap_or(ServiceUser::Current)
+    }
+
+    /// Makes this process that user, with the groups that systemd gives it. There is no way back.
     pub(crate) fn enter(self) -> anyhow::Result<()> {
         let ServiceUser::Other { uid, gid } = self else { return Ok(()) };
-        setgroups(&[])
+        let name = User::from_uid(uid).ok().flatten().and_then(|user| CString::new(user.name).ok());
+        let groups = name.and_then(|name| getgrouplist(&name, gid).ok()).unwrap_or_default();
+        setgroups(&groups)
             .and_then(|()| setresgid(gid, gid, gid))
             .and_then(|()| setresuid(uid, uid, uid))
             .with_context(|| format!("cannot become the service's user (uid {uid})"))?;
@@ -75,7 +105,7 @@ impl ServiceUser {
     }
 
     /// Runs `work` as that user, in a child process if it is another user, and returns its result.
-    /// The service may have chosen that result: root must not write it to a file.
+    /// The service may have chosen that result: root must check it before it writes it to a file.
     pub(crate) fn run<T: Serialize + DeserializeOwned>(
         self,
         work: impl FnOnce() -> anyhow::Result<T>,

@@ -38,14 +38,14 @@ pub(crate) struct Signals {
     upgrade: Signal,
     /// SIGINT; `None` until the main loop runs, so that Ctrl-C aborts the start.
     interrupt: Option<Signal>,
-    /// Reload requests from clients that send `SIGNAL RELOAD` to the Tor control port.
+    /// Reload requests from the admin socket and the Tor control port.
     reloads: mpsc::Receiver<ReloadRequest>,
 }
 
 pub(crate) enum SignalCommand {
     /// SIGTERM or SIGINT.
     End,
-    /// SIGHUP (`None`), or a reload request from the control port, which expects an answer.
+    /// SIGHUP (`None`), or a reload request, which expects an answer.
     Reload(Option<ReloadRequest>),
     /// SIGUSR2.
     Upgrade,

@@ -17,8 +17,8 @@ use rustbalance_config::place::default_state_dir;
 use rustbalance_config::{Config, Overrides};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target};
-use crate::configuration;
 use crate::procfs::ProcessId;
+use crate::{configuration, package};
 
 /// Why a command has no process to act on.
 #[derive(Debug)]
@@ -56,7 +56,12 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
     if let Some(socket) = &target.socket {
         return Ok(socket.clone());
     }
-    let config = load_config(target)?.unwrap_or_else(|| Config::from_backends(&[], true));
+    let Some(config) = load_config(target)? else {
+        // The package's configuration may have moved the socket.
+        let default = Config::from_backends(&[], true).admin_socket();
+        let moved = if default.exists() { None } else { package::socket() };
+        return Ok(moved.unwrap_or(default));
+    };
     let located =
         locate(config).map_err(|error| error.with_advice("name the process with --socket"));
     Ok(located?.admin_socket())

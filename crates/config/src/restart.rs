@@ -1,4 +1,4 @@
-//! Finds the changes to a configuration that a running process cannot apply until its next start.
+//! Finds the changes to a configuration that a reload applies, and those that need a start.
 //!
 //! A reload (SIGHUP) calls [`differences`], and reports the result to the operator.
 
@@ -13,23 +13,13 @@ use crate::schema::{Effect, ExampleLine, Key, Table};
 /// Returns the keys that differ between the two configurations and take effect only at the next
 /// start. If all keys of a table need a restart, its heading is returned in place of its keys.
 pub fn differences(old: &FullConfig, new: &FullConfig) -> Vec<String> {
-    let mut names = changed_keys::<RawConfig>(old, new);
-    names.extend(changed_keys::<RawTurbo>(old, new));
+    let mut names = changed_process_keys(old, new, Effect::Restart);
     // Name the key that the operator has changed, and not the stacks that follow from it.
     if old.extension.bandwidth_mbit() != new.extension.bandwidth_mbit()
         && [old, new].iter().any(|config| config.extension.has_derived_stacks())
     {
         names.retain(|name| name != "[turbo] stacks");
     }
-    names.extend(changed_keys::<RawHydra>(old, new));
-    names.extend(changed_keys::<RawSingleOnion>(old, new));
-    names.extend(changed_keys::<RawCtor>(old, new));
-    names.extend(changed_keys::<RawCluster>(old, new));
-    names.extend(changed_keys::<RawClusterHydra>(old, new));
-    names.extend(changed_keys::<RawRoulette>(old, new));
-    names.extend(changed_keys::<RawAdmin>(old, new));
-    names.extend(changed_keys::<RawLog>(old, new));
-    names.extend(changed_keys::<RawVault>(old, new));
     // `changed_keys` compares values in their printed form, in which secrets are redacted. It would
     // miss a changed secret in `[control]` or `[arti]`, so compare these two tables directly.
     if old.extension.control != new.extension.control {
@@ -41,22 +31,45 @@ pub fn differences(old: &FullConfig, new: &FullConfig) -> Vec<String> {
     names
 }
 
-/// Returns the names of the changed keys of table `T` that need a restart.
+/// Returns the keys outside of the services and listeners that differ, and that a reload applies.
+pub fn applied(old: &FullConfig, new: &FullConfig) -> Vec<String> {
+    changed_process_keys(old, new, Effect::Reload)
+}
+
+fn changed_process_keys(old: &FullConfig, new: &FullConfig, effect: Effect) -> Vec<String> {
+    let tables = [
+        changed_keys::<RawConfig>,
+        changed_keys::<RawTurbo>,
+        changed_keys::<RawHydra>,
+        changed_keys::<RawSingleOnion>,
+        changed_keys::<RawCtor>,
+        changed_keys::<RawCluster>,
+        changed_keys::<RawClusterHydra>,
+        changed_keys::<RawRoulette>,
+        changed_keys::<RawAdmin>,
+        changed_keys::<RawLog>,
+        changed_keys::<RawVault>,
+    ];
+    tables.into_iter().flat_map(|changed| changed(old, new, effect)).collect()
+}
+
+/// Returns the names of the changed keys of table `T` that have this `effect`.
 fn changed_keys<T: RawTable<Checked = FullConfig>>(
     old: &FullConfig,
     new: &FullConfig,
+    effect: Effect,
 ) -> Vec<String> {
     // `T::SHOWN` has a function for each key, which returns the key's value in printed form.
     let keys = T::TABLE.keys.iter().zip(T::SHOWN);
     let changed = keys
-        .filter(|(key, print)| key.effect == Effect::Restart && print(old) != print(new))
+        .filter(|(key, print)| key.effect == effect && print(old) != print(new))
         .map(|(key, _)| display_name(T::TABLE, key));
     let mut names: Vec<String> = changed.collect();
     names.dedup();
     names
 }
 
-/// Returns the name by which messages refer to a key that needs a restart.
+/// Returns the name by which messages refer to a key.
 pub(crate) fn display_name(table: &Table, key: &Key) -> String {
     let all_need_restart = table.keys.iter().all(|key| key.effect == Effect::Restart);
     // The top-level table has an empty heading. A `Foreign` key there is a whole table that another

@@ -32,8 +32,8 @@ use rustbalance_admin::upgrade::Succession;
 use rustbalance_admin::{
     BackendRequest, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer,
     ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand, PathState,
-    StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused, VaultAnswer,
-    VaultCommand, VaultRefused, VerdictRequest, onionbalance,
+    ReloadAnswer, StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused,
+    VaultAnswer, VaultCommand, VaultRefused, VerdictRequest, onionbalance,
 };
 use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
@@ -51,6 +51,7 @@ use self::probes::ProbeQueue;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::upgrade::{HandOverHandler, TakeOver};
+use crate::reload_queue::{ReloadQueue, request_reload};
 use crate::status::{descriptor, full_status};
 use crate::wiring::Components;
 use crate::{commands, limits};
@@ -63,16 +64,22 @@ pub(crate) struct AdminHandler {
     hand_over: HandOverHandler,
     /// The probes that the admin socket has asked for.
     probes: ProbeQueue,
+    reloads: ReloadQueue,
 }
 
 impl AdminHandler {
     /// Create the handler. It binds no socket yet.
-    pub(crate) fn new(process: &Arc<ProcessContext>, take_over: Option<&TakeOver>) -> AdminHandler {
+    pub(crate) fn new(
+        process: &Arc<ProcessContext>,
+        take_over: Option<&TakeOver>,
+        reloads: &ReloadQueue,
+    ) -> AdminHandler {
         AdminHandler {
             process: Arc::clone(process),
             old_process: take_over.and_then(|take_over| take_over.old_process.clone()),
             hand_over: HandOverHandler::new(process),
             probes: ProbeQueue::default(),
+            reloads: reloads.clone(),
         }
     }
 
@@ -187,6 +194,10 @@ impl StatusSource for AdminHandler {
         let vault = Arc::clone(&self.process.components.vault);
         let work = on_own_thread(move || command_vault(&vault, &command));
         work.map(|done| done.unwrap_or_else(|error| Err(VaultRefused(error.to_string())))).boxed()
+    }
+
+    fn reload_configuration(&self) -> BoxFuture<'static, Option<ReloadAnswer>> {
+        request_reload(self.reloads.clone()).boxed()
     }
 
     fn seal_keys(

@@ -34,12 +34,12 @@ use self::services::{ServiceRunner, fetch_remotes};
 use crate::admin_handler::AdminHandler;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
-use crate::lifecycle::reload::ReloadQueue;
 use crate::lifecycle::start;
 use crate::lifecycle::steps::StartStep;
 use crate::lifecycle::upgrade::{Predecessor, TakeOver};
 use crate::limits;
 use crate::progress;
+use crate::reload_queue::ReloadQueue;
 use crate::wiring::Components;
 
 /// Everything that the control thread owns.
@@ -62,7 +62,7 @@ impl ControlCore {
     ) -> std::io::Result<JoinHandle<()>> {
         let process = Arc::new(process);
         let take_over = predecessor.as_ref().map(|old| TakeOver::connect(old, &process));
-        let admin_handler = Arc::new(AdminHandler::new(&process, take_over.as_ref()));
+        let admin_handler = Arc::new(AdminHandler::new(&process, take_over.as_ref(), &reloads));
         let core = ControlCore { process, admin_handler, take_over, reloads };
         std::thread::Builder::new()
             .name("control".to_owned())

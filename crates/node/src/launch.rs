@@ -25,7 +25,6 @@ use rustbalance_vault::unlock::Unlocker;
 use tokio::sync::mpsc;
 
 use crate::error::{Error, ErrorKind};
-use crate::lifecycle::reload::{ReloadQueue, ReloadRequest};
 use crate::lifecycle::service_options::{cluster_keyed_services, service_options};
 use crate::lifecycle::start::{self, start_error};
 use crate::lifecycle::upgrade;
@@ -34,6 +33,7 @@ use crate::options::{Options, TurboOptions};
 pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::provided_keys::provide_keys;
+use crate::reload_queue::{ReloadQueue, ReloadRequest};
 use crate::running::Running;
 use crate::state_files::full_disk_warning;
 use crate::test_client::TestClient;
@@ -140,8 +140,8 @@ impl Launch {
         Launch { unlocker, ..self }
     }
 
-    /// Send each `SIGNAL RELOAD` of the control port to `reloads`. Without this, the signal is
-    /// refused.
+    /// Send each `rustbalance reload`, and each `SIGNAL RELOAD` of the control port, to `reloads`.
+    /// Without this, they are refused.
     #[doc(hidden)]
     #[must_use]
     pub fn reloads(self, reloads: mpsc::Sender<ReloadRequest>) -> Launch {

@@ -9,12 +9,17 @@ use rustbalance_types::stream::CircuitId;
 
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::upgrade::{OldProcess, TakeOver};
+use crate::reload_queue::ReloadQueue;
 
 /// A handler without sockets, whose `serve` methods never return.
 pub(crate) struct AdminHandler(Arc<ProcessContext>);
 
 impl AdminHandler {
-    pub(crate) fn new(process: &Arc<ProcessContext>, _: Option<&TakeOver>) -> AdminHandler {
+    pub(crate) fn new(
+        process: &Arc<ProcessContext>,
+        _: Option<&TakeOver>,
+        _: &ReloadQueue,
+    ) -> AdminHandler {
         AdminHandler(Arc::clone(process))
     }
 

@@ -151,6 +151,12 @@ pub fn cluster_warning(config: &Config, problems: &[StartProblem]) -> Option<Str
     (!is_running).then(|| cluster::address_problem(&config.cluster)).flatten()
 }
 
+/// Returns a warning if `[admin] metrics_token_file` cannot be used. The process starts anyway.
+#[cfg(feature = "admin")]
+pub fn metrics_token_warning(config: &FullConfig) -> Option<String> {
+    admin_sockets::load_metrics_token(config.extension.metrics_token_file.as_ref()?).err()
+}
+
 /// Check the file that `[vault] unlock` names for decrypting sealed (encrypted) key files. Returns
 /// a problem only if that file is unusable and a service's key needs it.
 fn unlock_problem(config: &Config) -> Option<StartProblem> {

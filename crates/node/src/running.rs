@@ -33,13 +33,14 @@ use crate::events::Events;
 use crate::lifecycle::Lifecycle;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
-use crate::lifecycle::reload::{Changes, ReloadQueue, set_services};
+use crate::lifecycle::reload::{Changes, set_services};
 use crate::lifecycle::start::{StartError, start_data_cores};
 use crate::lifecycle::upgrade::Predecessor;
 use crate::limits;
 use crate::notice::Notice;
 use crate::options::ServiceOptions;
 use crate::progress::Progress;
+use crate::reload_queue::ReloadQueue;
 use crate::status::full_status;
 use crate::wiring::Components;
 

@@ -353,12 +353,25 @@ impl Unlocker {
         bytes_max: usize,
     ) -> Result<(Zeroizing<Vec<u8>>, FileProtection), KeyError> {
         let (bytes, file_protection) = file::read(path, bytes_max)?;
+        Ok((self.decrypt(path, bytes)?, file_protection))
+    }
+
+    /// Decrypt `bytes`, the contents of `path`, if they are sealed.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    #[doc(hidden)]
+    pub fn decrypt(
+        &self,
+        path: &Path,
+        bytes: Zeroizing<Vec<u8>>,
+    ) -> Result<Zeroizing<Vec<u8>>, KeyError> {
         if !is_sealed(&bytes) {
-            return Ok((bytes, file_protection));
+            return Ok(bytes);
         }
         let source = SealedError::NoTerminal;
         let not_opened = || KeyError::Sealed { path: path.to_owned(), source };
-        Ok((self.open(path, &bytes)?.ok_or_else(not_opened)?, file_protection))
+        self.open(path, &bytes)?.ok_or_else(not_opened)
     }
 
     /// Open a sealed file; `None` if opening is disabled or locked, or the operator cannot be

@@ -50,7 +50,7 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
             onion.extend(output.lines().next().and_then(|line| line.split(' ').next_back()));
             let page = client.fetch_fresh(&onion, 80, "/").expect("the service is ready");
             assert!(String::from_utf8_lossy(&page.body).contains("RustBalance"));
-        } else if *command == "systemctl reload rustbalance" {
+        } else if *command == "rustbalance reload" {
             guest.wait_for("rustbalance status | grep 127.0.0.1:8080");
             let page = client.fetch_fresh(&onion, 80, "/page").expect("the backend is connected");
             assert_eq!(page.body, b"my site");
@@ -71,6 +71,12 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
     let left = guest.does("find /etc /usr /var -xdev -name '*rustbalance*'");
     assert_eq!(left, "/var/lib/rustbalance-backup");
     guest.does("test -s /var/lib/rustbalance-backup/main.key");
+
+    // Root's trial has filled the state directory before the package comes.
+    guest.does("cp --recursive /var/lib/rustbalance{-backup,}");
+    guest.does(commands[0]);
+    guest.does(&format!("cat lab.toml >>{CONFIG}; rustbalance check; systemctl start rustbalance"));
+    assert!(guest.does("rustbalance status").contains(&onion));
 }
 
 /// Podman's seccomp profile answers `ENOSYS`, as a kernel without io_uring does.

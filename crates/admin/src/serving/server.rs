@@ -70,6 +70,8 @@ enum RequestLine {
         /// The length of the passphrase, which follows the line.
         bytes: usize,
     },
+    /// Read the configuration again.
+    Reload,
     /// Seal the plain key files.
     Seal {
         /// The length of the passphrase, if one follows the line.
@@ -345,6 +347,10 @@ async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Resul
     }
     let text = match serde_json::from_slice(&line) {
         Ok(RequestLine::Status) => serde_json::to_vec(&source.full_status())?,
+        Ok(RequestLine::Reload) => match source.reload_configuration().await {
+            Some(answer) => serde_json::to_vec(&answer)?,
+            None => error_json("this process is ending, or its program reloads no file")?,
+        },
         Ok(RequestLine::Unlock { bytes }) => {
             let unlock = |passphrase| source.order_vault(VaultCommand::Unlock { passphrase });
             with_passphrase(&mut read, Some(bytes), unlock).await?

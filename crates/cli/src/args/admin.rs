@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 /// Arguments of `admin`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
-        rustbalance admin token --config rustbalance.toml --url   open this in a browser\n  \
+        rustbalance admin token --url        open this in a browser\n  \
         curl -H \"Authorization: Bearer $(rustbalance admin token)\" \\\n       \
         http://127.0.0.1:9180/api/v1/status\n  \
-        rustbalance admin token --metrics                         for Prometheus\n\n\
+        rustbalance admin token --metrics    for Prometheus\n\n\
         The dashboard is off unless the configuration has `listen` under [admin].")]
 pub struct AdminArgs {
     /// The subcommand.

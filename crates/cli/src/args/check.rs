@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 
 /// The description at the top of `check --help`.
 pub(super) const LONG: &str = "Check a configuration and the keys it names; start and write \
@@ -14,13 +14,12 @@ pub(super) const LONG: &str = "Check a configuration and the keys it names; star
 /// Arguments of `check`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
+        rustbalance check\n  \
         rustbalance check --config rustbalance.toml\n  \
         rustbalance check --config rustbalance.toml --explain > effective.toml\n  \
-        rustbalance check --onionbalance config.yaml",
-    group(ArgGroup::new("what").args(["config", "onionbalance"]).required(true).multiple(true))
-)]
+        rustbalance check --onionbalance config.yaml")]
 pub(crate) struct CheckArgs {
-    /// The configuration file
+    /// The configuration file; by default the package's
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 

@@ -16,6 +16,8 @@ use crate::limits;
 #[command(after_help = "Examples:\n  \
         rustbalance circuit list\n  \
         rustbalance circuit ban 1/666 --for 600\n  \
+        rustbalance circuit prefer 1/7\n  \
+        rustbalance circuit forget 1/666\n  \
         rustbalance circuit close 1/666\n  \
         rustbalance circuit close fc00:dead:beef:4dad:0:1:0:29a\n\n\
         A backend with proxy_protocol gets the ID in the PROXY header. Circuits that arrive at a \

@@ -9,7 +9,8 @@ use super::target::Target;
 #[command(after_help = "Examples:\n  \
         rustbalance client add alice > alice.auth_private    makes a key for the client\n  \
         rustbalance client add bob descriptor:x25519:N2NU...\n  \
-        rustbalance client remove alice\n\n\
+        rustbalance client remove alice\n  \
+        rustbalance client list\n\n\
         The service needs `directory` in [service.clients]. In a cluster a change reaches all \
         nodes.")]
 pub(crate) struct ClientArgs {

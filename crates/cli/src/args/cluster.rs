@@ -145,7 +145,12 @@ pub(crate) struct JoinArgs {
         rustbalance cluster identity                              on a fresh machine\n  \
         rustbalance cluster ticket --grant master --for IDENTITY  on the first machine\n  \
         rustbalance cluster join TICKET --listen 10.0.0.2:7400    on the fresh machine\n  \
-        rustbalance cluster status")]
+        rustbalance cluster status\n  \
+        rustbalance cluster roulette calm\n  \
+        rustbalance cluster swap node-b\n  \
+        rustbalance cluster approve 3f2a-91c4-07be-55d0-a8e1\n  \
+        rustbalance cluster evict node-c\n  \
+        rustbalance cluster leave")]
 pub(crate) struct ClusterArgs {
     /// The subcommand.
     #[command(subcommand)]

@@ -10,8 +10,12 @@ pub(super) const LONG: &str = "Look for what would go wrong on this machine: clo
 
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance doctor\n  \
+        rustbalance doctor --config rustbalance.toml --rate 500")]
 pub(crate) struct DoctorArgs {
-    /// Check this configuration's directories, keys and local backends too
+    /// Check this configuration's directories, keys and local backends too; root has the package's
+    /// by default
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The config.yaml of OnionBalance or GoBalance, as `run --onionbalance` takes it

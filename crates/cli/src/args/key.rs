@@ -23,7 +23,8 @@ use crate::limits::{CREDENTIALS_PERIODS_MAX, PERIOD_MINUTES_MAX, PERIOD_MINUTES_
     rustbalance key show --published-by gobalance master.key\n  \
     rustbalance key derive master.key main.periods --periods 30\n  \
     rustbalance key csr master.key --nonce 5f0c1e9ab7d24c6683e1a0f4d9b2\n  \
-    rustbalance key seal master.key sealed.key\n\n\
+    rustbalance key seal master.key sealed.key\n  \
+    rustbalance key unseal sealed.key master.key\n\n\
     A key file must belong to the user who runs RustBalance or root, have mode 0600, and no other\n\
     user may write to any directory on the way to it; secrets that systemd, Kubernetes or Docker\n\
     mount are read as well. Existing files are never overwritten.")]

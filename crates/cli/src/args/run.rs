@@ -12,8 +12,8 @@ use crate::limits::INSTANCES_MAX;
 
 /// The description at the top of `run --help`.
 pub(super) const LONG: &str = "Run the onion service until SIGTERM or SIGINT.\n\n\
-    Prints the onion address as soon as it is known, and `ready` when the descriptor is on the \
-    HSDirs. The first SIGTERM lets open connections end and exits with 0; a second one exits at \
+    Prints the onion address as soon as it is known, and `ready` when clients can \
+    connect. The first SIGTERM lets open connections end and exits with 0; a second one exits at \
     once.";
 
 /// Arguments of `run`.

@@ -13,7 +13,8 @@ use super::target::Target;
 #[command(after_help = "Examples:\n  \
         rustbalance service add mirror --port 80=127.0.0.1:8080 --wait\n  \
         rustbalance service add --key - --port 80=unix:/run/app.sock < mirror.txt\n  \
-        rustbalance service remove mirror\n\n\
+        rustbalance service remove mirror\n  \
+        rustbalance service list\n\n\
         An added service survives a reload and an upgrade, and ends at a restart. The process \
         writes its key to no disk.")]
 pub(crate) struct ServiceArgs {

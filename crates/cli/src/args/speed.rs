@@ -10,6 +10,7 @@ pub(super) const LONG: &str = "Measure the circuit engine on this machine's core
 
 /// Arguments of `speed`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  rustbalance speed")]
 pub(crate) struct SpeedArgs {
     /// Print a JSON object instead of a table
     #[arg(long)]

@@ -107,7 +107,6 @@ fn a_wrong_command_line_is_64_and_says_what_to_write() {
         ("run --backend 8080", "write 127.0.0.1:8080"),
         ("run --hello --instances 0", "1..=256"),
         ("run --hello --io kqueue", "write auto, uring or epoll"),
-        ("check", "--config <FILE>"),
         ("key new", "<FILE>"),
         ("turbo set 0", "1..=256"),
         ("top --every 0", "1..=60"),
@@ -164,4 +163,36 @@ fn every_command_that_asks_takes_both_files() {
     }
     let line = "status --onionbalance config.yaml --socket s";
     assert_eq!(read(line).expect_err("one of them").0, EXIT_USAGE);
+}
+
+#[test]
+fn the_help_lists_each_command_once() {
+    let help = super::command().render_help().to_string();
+    for command in Cli::command().get_subcommands() {
+        assert_eq!(help.matches(&format!("\n  {} ", command.get_name())).count(), 1, "{command}");
+    }
+}
+
+#[test]
+fn each_command_of_a_guide_has_an_example() {
+    let root = super::command();
+    let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let folders = ["tutorials", "tasks", "runbooks"].map(|kind| docs.join(kind).read_dir());
+    let pages = folders.into_iter().flat_map(|pages| pages.expect("the manual has the folder"));
+    let guides: String =
+        pages.flat_map(|page| std::fs::read_to_string(page.expect("a page").path())).collect();
+    let mut used = 0;
+    for parent in root.get_subcommands() {
+        let below = parent.get_subcommands().map(|child| (format!("{parent} {child}"), child));
+        let itself = (!parent.has_subcommands()).then(|| (parent.to_string(), parent));
+        for (words, command) in below.chain(itself) {
+            let line = format!("rustbalance {words}");
+            if guides.contains(&line) || guides.contains(&format!("`{words}")) {
+                let help = command.get_after_help().cloned().unwrap_or_default().to_string();
+                assert!(help.contains(&format!("\n  {line}")), "{line} has no example");
+                used += 1;
+            }
+        }
+    }
+    assert!(used > 40, "the guides were not read");
 }

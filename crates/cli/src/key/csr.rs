@@ -9,7 +9,7 @@ use rustbalance_vault::certificate_request::{self, CaNonce};
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{Credentials, MasterKey};
 
-use super::one_line;
+use super::files::{self, one_line};
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
 /// Prints a request with the certificate authority's `nonce`, signed by the master key in
@@ -22,8 +22,7 @@ pub(super) fn print_request(
 ) -> anyhow::Result<()> {
     // The file may hold credentials (keys derived from the master key) by mistake. Use their larger
     // size limit, so that such a file gets the error below instead of "too large".
-    let read = unlocker.read(key_file, CREDENTIALS_FILE_BYTES_MAX);
-    let (bytes, protection) = read.map_err(one_line)?;
+    let (bytes, protection) = files::open(key_file, CREDENTIALS_FILE_BYTES_MAX, unlocker)?;
     ensure!(
         !Credentials::is_one(&bytes),
         "{} has credentials, and only the master key can sign the request; run this command where \

@@ -17,7 +17,7 @@ use rustbalance_vault::client_keys::ClientFile;
 use rustbalance_vault::{KeyError, MasterKey, file};
 use zeroize::Zeroizing;
 
-use super::one_line;
+use super::files::one_line;
 use crate::limits::KEY_FILE_BYTES_MAX;
 
 pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";

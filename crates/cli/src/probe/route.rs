@@ -7,6 +7,7 @@
 //! | `--standalone` | its own links |
 //! | `--socket`, or a configuration that a service runs or has run | that process's links |
 //! | another file that has its own `state_dir` or no service | its own links |
+//! | nothing, and root asks while the package's service runs | that process's links |
 //! | anything else | its own links, unless this machine has a service |
 
 use std::path::{Path, PathBuf};
@@ -16,9 +17,9 @@ use rustbalance_config::{Config, FullConfig};
 use rustbalance_types::{bounded_file, socket_file};
 
 use crate::args::{ProbeArgs, Target};
-use crate::limits;
 use crate::procfs::ProcessId;
 use crate::target::{TargetError, is_same_file, load_config, locate};
+use crate::{limits, package};
 
 /// Appended to a file that has only the probe's settings, to make it a valid configuration. This
 /// service is never started.
@@ -51,7 +52,7 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
     };
     let Some(config) = named else {
         if !args.standalone && machine_has_service() {
-            return Ok(ProbeRoute::Undecided);
+            return Ok(package::socket().map_or(ProbeRoute::Undecided, ProbeRoute::Process));
         }
         return Ok(standalone(Config::from_backends(&[], true)));
     };

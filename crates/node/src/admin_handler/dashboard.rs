@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_admin::http::token::{Token, TokenError};
+use rustbalance_admin::http::token::Token;
 use rustbalance_admin::{StatusSource, http};
 use rustbalance_components::command::RunCommand;
 use rustbalance_config::DASHBOARD_SOCKET;
@@ -13,6 +13,7 @@ use super::AdminHandler;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::limits;
+use crate::preflight::admin_sockets::load_metrics_token;
 
 impl AdminHandler {
     /// Serve the dashboard, once this process owns the state directory. Never returns: if the
@@ -65,17 +66,7 @@ impl AdminHandler {
     /// not keep the server from starting.
     fn shared_metrics_token(&self) -> Option<Arc<Token>> {
         let path = self.process.components.extension.borrow().metrics_token_file.clone()?;
-        // The texts of `TokenError` have advice for the files in the state directory.
-        let problem = match Token::load_shared(&path) {
-            Ok(token) => return Some(Arc::new(token)),
-            Err(TokenError::Missing { .. }) => "it does not exist".to_owned(),
-            Err(TokenError::Open { .. }) => "it is open to others; set its mode to 0440".to_owned(),
-            Err(TokenError::Malformed { .. }) => {
-                "it holds no token; `rustbalance admin token --metrics` prints one".to_owned()
-            }
-            Err(TokenError::Io { source, .. }) => source.to_string(),
-        };
-        tracing::error!("cannot use metrics_token_file {}: {problem}", path.display());
-        None
+        let token = load_metrics_token(&path).inspect_err(|text| tracing::error!("{text}"));
+        token.ok().map(Arc::new)
     }
 }

@@ -12,13 +12,13 @@ use rustbalance_torcontrol::{
 };
 use rustbalance_types::circuit_number;
 use rustbalance_vault::OnionAddress;
-use tokio::sync::{broadcast, oneshot};
+use tokio::sync::broadcast;
 
 use super::add_onion::new_service;
 use crate::added::ServiceError;
 use crate::admin_handler::AdminHandler;
 use crate::lifecycle::context::ProcessContext;
-use crate::lifecycle::reload::ReloadQueue;
+use crate::reload_queue::{ReloadQueue, request_reload};
 use crate::wiring::Components;
 
 /// Why a command of the control port was not carried out.
@@ -105,17 +105,8 @@ impl Controlled for ControlledProcess {
     }
 
     async fn reload(&self) -> Result<(), ControlCommandError> {
-        let (request, answer) = oneshot::channel();
-        if let Some(reloads) = &self.reloads {
-            // If the program no longer receives requests, the request is dropped, which ends the
-            // wait below.
-            let _ = reloads.send(request).await;
-        }
-        match answer.await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(ControlCommandError::NotApplied),
-            Err(_) => Err(ServiceError::Ending.into()),
-        }
+        let answer = request_reload(self.reloads.clone()).await.ok_or(ServiceError::Ending)?;
+        if answer.problems.is_empty() { Ok(()) } else { Err(ControlCommandError::NotApplied) }
     }
 
     fn network(&self) -> NetworkState {

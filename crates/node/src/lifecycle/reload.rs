@@ -20,7 +20,7 @@ use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::watch;
 
 use super::service_options::{cluster_keyed_services, service_options};
 use crate::error::{Cause, Error, ErrorKind};
@@ -29,14 +29,6 @@ use crate::options::{FromCluster, ServiceOptions};
 use crate::preflight::{check_handlers, check_standby, existing_keys, unused_socket_warnings};
 use crate::provided_keys::rename_error;
 use crate::wiring::Components;
-
-/// A controller's `SIGNAL RELOAD`. The program that receives it reloads its configuration, and
-/// sends on this channel whether the reload has succeeded.
-pub type ReloadRequest = oneshot::Sender<bool>;
-
-/// The queue for the control port's reload requests; `None` in a program without a configuration
-/// file to reload.
-pub(crate) type ReloadQueue = Option<mpsc::Sender<ReloadRequest>>;
 
 /// The changes that [`crate::Running::reconfigure`] has begun, by service name.
 ///

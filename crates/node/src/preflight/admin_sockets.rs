@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use rustbalance_admin::http::token::{Token, TokenError};
 use rustbalance_admin::{AdminError, http};
 use rustbalance_config::Config;
 use rustbalance_types::socket_file;
@@ -44,4 +45,19 @@ fn has_listener(socket: &Path) -> bool {
 /// Returns the reason why the dashboard cannot bind its address, if there is one.
 pub(crate) fn dashboard_problem(config: &Config) -> Option<Cause> {
     http::check(config.admin.listen?).err().map(Cause::from)
+}
+
+/// Reads the token of `[admin] metrics_token_file`.
+pub(crate) fn load_metrics_token(path: &std::path::Path) -> Result<Token, String> {
+    // The texts of `TokenError` have advice for the files in the state directory.
+    let problem = match Token::load_shared(path) {
+        Ok(token) => return Ok(token),
+        Err(TokenError::Missing { .. }) => "it does not exist".to_owned(),
+        Err(TokenError::Open { .. }) => "it is open to others; set its mode to 0440".to_owned(),
+        Err(TokenError::Malformed { .. }) => {
+            "it holds no token; `rustbalance admin token --metrics` prints one".to_owned()
+        }
+        Err(TokenError::Io { source, .. }) => source.to_string(),
+    };
+    Err(format!("cannot use metrics_token_file {}: {problem}", path.display()))
 }

@@ -1,7 +1,7 @@
 //! Finds the configuration, the state directory, the user and the systemd unit of the service that
 //! is to become a node. They follow from the command line and the file, never from the service.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,16 +10,14 @@ use rustbalance_admin::client;
 use rustbalance_admin::status::ClusterStatus;
 use rustbalance_components::cluster;
 use rustbalance_config::place::SYSTEM_STATE_DIR;
-use rustbalance_config::{Config, FullConfig, Overrides};
+use rustbalance_config::{Config, FullConfig};
 use rustbalance_types::clock;
 
 use super::config_file::ConfigFile;
 use crate::args::Target;
 use crate::limits::{NODE_START_SECONDS_MAX, UPGRADE_POLL_MS};
+use crate::package::{PACKAGE_FILE, template_state_dir, with_unit_state_dir};
 use crate::service_user::ServiceUser;
-
-/// The configuration that `rustbalance.service` runs.
-const PACKAGE_FILE: &str = "/etc/rustbalance/rustbalance.toml";
 
 /// A service on this machine, running or not.
 pub(super) struct Installation {
@@ -111,22 +109,5 @@ pub(super) fn wait_for_node(
 }
 
 fn load(text: &str, file: &Path) -> anyhow::Result<FullConfig> {
-    with_unit_state_dir(FullConfig::from_text(text, file)?, file)
-}
-
-/// Replaces the default state directory with that of `rustbalance@NAME.service`, if that exists.
-fn with_unit_state_dir(config: FullConfig, file: &Path) -> anyhow::Result<FullConfig> {
-    config.trust_group();
-    let is_default = config.state_dir == Path::new(SYSTEM_STATE_DIR);
-    let state_dir = template_state_dir(file).filter(|_| is_default);
-    Ok(config.with_overrides(&Overrides { state_dir, ..Overrides::default() })?)
-}
-
-/// Returns the state directory with which the template unit runs `file`, if it exists.
-fn template_state_dir(file: &Path) -> Option<PathBuf> {
-    let file = std::path::absolute(file).ok()?;
-    let package = Path::new(PACKAGE_FILE);
-    let directory = PathBuf::from(format!("{SYSTEM_STATE_DIR}-{}", file.file_stem()?.display()));
-    (file != package && file.parent() == package.parent() && directory.exists())
-        .then_some(directory)
+    Ok(with_unit_state_dir(FullConfig::from_text(text, file)?, file)?)
 }

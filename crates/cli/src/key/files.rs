@@ -1,0 +1,53 @@
+//! Reads and makes the files of `rustbalance key`. For root, a child process with the service's
+//! user does that where the file is the service's. So one command can take a key from the state
+//! directory to root's home, or the other way, and no link of that user leads root anywhere.
+
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustbalance_types::secret::SecretText;
+use rustbalance_vault::unlock::Unlocker;
+use rustbalance_vault::{FileProtection, KeyError, file};
+use zeroize::Zeroizing;
+
+use crate::service_user::ServiceUser;
+
+/// The contents of a key file, and how the file is protected.
+type KeyFileContents = (Zeroizing<Vec<u8>>, FileProtection);
+
+/// Reads a file of keys. `explain` words the error.
+pub(super) fn read(
+    path: &Path,
+    bytes_max: usize,
+    explain: impl FnOnce(KeyError) -> anyhow::Error,
+) -> anyhow::Result<KeyFileContents> {
+    let read = || file::read(path, bytes_max).map_err(explain);
+    let user = ServiceUser::of_key_file(path);
+    if user == ServiceUser::Current {
+        return read();
+    }
+    let text = user.run(|| Ok(SecretText::new(STANDARD.encode(read()?.0))))?;
+    Ok((Zeroizing::new(STANDARD.decode(text.expose())?), FileProtection::Permissions))
+}
+
+/// Reads a file of keys, and decrypts it if it is sealed.
+pub(super) fn open(
+    path: &Path,
+    bytes_max: usize,
+    unlocker: &Unlocker,
+) -> anyhow::Result<KeyFileContents> {
+    let (bytes, protection) = read(path, bytes_max, one_line)?;
+    Ok((unlocker.decrypt(path, bytes).map_err(one_line)?, protection))
+}
+
+/// Writes a new file of keys.
+pub(super) fn create(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
+    ServiceUser::of_key_file(path).run(|| file::create_new(path, contents).map_err(one_line))
+}
+
+/// Returns an error with the same message but without a source. The message already contains the
+/// source's text, which would otherwise be printed twice.
+pub(super) fn one_line(error: KeyError) -> anyhow::Error {
+    anyhow::Error::msg(error.to_string())
+}

@@ -1,0 +1,110 @@
+//! Both sides of a reload: the command `rustbalance reload`, and the work of the running process,
+//! which SIGHUP and the control port start too.
+
+use std::process::ExitCode;
+
+use rustbalance_admin::ReloadAnswer;
+use rustbalance_admin::client::AskError;
+use rustbalance_config::{FullConfig, restart};
+use rustbalance_node::{Changes, Running};
+
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, ReloadArgs, RunArgs};
+use crate::configuration;
+use crate::logging::{self, inform, warn};
+use crate::output::{fail, print_stdout, with_socket};
+
+/// Runs `rustbalance reload`.
+pub(crate) fn run(args: &ReloadArgs) -> ExitCode {
+    with_socket(&args.target, |socket| match rustbalance_admin::reload::ask(socket) {
+        Ok(answer) => print(&answer),
+        Err(error @ AskError::Refused { .. }) => {
+            fail(EXIT_FAILED, format!("{error}; version 0.3.0 and earlier reload at SIGHUP"))
+        }
+        Err(error) => fail(EXIT_FAILED, error),
+    })
+}
+
+fn print(answer: &ReloadAnswer) -> ExitCode {
+    answer.applied.iter().for_each(|change| print_stdout(&format!("applied: {change}\n")));
+    answer.notices.iter().for_each(|notice| print_stdout(&format!("{notice}\n")));
+    if !answer.problems.is_empty() {
+        let code = if answer.is_transient { EXIT_FAILED } else { EXIT_CONFIG };
+        return fail(code, format!("the reload has failed:\n{}", answer.problems.join("\n")));
+    }
+    if answer.applied.is_empty() {
+        print_stdout("no setting was applied; keys and authorized clients were read again\n");
+    }
+    ExitCode::SUCCESS
+}
+
+/// Reloads the running process from the files that its command line names.
+pub(crate) struct Reloader<'a> {
+    pub(crate) args: &'a RunArgs,
+    /// The configuration of the start, or of the last reload that has succeeded.
+    pub(crate) in_force: FullConfig,
+}
+
+impl Reloader<'_> {
+    /// Reads the configuration again, applies it, and logs the result.
+    pub(crate) fn reload(&mut self, running: &Running) -> ReloadAnswer {
+        let mut answer = ReloadAnswer::default();
+        if let Err(problems) = self.apply(running, &mut answer) {
+            warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
+            problems.iter().for_each(|problem| warn(problem));
+            answer.problems = problems;
+        }
+        answer
+    }
+
+    fn apply(&mut self, running: &Running, answer: &mut ReloadAnswer) -> Result<(), Vec<String>> {
+        let config = configuration::from_run_args(self.args)?;
+        logging::check(&config.log).map_err(|error| vec![error])?;
+        let changes = running.reconfigure(&config, |notice| {
+            answer.notices.push(notice.to_string());
+            logging::notice("SIGHUP: ", &notice);
+        });
+        let changes = changes.map_err(|error| {
+            answer.is_transient = error.is_transient();
+            error.problems().to_vec()
+        })?;
+        logging::set_level(&config.log);
+        answer.applied = service_changes(&changes, &self.in_force, &config);
+        answer.applied.iter().for_each(|change| inform(&format_args!("SIGHUP: {change}")));
+        inform(
+            &"SIGHUP: services, listeners and the log's level are as the configuration says now",
+        );
+        // A notice that begins with a key's name says that this change of it needs a restart.
+        let waits = |key: &String| answer.notices.iter().any(|notice| notice.starts_with(key));
+        let keys = restart::applied(&self.in_force, &config).into_iter();
+        answer.applied.extend(keys.filter(|key| !waits(key)));
+        answer.notices.extend(config.warnings.iter().map(|text| format!("warning: {text}")));
+        self.in_force = config;
+        Ok(())
+    }
+}
+
+/// Returns a line for each change of the services and the listeners.
+fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec<String> {
+    let Changes { added, changed, removed, listeners } = changes;
+    let mut lines = Vec::new();
+    for (names, verb) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
+        lines.extend(names.iter().map(|name| format!("service {name:?} {verb}")));
+    }
+    for service in &new.services {
+        let name = &service.settings.name;
+        let before = old.services.iter().find(|before| before.settings.name == *name);
+        let Some(before) = before else { continue };
+        if before.ports != service.ports {
+            lines.push(format!("service {name:?} has other ports or backends"));
+        }
+        let differs = before.circuit_limits != service.circuit_limits
+            || before.key_path != service.key_path
+            || before.credentials_path != service.credentials_path
+            || old.extension.service(name) != new.extension.service(name);
+        if differs && !changed.contains(name) && !added.contains(name) {
+            lines.push(format!("service {name:?} has other settings"));
+        }
+    }
+    lines.extend(listeners.then(|| "listeners come or go".to_owned()));
+    lines
+}
