@@ -159,7 +159,8 @@ impl ServiceShared {
                 let handlers = common.handlers.for_service(&settings.name);
                 let reach = Reach { handlers, onions: Some(onions) };
                 let proxy = ServiceProxy::with_reach(Vec::new(), reach);
-                configure_proxy(&proxy, &resolved);
+                proxy.set_resolved_ports(resolved.ports.clone());
+                proxy.set_circuit_limits(resolved.circuit_limits.clone());
                 proxy
             }
         };
@@ -290,24 +291,45 @@ impl ServiceShared {
     }
 }
 
+/// Whether `wanted` differs from `running` in a setting that [`reconfigure`] cannot apply.
+pub fn needs_new_generation(running: &ServiceShared, wanted: &ResolvedService) -> bool {
+    // Both functions name every field, so a new field does not compile until it has its place.
+    let ResolvedService {
+        settings,
+        intro_instances,
+        // `reconfigure` applies these.
+        ports: _,
+        circuit_limits: _,
+        hostname_file: _,
+        is_queue_rate_auto: _,
+    } = wanted;
+    running.service.settings != *settings || running.intro_instances != *intro_instances
+}
+
 /// Apply the settings that take effect without a new generation to the running `generations` of one
 /// address. The generations share one proxy, so new streams on an older generation's circuits go to
 /// the new backends.
 pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedService) {
     let Some(newest) = generations.last() else { return };
-    newest.proxy.rename_service(&resolved.settings.name);
-    configure_proxy(&newest.proxy, resolved);
+    let ResolvedService {
+        settings,
+        ports,
+        circuit_limits,
+        is_queue_rate_auto,
+        // The module `hostname_files` reads this from the copy that is stored below.
+        hostname_file: _,
+        // A change of this needs a new generation.
+        intro_instances: _,
+    } = resolved;
+    newest.proxy.rename_service(&settings.name);
+    newest.proxy.set_resolved_ports(ports.clone());
+    newest.proxy.set_circuit_limits(circuit_limits.clone());
     for generation in generations {
         if let Some(pow) = &generation.service.pow {
-            pow.set_rate_auto(resolved.is_queue_rate_auto);
+            pow.set_rate_auto(*is_queue_rate_auto);
         }
         *generation.resolved.lock() = resolved.clone();
     }
-}
-
-fn configure_proxy(proxy: &ServiceProxy, resolved: &ResolvedService) {
-    proxy.set_resolved_ports(resolved.ports.clone());
-    proxy.set_circuit_limits(resolved.circuit_limits.clone());
 }
 
 /// The external instances of a service: managed daemons, then remote instances.

@@ -37,7 +37,7 @@ use tokio::sync::watch;
 pub use self::request::{AddedService, NewService, ServiceError};
 use self::request::{change_refused, invalid};
 use crate::handlers::missing_handlers;
-use crate::options::ServiceOptions;
+use crate::options::KeyedService;
 
 /// The added services of a process.
 pub(crate) struct AddedServices {
@@ -279,11 +279,11 @@ impl AddedServices {
 
     /// Returns an error message for each configured service that has the name or the key of an
     /// added service.
-    pub(crate) fn conflicts(&self, configured: &[ServiceOptions]) -> Vec<String> {
+    pub(crate) fn conflicts(&self, configured: &[KeyedService]) -> Vec<String> {
         let entries = self.entries.lock();
-        let conflict = |options: &ServiceOptions| {
-            let name = &options.settings.name;
-            let onion = options.keys.onion_address().to_string();
+        let conflict = |service: &KeyedService| {
+            let name = &service.resolved.settings.name;
+            let onion = service.keys.onion_address().to_string();
             let mut services = entries.iter().map(|entry| &entry.shared);
             let added =
                 services.find(|shared| shared.name() == name || shared.onion == onion)?.name();

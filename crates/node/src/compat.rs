@@ -39,12 +39,12 @@ fn launch_error(error: Error) -> LaunchError {
 ///
 /// # Errors
 /// [`StartError`]; nothing runs then.
-pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartError> {
-    // `cluster.1` lists the services that get their keys from another node.
-    if options.services.is_empty() && options.cluster.1.is_empty() {
+pub fn start(state_dir: StateDir, mut options: Options) -> Result<Running, StartError> {
+    let wanted = options.take_services();
+    if wanted.is_empty() {
         return Err(StartError::NoService);
     }
-    let process = prepare(state_dir, options, Default::default(), None)?;
+    let process = prepare(state_dir, options, wanted, Default::default(), None)?;
     Running::spawn(process, None, None, None)
 }
 

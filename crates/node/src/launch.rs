@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 
 use crate::error::{Error, ErrorKind};
 use crate::lifecycle::reload::{ReloadQueue, ReloadRequest};
-use crate::lifecycle::service_options::{cluster_keyed_services, service_options};
+use crate::lifecycle::service_options::wanted_services;
 use crate::lifecycle::start::{self, start_error};
 use crate::lifecycle::upgrade;
 use crate::notice::Notice;
@@ -196,14 +196,14 @@ impl Launch {
         unlocker.store_placeholders().map_err(|error| Error::from_cause(ErrorKind::Key, error))?;
         let old_services = predecessor.as_ref().map(upgrade::served_by);
         let sealed_keys = SealedKeysContext { unlocker: &unlocker, served: Vec::new() };
-        let services = service_options(&config, keys, &sealed_keys, old_services, &mut notify)?;
+        let wanted = wanted_services(&config, keys, &sealed_keys, old_services, &mut notify)?;
         let options = Options {
             admin_socket: Some(config.admin_socket()),
             onionbalance_socket: config.onionbalance_socket(),
             dashboard: config.admin.listen,
             dashboard_hosts: config.admin.hosts.clone(),
             state_dir: config.state_dir.clone(),
-            services,
+            services: Vec::new(),
             key_files: sources(&config),
             stored_periods: config.vault.stored_periods,
             requires_approval: config.vault.requires_approval,
@@ -221,14 +221,14 @@ impl Launch {
             turbo,
             hydra: config.hydra,
             daemons,
-            cluster: (config.cluster.clone(), cluster_keyed_services(&config)),
+            cluster: (config.cluster.clone(), Vec::new()),
             arti,
             log_book,
             drain: config.drain,
             memory: MemoryBudget { max: memory_max, trim },
         };
         let mut process =
-            start::prepare_with_config(state_dir, options, &config, predecessor.as_ref())?;
+            start::prepare_with_config(state_dir, options, wanted, &config, predecessor.as_ref())?;
         process.uses_tor = self.uses_tor;
         Running::spawn(process, predecessor, self.reloads, Some(config)).map_err(start_error)
     }

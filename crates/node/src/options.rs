@@ -1,5 +1,6 @@
 //! Defines [`Options`], the input of [`crate::start`]. [`crate::Launch`] computes the options from
-//! a configuration, so all values are already checked and resolved for this machine.
+//! a configuration, so all values are already checked and resolved for this machine. It passes the
+//! services beside the options, because [`ServiceOptions`] cannot hold every key of a service.
 //!
 //! An *instance* is a set of introduction points and circuits that carries part of a service. A
 //! *data core* is a thread that runs instances.
@@ -93,7 +94,7 @@ pub struct Options {
     pub drain: Duration,
 }
 
-/// The options from which a start or a reload creates one service.
+/// The options from which a program creates one service.
 pub struct ServiceOptions {
     /// Introduction points and limits.
     pub settings: ServiceSettings,
@@ -123,20 +124,48 @@ pub struct FromCluster {
     pub warn_before: Duration,
 }
 
+/// A service that can run: its whole configuration, and its keys.
+pub(crate) struct KeyedService {
+    pub(crate) resolved: ResolvedService,
+    pub(crate) keys: Arc<ServiceKeys>,
+}
+
+/// The services that a start or a reload asks for.
+pub(crate) struct WantedServices {
+    /// The services that have their keys.
+    pub(crate) keyed: Vec<KeyedService>,
+    /// All services with `key = "cluster"`, even those whose keys have arrived.
+    pub(crate) receiving: Vec<ReceivingService>,
+}
+
+impl WantedServices {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keyed.is_empty() && self.receiving.is_empty()
+    }
+}
+
+impl Options {
+    /// Takes the services out of a program's options. Keys that these lack get their defaults.
+    pub(crate) fn take_services(&mut self) -> WantedServices {
+        let extension = ConfigExtension::default();
+        let keyed = self.services.drain(..).map(|service| service.resolve(&extension));
+        let receiving = self.cluster.1.drain(..).map(|service| service.resolve(&extension));
+        WantedServices { keyed: keyed.collect(), receiving: receiving.collect() }
+    }
+}
+
 impl ServiceOptions {
-    /// Returns the service's whole configuration, and its keys.
-    pub(crate) fn resolve(
-        self,
-        extension: &ConfigExtension,
-    ) -> (ResolvedService, Arc<ServiceKeys>) {
+    /// Returns the service with its whole configuration.
+    pub(crate) fn resolve(self, extension: &ConfigExtension) -> KeyedService {
         let extension = extension.service(&self.settings.name);
-        (extension.resolve(self.settings, self.ports, self.circuit_limits), self.keys)
+        let resolved = extension.resolve(self.settings, self.ports, self.circuit_limits);
+        KeyedService { resolved, keys: self.keys }
     }
 }
 
 impl FromCluster {
     /// Returns the service with its whole configuration.
-    pub(crate) fn resolve(self, extension: &ConfigExtension) -> ReceivingService {
+    fn resolve(self, extension: &ConfigExtension) -> ReceivingService {
         let extension = extension.service(&self.settings.name);
         ReceivingService {
             resolved: extension.resolve(self.settings, self.ports, self.circuit_limits),

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
 use rustbalance_components::command::{ChangeKind, RunCommand};
 use rustbalance_components::keys::vault::{SealedKeysContext, VaultError};
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared, reconfigure};
+use rustbalance_components::registry::{
+    ServiceRegistry, ServiceShared, needs_new_generation, reconfigure,
+};
 use rustbalance_config::full::ConfigExtension;
 use rustbalance_config::{Config, FullConfig, Service};
 use rustbalance_host::sizing::turbo_options;
@@ -22,10 +24,10 @@ use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::service_options::{cluster_keyed_services, service_options};
+use super::service_options::wanted_services;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
-use crate::options::{FromCluster, ServiceOptions};
+use crate::options::{KeyedService, ServiceOptions};
 use crate::preflight::{check_handlers, check_standby, existing_keys, unused_socket_warnings};
 use crate::wiring::Components;
 
@@ -181,23 +183,20 @@ impl Components {
         }
         let unlocker = self.vault.unlocker();
         let sealed_keys = SealedKeysContext { unlocker, served: registry.configured() };
-        let wanted = service_options(config, keys, &sealed_keys, None, &mut notify)?;
-        let from_cluster = cluster_keyed_services(config);
-        let is_none_left = wanted.is_empty() && from_cluster.is_empty() && added.list().is_empty();
+        let wanted = wanted_services(config, keys, &sealed_keys, None, &mut notify)?;
+        let is_none_left = wanted.is_empty() && added.list().is_empty();
         if is_none_left && (!served.is_empty() || config.cluster.enabled) {
             return Err(change_error(ChangeError::NoService));
         }
-        let conflicts = added.conflicts(&wanted);
+        let conflicts = added.conflicts(&wanted.keyed);
         if !conflicts.is_empty() {
             return Err(Error::config(conflicts));
         }
-        let extension = &config.extension;
         let mut changes =
-            change_services(registry, change_lock, wanted, extension).map_err(change_error)?;
-        self.extension.send_replace(extension.clone());
+            change_services(registry, change_lock, wanted.keyed).map_err(change_error)?;
+        self.extension.send_replace(config.extension.clone());
         self.hostname_files.refresh();
-        let resolve = |service: FromCluster| service.resolve(extension);
-        self.cluster.reconfigure(from_cluster.into_iter().map(resolve).collect());
+        self.cluster.reconfigure(wanted.receiving);
         self.vault.reconfigure(config);
         self.hydra.configure(config.hydra);
         added.set_config(config);
@@ -247,15 +246,15 @@ pub(crate) fn set_services(
     if wanted.is_empty() {
         return Err(ChangeError::NoService);
     }
-    change_services(registry, change_lock, wanted, &extension.borrow())
+    let wanted = wanted.into_iter().map(|service| service.resolve(&extension.borrow())).collect();
+    change_services(registry, change_lock, wanted)
 }
 
 /// Change the registry's services to `wanted`. The caller holds `change_lock`.
 fn change_services(
     registry: &ServiceRegistry,
     change_lock: &ChangeLock,
-    wanted: Vec<ServiceOptions>,
-    extension: &ConfigExtension,
+    wanted: Vec<KeyedService>,
 ) -> Result<Changes, ChangeError> {
     let mut changes = Changes::default();
     let mut running = registry.all_configured();
@@ -264,8 +263,7 @@ fn change_services(
     let mut updates = Vec::new();
     let mut kept_onions = Vec::new();
     let mut key_updates = Vec::new();
-    for options in wanted {
-        let (resolved, keys) = options.resolve(extension);
+    for KeyedService { resolved, keys } in wanted {
         let name = resolved.settings.name.clone();
         let onion = keys.onion_address().to_string();
         let generations: Vec<Arc<ServiceShared>> =
@@ -273,10 +271,7 @@ fn change_services(
         kept_onions.push(onion);
         updates.push((generations.clone(), resolved.clone()));
         match generations.last() {
-            Some(newest)
-                if newest.service.settings == resolved.settings
-                    && newest.intro_instances == resolved.intro_instances =>
-            {
+            Some(newest) if !needs_new_generation(newest, &resolved) => {
                 key_updates.push((Arc::clone(newest), keys));
                 continue;
             }

@@ -1,52 +1,46 @@
-//! Turns the configured services and their keys into [`ServiceOptions`], for a start or a reload.
+//! Resolves each configured service and joins it with its keys, for a start or a reload.
 //! A service without a key gets a new key here.
 
 use std::sync::Arc;
 
+use rustbalance_components::keys::receiving::ReceivingService;
 use rustbalance_components::keys::vault::SealedKeysContext;
 use rustbalance_components::single_onion;
-use rustbalance_config::{Config, Service};
-use rustbalance_onion::ServiceSettings;
+use rustbalance_config::resolved::ResolvedService;
+use rustbalance_config::{Config, FullConfig, Service};
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{FileProtection, MasterKey};
 
 use crate::error::{Error, ErrorKind};
 use crate::notice::Notice;
-use crate::options::{FromCluster, ServiceOptions};
+use crate::options::{KeyedService, WantedServices};
 
-/// Returns the services that get their keys from another node of the cluster.
-pub(crate) fn cluster_keyed_services(config: &Config) -> Vec<FromCluster> {
-    let services = config.services.iter().filter(|service| service.has_clusters_key);
-    services
-        .map(|service| FromCluster {
-            settings: service_settings(service),
-            ports: service.ports.clone(),
-            circuit_limits: service.circuit_limits.clone(),
-            key_file: config.key_file(service),
-            credentials_file: config.clusters_credentials_file(service),
-            warn_before: config.vault.warn_before,
-        })
-        .collect()
-}
-
-/// Returns the options of each service, and generates missing keys. `loaded_keys` has one entry for
+/// Returns the configured services, and generates missing keys. `loaded_keys` has one entry for
 /// each configured service, `None` if it has no key yet. `sealed_keys` decides whether a service
-/// can run although its encrypted key file could not be opened. Omits services that still wait for
-/// keys from another node.
+/// can run although its encrypted key file could not be opened.
 ///
 /// In an upgrade, `old_services` has the names of the old process's services. This process must be
 /// able to publish those.
-pub(crate) fn service_options(
-    config: &Config,
+pub(crate) fn wanted_services(
+    config: &FullConfig,
     loaded_keys: Vec<Option<Found>>,
     sealed_keys: &SealedKeysContext<'_>,
     old_services: Option<&[String]>,
     notify: &mut impl FnMut(Notice),
-) -> Result<Vec<ServiceOptions>, Error> {
+) -> Result<WantedServices, Error> {
     let refused = |text: String| Error::new(ErrorKind::Key, vec![text]);
-    let mut options = Vec::new();
+    let mut wanted = WantedServices { keyed: Vec::new(), receiving: Vec::new() };
     for (service, found) in config.services.iter().zip(loaded_keys) {
         let name = &service.settings.name;
+        let resolved = resolve(config, service);
+        if service.has_clusters_key {
+            wanted.receiving.push(ReceivingService {
+                resolved: resolved.clone(),
+                key_file: config.key_file(service),
+                credentials_file: config.clusters_credentials_file(service),
+                warn_before: config.vault.warn_before,
+            });
+        }
         let keys = match found {
             None if old_services.is_some_and(|old| may_have_served(old, config, service)) => {
                 return Err(refused(format!(
@@ -85,14 +79,9 @@ pub(crate) fn service_options(
         if let Some(text) = single_onion::refusal(&config.state_dir, &service.settings, &onion) {
             return Err(refused(text));
         }
-        options.push(ServiceOptions {
-            settings: service_settings(service),
-            ports: service.ports.clone(),
-            circuit_limits: service.circuit_limits.clone(),
-            keys,
-        });
+        wanted.keyed.push(KeyedService { resolved, keys });
     }
-    Ok(options)
+    Ok(wanted)
 }
 
 /// Whether `service` may be one of the `old` process's services. A service with `key = "cluster"`
@@ -114,14 +103,15 @@ fn log_protection(service: &str, protection: Option<FileProtection>) {
     }
 }
 
-/// Returns the service's settings. A test with fault injection can override how many rendezvous
+/// Returns all settings of `service`. A test with fault injection can override how many rendezvous
 /// circuits are built at a time.
-fn service_settings(service: &Service) -> ServiceSettings {
+fn resolve(config: &FullConfig, service: &Service) -> ResolvedService {
     #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
     let mut settings = service.settings.clone();
     #[cfg(feature = "fault-injection")]
     if let Some(slots) = rustbalance_components::fault::rendezvous_slots() {
         settings.rendezvous_building_max = slots;
     }
-    settings
+    let extension = config.extension.service(&settings.name);
+    extension.resolve(settings, service.ports.clone(), service.circuit_limits.clone())
 }

@@ -44,7 +44,7 @@ use crate::data_cores::DataCores;
 use crate::error::{Error, ErrorKind};
 use crate::limits;
 use crate::notice::Notice;
-use crate::options::{Options, TurboOptions};
+use crate::options::{KeyedService, Options, TurboOptions, WantedServices};
 use crate::preflight::admin_sockets;
 use crate::progress::Progress;
 use crate::state_files::is_disk_full;
@@ -122,6 +122,7 @@ pub(crate) fn open_state_dir(
 pub(crate) fn prepare_with_config(
     state_dir: StateDir,
     options: Options,
+    wanted: WantedServices,
     config: &FullConfig,
     predecessor: Option<&Predecessor>,
 ) -> Result<ProcessContext, Error> {
@@ -129,8 +130,8 @@ pub(crate) fn prepare_with_config(
         Some(old) => upgrade::import_services(old, config, &options.handlers).map_err(refused)?,
         None => Vec::new(),
     };
-    let mut process =
-        prepare(state_dir, options, config.extension.clone(), predecessor).map_err(start_error)?;
+    let mut process = prepare(state_dir, options, wanted, config.extension.clone(), predecessor)
+        .map_err(start_error)?;
     let components = &mut process.components;
     components.added.set_config(config);
     components.added.import(imported).map_err(|error| {
@@ -146,11 +147,12 @@ pub(crate) fn prepare_with_config(
 pub(crate) fn prepare(
     state_dir: StateDir,
     mut options: Options,
+    wanted: WantedServices,
     extension: ConfigExtension,
     predecessor: Option<&Predecessor>,
 ) -> Result<ProcessContext, StartError> {
-    let (cluster, from_cluster) = &options.cluster;
-    if cluster.enabled && options.services.is_empty() && from_cluster.is_empty() {
+    let (cluster, _) = &options.cluster;
+    if cluster.enabled && wanted.is_empty() {
         return Err(StartError::NoService);
     }
     let daemons = 1..=options.daemons.instances;
@@ -158,7 +160,7 @@ pub(crate) fn prepare(
     let machine = predecessor.map_or_else(LifecycleMachine::new, upgrade::machine_for);
     let lifecycle = Lifecycle::new(machine);
     let control_keys = extension.control.clone();
-    let components = make_components(&state_dir, &mut options, extension, &lifecycle)?;
+    let components = make_components(&state_dir, &mut options, wanted, extension, &lifecycle)?;
     let services = components.registry.all_configured();
     let onions = services.iter().map(|service| service.onion.clone()).collect();
     Ok(ProcessContext {
@@ -220,6 +222,7 @@ fn finish_step(process: &ProcessContext, step: StartStep) {
 fn make_components(
     state_dir: &StateDir,
     options: &mut Options,
+    wanted: WantedServices,
     extension: ConfigExtension,
     lifecycle: &Lifecycle,
 ) -> Result<Components, StartError> {
@@ -236,7 +239,7 @@ fn make_components(
     // `Hydra` (flood detection) keeps some instances unpublished, as replacements. It is created
     // before the services, so that they never publish those instances.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
-    let registry = make_registry(state_dir, options, &extension, &instances)?;
+    let registry = make_registry(state_dir, options, wanted.keyed, &instances)?;
     let memory = Arc::new(Memory::new(options.memory, &registry.common().overload));
     let daemons = Arc::new(Daemons::new(options.daemons.clone(), &registry));
     let listeners = Listeners::new(cores_max.into(), options.sockets.clone(), &registry, &daemons);
@@ -263,9 +266,8 @@ fn make_components(
     let vault = Vault::new(unlocker, files, options.stored_periods, &registry, &change_lock);
     vault.requires_approval.store(options.requires_approval, Ordering::Relaxed);
     let vault = Arc::new(vault);
-    // `waiting` lists the services that get their keys from another node.
-    let (config, waiting) = &options.cluster;
-    let waiting = waiting.iter().map(|service| service.clone().resolve(&extension)).collect();
+    let (config, _) = &options.cluster;
+    let waiting = wanted.receiving;
     let is_auto = extension.is_draw_auto;
     let node = Cluster::new(config, is_auto, waiting, &registry, &change_lock, &listeners, &vault);
     Ok(Components {
@@ -301,11 +303,11 @@ fn make_cores(options: &Options, core_count: usize, stack_count: u16) -> Cores {
     Cores::new(group, core_count, options.io, options.io_falls_back, options.spin)
 }
 
-/// Make the registry with the services of `options`.
+/// Make the registry with `services`.
 fn make_registry(
     state_dir: &StateDir,
-    options: &mut Options,
-    extension: &ConfigExtension,
+    options: &Options,
+    services: Vec<KeyedService>,
     instances: &Arc<Instances>,
 ) -> Result<Arc<ServiceRegistry>, StartError> {
     let common = Common {
@@ -321,10 +323,8 @@ fn make_registry(
         tracing::warn!("single onion mode: relays and clients can learn where this machine is");
     }
     let registry = Arc::new(ServiceRegistry::new(common));
-    let services = std::mem::take(&mut options.services).into_iter();
-    let services = services.map(|service| service.resolve(extension));
-    let services = services.map(|(resolved, keys)| registry.make(resolved, keys, Vec::new()));
-    registry.add(services.collect::<Result<_, _>>()?);
+    let make = |service: KeyedService| registry.make(service.resolved, service.keys, Vec::new());
+    registry.add(services.into_iter().map(make).collect::<Result<_, _>>()?);
     Ok(registry)
 }
 
