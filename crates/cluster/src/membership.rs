@@ -388,6 +388,12 @@ impl Membership {
         !self.endpoints().is_empty()
     }
 
+    /// Whether this machine is known to be in no cluster: `false` if `cluster.json` is unreadable.
+    #[doc(hidden)]
+    pub fn is_in_no_cluster(&self) -> bool {
+        self.file.get().is_ok_and(|stored| stored.is_none_or(|stored| stored.doors.is_empty()))
+    }
+
     /// Records descriptors that this machine publishes outside a cluster, so that its next cluster
     /// learns of them. `key` is their blinded key, and `counter` their revision counter.
     pub fn publishes_alone(&self, key: Name32, counter: u64, documents: Vec<DocumentName>) {

@@ -424,3 +424,14 @@ fn machines_that_restart_at_new_addresses_find_the_one_that_has_stayed() {
         }
     });
 }
+
+#[test]
+fn an_unreadable_file_does_not_say_that_the_machine_is_in_no_cluster() {
+    run(async {
+        let machine = Machine::new(1, LONGEST);
+        let (membership, _) = machine.process.as_ref().expect("it runs");
+        assert!(membership.is_in_no_cluster());
+        std::fs::write(machine.state_dir.path().join("cluster.json"), "{").expect("there is room");
+        assert!(!membership.is_in_no_cluster());
+    });
+}

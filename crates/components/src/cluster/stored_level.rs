@@ -93,7 +93,7 @@ impl LocalNode {
     async fn follow_level(&self, memory: &mut LevelMemory) {
         let Ok(node) = self.membership.node() else {
             // A node that has left must not carry the level into another cluster.
-            memory.stored.take_if(|_| !self.membership.has_stored_cluster());
+            memory.stored.take_if(|_| self.membership.is_in_no_cluster());
             return;
         };
         let state = node.member().current();
