@@ -274,8 +274,8 @@ impl PointManager {
             () = runtime::sleep_until(claim.place().ends) => {}
             // The store has taken the point out of its slot, or has superseded it.
             () = self.store.until(|| claim.place().slot.is_none() || claim.is_superseded()) => {}
-            () = relay_choice::wait_until_unlisted(self.pool.directory().as_ref(), relay) => {
-                tracing::debug!("the relay of an introduction point has left the consensus");
+            () = relay_choice::wait_until_unusable(self.pool.directory().as_ref(), relay) => {
+                tracing::debug!("the relay of an introduction point is unlisted or MiddleOnly");
             }
             () = self.wait_until_displaced(point) => {
                 tracing::debug!("an external instance has a point at the same relay");

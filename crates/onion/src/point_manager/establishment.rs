@@ -15,6 +15,7 @@ use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::PointManager;
+use super::relay_choice::may_keep_point;
 use super::retry::PointEvent;
 use crate::intro_point::store::{GenerationPhase, PointClaim};
 use crate::intro_point::{self, EstablishedPoint, IntroError};
@@ -24,7 +25,8 @@ impl PointManager {
     pub(super) fn current_relay(&self, claim: &PointClaim) -> Result<OwnedCircTarget, PointEvent> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely);
         let netdir = netdir.map_err(|_| PointEvent::NotContacted)?;
-        let relay = netdir.by_ids(&claim.relay).ok_or(PointEvent::Refused)?;
+        let relay =
+            netdir.by_ids(&claim.relay).filter(may_keep_point).ok_or(PointEvent::Refused)?;
         Ok(OwnedCircTarget::from_circ_target(&relay))
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
-use tor_netdir::{NetDir, NetDirProvider, Timeliness};
+use tor_netdir::{NetDir, NetDirProvider, Relay, Timeliness};
 use tor_relay_selection::{RelayExclusion, RelaySelector, RelayUsage};
 
 use crate::descriptor::relay_of;
@@ -91,12 +91,21 @@ impl Relays {
     }
 }
 
-/// Wait until the consensus does not list `relay`. A relay whose microdescriptor is missing still
-/// counts as listed.
-pub(super) async fn wait_until_unlisted(directory: &dyn NetDirProvider, relay: &OwnedCircTarget) {
+/// Whether `relay` may keep a point. The loss of the flag Fast or Stable is no reason to leave it,
+/// because an attacker could cause that by loading the relay.
+pub(super) fn may_keep_point(relay: &Relay<'_>) -> bool {
+    !relay.rs().is_flagged_middle_only()
+}
+
+/// Wait until the consensus does not list `relay`, or gives it the flag MiddleOnly. A listed relay
+/// counts as usable while its microdescriptor is missing.
+pub(super) async fn wait_until_unusable(directory: &dyn NetDirProvider, relay: &OwnedCircTarget) {
     let mut events = directory.events();
-    let listed = || directory.netdir(Timeliness::Timely).ok()?.ids_listed(relay);
-    while listed() != Some(false) {
+    let is_unusable = |netdir: Arc<NetDir>| {
+        netdir.ids_listed(relay) == Some(false)
+            || netdir.by_ids(relay).is_some_and(|listed| !may_keep_point(&listed))
+    };
+    while !directory.netdir(Timeliness::Timely).is_ok_and(is_unusable) {
         if events.next().await.is_none() {
             return std::future::pending().await;
         }
@@ -124,8 +133,9 @@ mod tests {
     use tor_netdir::NetDir;
     use tor_netdir::testnet::{construct_custom_netdir, construct_netdir};
     use tor_netdir::testprovider::TestNetDirProvider;
+    use tor_netdoc::types::relay_flags::RelayFlag;
 
-    use super::{Relays, ReservedRelay, wait_until_unlisted};
+    use super::{Relays, ReservedRelay, wait_until_unusable};
     use crate::Service;
     use crate::service::tests::service;
 
@@ -184,7 +194,7 @@ mod tests {
         let relay = whole.by_id(&RsaIdentity::from([25; 20])).expect("it is listed");
         let (relay, directory) =
             (OwnedCircTarget::from_circ_target(&relay), TestNetDirProvider::new());
-        let mut left = Box::pin(wait_until_unlisted(&directory, &relay));
+        let mut left = Box::pin(wait_until_unusable(&directory, &relay));
         assert!(left.as_mut().now_or_never().is_none(), "there is no directory");
         for (omit_md, omit_rs) in [(false, false), (true, false), (true, true)] {
             let next = construct_custom_netdir(|number, node, _| {
@@ -194,6 +204,27 @@ mod tests {
             let next = next.unwrap_or_else(|_| panic!("it has all it needs"));
             futures::executor::block_on(directory.set_netdir_and_notify(next));
             assert_eq!(left.as_mut().now_or_never().is_some(), omit_rs);
+        }
+    }
+
+    #[test]
+    fn a_relay_is_left_when_it_becomes_middle_only_and_not_when_it_loses_other_flags() {
+        let whole = netdir();
+        let relay = whole.by_id(&RsaIdentity::from([25; 20])).expect("it is listed");
+        let relay = OwnedCircTarget::from_circ_target(&relay);
+        let directory = TestNetDirProvider::new();
+        let mut left = Box::pin(wait_until_unusable(&directory, &relay));
+        for (flag, is_left) in [(RelayFlag::V2Dir, false), (RelayFlag::MiddleOnly, true)] {
+            let next = construct_custom_netdir(|number, node, _| {
+                if number == 25 {
+                    node.rs.set_flags(RelayFlag::Running | RelayFlag::Valid | flag);
+                }
+            });
+            let next = next.expect("it can be built").unwrap_if_sufficient();
+            let next = next.unwrap_or_else(|_| panic!("it has all it needs"));
+            assert!(left.as_mut().now_or_never().is_none());
+            futures::executor::block_on(directory.set_netdir_and_notify(next));
+            assert_eq!(left.as_mut().now_or_never().is_some(), is_left);
         }
     }
 
