@@ -2,8 +2,11 @@
 //! The *protections* are anonymity, client authorization and proof of work.
 //!
 //! * Descriptors have every protection that any node has, even if that node is absent now.
-//! * Descriptors list only the introduction points of the best protected nodes that have points.
-//!   Anonymity ranks first, then client authorization, then proof of work.
+//! * The best protected node that takes clients sets the standard; if no node takes clients, the
+//!   best protected node with points does. Among those nodes, anonymity counts most, then client
+//!   authorization, then proof of work.
+//! * Descriptors omit the points of nodes below that standard. They never mix anonymous points with
+//!   those of single onion mode.
 //! * A node of an earlier release does not report its protections. Its points are always listed.
 
 use std::collections::BTreeMap;

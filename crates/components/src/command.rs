@@ -11,7 +11,7 @@ pub enum RunCommand {
     Serve,
     /// The process is ending. It still serves new clients, until the streams that were already open
     /// have ended.
-    Stopping,
+    ServeLast,
     /// Another process, or a reconfigured copy of the service in this process, has taken over
     /// publishing. Serve the clients that still arrive, and drain soon.
     HandedOver,
@@ -25,7 +25,7 @@ pub enum RunCommand {
 impl RunCommand {
     /// Whether the process or the service is waiting for its streams to end, or has stopped.
     pub fn is_draining(self) -> bool {
-        self == RunCommand::Stopping || self >= RunCommand::Drain
+        self == RunCommand::ServeLast || self >= RunCommand::Drain
     }
 }
 

@@ -191,8 +191,8 @@ impl LifecycleMachine {
     pub(crate) fn admit(&self, change: ChangeKind) -> Result<(), ChangeError> {
         let last_command = match change {
             ChangeKind::Settings | ChangeKind::AddedServices => RunCommand::Serve,
-            // A process that is `Stopping` still accepts clients, so it still revokes them.
-            ChangeKind::Clients => RunCommand::Stopping,
+            // A process in `ServeLast` still accepts clients, so it still revokes them.
+            ChangeKind::Clients => RunCommand::ServeLast,
             ChangeKind::Removal | ChangeKind::KeyLock => RunCommand::Stop,
         };
         // The new process has its copy of the configuration, the services and the keys. It would
@@ -310,8 +310,8 @@ impl LifecycleMachine {
     /// Begins an orderly end. `serves_new` is the configuration key `drain_serves_new`.
     pub(crate) fn drain(&mut self, serves_new: bool) {
         // While this process is still taking over, the old process serves the new clients.
-        if serves_new && self.command <= RunCommand::Stopping && !self.is_taking_over() {
-            self.raise(RunCommand::Stopping);
+        if serves_new && self.command <= RunCommand::ServeLast && !self.is_taking_over() {
+            self.raise(RunCommand::ServeLast);
         } else {
             self.raise(RunCommand::Drain);
         }
@@ -329,7 +329,7 @@ impl LifecycleMachine {
     /// Whether the command has moved past the current step of the drain, which then ends at once.
     pub(crate) fn is_drain_step_overtaken(&self) -> bool {
         match self.drain {
-            DrainStep::NotBegun => self.command >= RunCommand::Stopping,
+            DrainStep::NotBegun => self.command >= RunCommand::ServeLast,
             DrainStep::OpenStreams => self.command >= RunCommand::HandedOver,
             DrainStep::OldDescriptors => self.command >= RunCommand::Drain,
             _ => false,
@@ -340,12 +340,12 @@ impl LifecycleMachine {
     pub(crate) fn drain_step_ended(&mut self, facts: DrainFacts) -> &'static [DrainAction] {
         use DrainAction::{CloseListeners, DropIntroductions, MarkOpenStreams, ReportHandedOver};
         use DrainStep as Step;
-        use RunCommand::{Drain, HandedOver, Stopping};
+        use RunCommand::{Drain, HandedOver, ServeLast};
 
         let (next, command, actions): (_, _, &'static [DrainAction]) =
             match (self.drain, self.command) {
                 // New clients go to the other nodes, so no stream begins that the end would cut.
-                (Step::NotBegun, Stopping) if facts.other_nodes_serve => {
+                (Step::NotBegun, ServeLast) if facts.other_nodes_serve => {
                     (Step::OpenStreams, Drain, &[MarkOpenStreams])
                 }
                 (Step::NotBegun, command) => (Step::OpenStreams, command, &[MarkOpenStreams]),
@@ -353,11 +353,11 @@ impl LifecycleMachine {
                     (Step::OldDescriptors, HandedOver, &[CloseListeners, ReportHandedOver])
                 }
                 // A node closes its introduction points, so that clients use the other nodes.
-                (Step::OpenStreams, Stopping) if facts.is_node => {
+                (Step::OpenStreams, ServeLast) if facts.is_node => {
                     (Step::LastClients, Drain, &[CloseListeners])
                 }
-                (Step::OpenStreams, Stopping) => {
-                    (Step::LastClients, Stopping, &[CloseListeners, DropIntroductions])
+                (Step::OpenStreams, ServeLast) => {
+                    (Step::LastClients, ServeLast, &[CloseListeners, DropIntroductions])
                 }
                 (Step::OpenStreams, _) => (Step::Clients, Drain, &[CloseListeners]),
                 (Step::OldDescriptors, _) => (Step::Clients, Drain, &[]),

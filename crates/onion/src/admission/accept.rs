@@ -12,9 +12,9 @@
 //!
 //! This module decrypts and parses untrusted input from clients. A batch of messages is decrypted
 //! together, and then each is parsed alone; a panic there loses that message alone. The exception
-//! is the unencrypted header, which the point's relay has already parsed. tor-proto 0.47 parses
-//! that header in the circuit's reactor, before this module gets the message. A panic there would
-//! close the introduction point, which is then established again.
+//! is the unencrypted header, which the point's relay has already parsed. The point's circuit
+//! parses that header before this module gets the message, with either engine (`circuits::point` in
+//! the crate `tor`). A malformed header closes the circuit, and the point is established again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -64,7 +64,7 @@ fn drain_steps(mut machine: LifecycleMachine, facts: DrainFacts) -> Vec<(DrainSt
 #[test]
 fn each_cause_of_an_end_has_its_steps() {
     use DrainStep::{Clients, LastClients, OldDescriptors, OpenStreams};
-    use RunCommand::{Drain, HandedOver, Stopping};
+    use RunCommand::{Drain, HandedOver, ServeLast};
 
     let commanded = |serves_new| {
         let mut machine = LifecycleMachine::new();
@@ -74,10 +74,10 @@ fn each_cause_of_an_end_has_its_steps() {
     let alone = DrainFacts::default();
     assert_eq!(drain_steps(commanded(false), alone), [(Clients, Drain)]);
     let steps = drain_steps(commanded(true), alone);
-    assert_eq!(steps, [(OpenStreams, Stopping), (LastClients, Stopping)]);
+    assert_eq!(steps, [(OpenStreams, ServeLast), (LastClients, ServeLast)]);
     let last_node = DrainFacts { is_node: true, other_nodes_serve: false };
     let steps = drain_steps(commanded(true), last_node);
-    assert_eq!(steps, [(OpenStreams, Stopping), (LastClients, Drain)]);
+    assert_eq!(steps, [(OpenStreams, ServeLast), (LastClients, Drain)]);
     let one_of_several = DrainFacts { is_node: true, other_nodes_serve: true };
     assert_eq!(drain_steps(commanded(true), one_of_several), [(Clients, Drain)]);
 
