@@ -1,11 +1,12 @@
 //! The commands, configuration keys, status fields, metrics, routes, admin socket and control port
 //! of each release keep working.
 //!
-//! `surface/COMMIT.txt` is what `surface/record.py` has taken from a release's binary and source.
+//! `surface/VERSION.txt` is what `surface/record.py` has taken from a release's binary and source.
 //! A line is never removed from such a list. Its first word says what has to hold:
 //!
 //! | line | what holds |
 //! |---|---|
+//! | `extends FILE` | this list omits the lines of that earlier list |
 //! | `command ARGUMENTS` | the command line is taken |
 //! | `variable NAME` | the program's source names this environment variable |
 //! | `example CONFIG` | `check` takes the configuration |
@@ -147,10 +148,17 @@ fn at<'value>(mut value: &'value mut Value, path: &str) -> &'value mut Value {
     value
 }
 
-/// The release's documents with every field, each with the first of its values.
+/// The release's documents with every field, each with the first of its values. They include the
+/// fields of the lists that it extends.
 fn documents(release: &Release) -> Value {
+    let all = Release::all();
+    let mut fields = release.lines("field");
+    for name in release.lines("extends") {
+        let earlier = all.iter().find(|earlier| earlier.name == name);
+        fields.extend(earlier.expect("a list is never removed").lines("field"));
+    }
     let mut documents = Value::Null;
-    for (path, value) in release.lines("field").into_iter().rev().map(first_word) {
+    for (path, value) in fields.into_iter().rev().map(first_word) {
         *at(&mut documents, path) = parsed(value);
     }
     documents

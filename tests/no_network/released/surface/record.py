@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Print the list of a release, which `../surface.rs` checks. For the maker of a release.
 
-    unshare --net sh -c 'ip link set lo up && record.py TREE BINARY' > COMMIT.txt
+    unshare --net sh -c 'ip link set lo up && record.py TREE BINARY' > VERSION.txt
 
 TREE is the release's source, and BINARY is built from it. The source proposes the lines; the binary
 confirms commands and settings, and gives exit codes and answers. Needs Python 3.11.
+
+Only the lines that the lists beside this script lack are printed, with those on which they depend.
 """
 
 import base64
@@ -181,12 +183,14 @@ def is_accepted(config):
 def commands(path):
     """A complete command line for each command, flag and listed value below `path`."""
     text = run(f"{path} --help").stdout
-    listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.S | re.M)
-    if listed:
-        names = re.findall(r"^  ([a-z][\w-]*)", listed[1], re.M)
-        for name in names + re.findall(r"\[alias(?:es)?: (\w+)\]", listed[1]):
-            yield from commands(f"{path} {name}".strip())
     usage = re.search(r"^Usage: (.*)", text, re.M)[1].replace("<ADDRESS.onion[:PORT]>", ONION)
+    if "COMMAND" in usage:
+        # The commands stand between the usage and the options, under any headings.
+        listed = re.search(r"^Usage: (.*?)^Options:", text, re.S | re.M)[1]
+        names = re.findall(r"^  ([a-z][\w-]*)(?:  |$)", listed, re.M)
+        assert names, text
+        for name in names + re.findall(r"\[alias(?:es)?: (\w+)\]", listed):
+            yield from commands(f"{path} {name}".strip())
     yield from (f"{path} {flag}" for flag in ["-h", "--help"] + ["-V", "--version"] * (not path))
     if "<COMMAND>" in usage:
         return
@@ -462,5 +466,28 @@ def everything():
     yield from of_the_process()
 
 
-for one_line in dict.fromkeys(" ".join(line.split()) for line in everything()):
+def group(line):
+    """A key that is equal for lines that a list needs together: the words of one field, and the
+    steps that add, list and remove a service or a client."""
+    found = (re.match(r"(field) (\S+)", line)
+             or re.match(r"(exit|output) (?:\d+ )?(service|client) ", line)
+             or re.match(r'(line) \{"command":"\w+_(service)', line))
+    return found.groups() if found else line
+
+
+def only_new(lines):
+    """The names of the earlier lists, the latest version first, and the lines that they lack."""
+    def version(path):
+        return [int(part) for part in path.stem.split(".") if "." in path.stem], path.stem
+
+    # The list that is being written is still empty.
+    earlier = [path for path in pathlib.Path(__file__).parent.glob("*.txt") if path.stat().st_size]
+    known = {line for path in earlier for line in path.read_text().splitlines()}
+    new = {group(line) for line in lines if line not in known}
+    yield from (f"extends {path.name}" for path in sorted(earlier, key=version, reverse=True))
+    yield from (line for line in lines
+                if group(line) in new or line.startswith(("base ", "process ")))
+
+
+for one_line in only_new(dict.fromkeys(" ".join(line.split()) for line in everything())):
     print(one_line)
