@@ -32,7 +32,7 @@ use std::time::Instant;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-pub use self::build::{BuildError, Hop, Rendezvous};
+pub use self::build::{BuildError, Rendezvous};
 pub use self::outbound::{Backlog, LinkBatch};
 use self::table::Table;
 use crate::buffer::Memory;
@@ -40,9 +40,22 @@ use crate::cell::{self, Cell};
 use crate::circuit::{Circuit, Client, PendingHandshake};
 use crate::crypto::{Backend, Run, Tag};
 use crate::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
-use crate::handshake::HandshakeReply;
+use crate::handshake::{HandshakeKind, HandshakeReply, RelayKeys};
 use crate::limits;
 use crate::stream::Stream;
+
+/// A relay to add to a circuit.
+#[derive(Clone)]
+pub struct Hop {
+    /// The relay's keys.
+    pub keys: RelayKeys,
+    /// The kind of handshake to use.
+    pub handshake: HandshakeKind,
+    /// The relay's link specifiers, encoded as in an EXTEND2: their count comes first.
+    pub link_specifiers: Vec<u8>,
+    /// The consensus's `cc_sendme_inc`.
+    pub sendme_inc: u8,
+}
 
 /// Builds circuits, and carries their streams.
 pub struct Engine {

@@ -69,6 +69,5 @@ pub const POINT_LEAVE_GAP_MS_MAX: u64 = 1_000;
 /// publishing expire.
 pub const CREDENTIALS_WARN_SECONDS: u64 = 24 * 3600;
 
-const _: () = assert!(INTRO_POINTS_PER_INSTANCE_DEFAULT <= INTRO_POINTS_DEFAULT);
 const _: () =
     assert!(INSTANCES_MAX as usize + EXTERNAL_INSTANCES_MAX <= LISTEN_INSTANCE_FIRST as usize);

@@ -10,8 +10,10 @@
 
 use std::io;
 use std::net::Shutdown;
+use std::ops::RangeInclusive;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::task::{Context, Poll, ready};
 
 use futures::io::{AsyncRead, AsyncWrite};
@@ -19,8 +21,19 @@ use nix::fcntl::{FcntlArg, OFlag, SpliceFFlags, fcntl, splice};
 use nix::sys::socket::{self, MsgFlags};
 use socket2::{Domain, SockAddr, SockRef, Type};
 
-use crate::net;
 use crate::ring::{Interest, Watched};
+
+/// The source ports that the kernel assigns (`ip_local_port_range`, ip(7)); all ports if that range
+/// cannot be read.
+static EPHEMERAL_PORTS: LazyLock<RangeInclusive<u16>> = LazyLock::new(|| {
+    let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
+    let text = text.unwrap_or_default();
+    let mut ports = text.split_whitespace().map(str::parse);
+    match (ports.next(), ports.next()) {
+        (Some(Ok(first)), Some(Ok(last))) => first..=last,
+        _ => 0..=u16::MAX,
+    }
+});
 
 /// A non-blocking socket that its core's ring watches. One task at a time polls it.
 #[derive(Debug)]
@@ -62,7 +75,7 @@ impl KernelSocket {
                 return Err(error);
             }
         }
-        if net::may_self_connect(&peer)
+        if may_self_connect(&peer)
             && SockRef::from(&socket).local_addr()?.as_socket() == peer.as_socket()
         {
             return Err(io::ErrorKind::ConnectionRefused.into());
@@ -242,6 +255,13 @@ impl Pipe {
     pub fn bytes(&self) -> usize {
         self.capacity
     }
+}
+
+/// Whether a socket that connects to `peer` could end up connected to itself. That happens if
+/// nothing listens at a local `peer`, and the kernel picks the same port as the socket's source
+/// port (TCP's simultaneous open).
+pub(crate) fn may_self_connect(peer: &SockAddr) -> bool {
+    peer.as_socket().is_some_and(|peer| EPHEMERAL_PORTS.contains(&peer.port()))
 }
 
 #[cfg(test)]

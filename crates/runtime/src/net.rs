@@ -7,11 +7,10 @@ use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ use socket2::{SockAddr, SockRef};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{tcp, unix};
 
-use crate::kernel_socket::KernelSocket;
+use crate::kernel_socket::{KernelSocket, may_self_connect};
 use crate::limits::LISTEN_RETRY_MS;
 use crate::look_up::{LOOK_UPS, LookUpCounts};
 use crate::ring;
@@ -42,25 +41,6 @@ pub enum Stream {
     Kernel(KernelSocket),
     /// Through Tor, to another onion service.
     Onion(OnionStream),
-}
-
-/// The source ports that the kernel assigns (`ip_local_port_range`, ip(7)); all ports if that range
-/// cannot be read.
-static EPHEMERAL_PORTS: LazyLock<RangeInclusive<u16>> = LazyLock::new(|| {
-    let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
-    let text = text.unwrap_or_default();
-    let mut ports = text.split_whitespace().map(str::parse);
-    match (ports.next(), ports.next()) {
-        (Some(Ok(first)), Some(Ok(last))) => first..=last,
-        _ => 0..=u16::MAX,
-    }
-});
-
-/// Whether a socket that connects to `peer` could end up connected to itself. That happens if
-/// nothing listens at a local `peer`, and the kernel picks the same port as the socket's source
-/// port (TCP's simultaneous open).
-pub(crate) fn may_self_connect(peer: &SockAddr) -> bool {
-    peer.as_socket().is_some_and(|peer| EPHEMERAL_PORTS.contains(&peer.port()))
 }
 
 /// Connect over TCP.

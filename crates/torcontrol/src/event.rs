@@ -10,7 +10,6 @@ use rustbalance_types::log_book::Entry;
 use rustbalance_vault::OnionAddress;
 use tracing::Level;
 
-use crate::network::bootstrap_phase;
 use crate::reply::ControlReply;
 
 /// The events that this control port sends.
@@ -134,4 +133,14 @@ impl UploadEvent {
         let hsdir = HEXUPPER.encode(&self.hsdir);
         format!("{action} {service} UNKNOWN ${hsdir}{detail}")
     }
+}
+
+/// Returns tor's text for this bootstrap progress.
+pub(crate) fn bootstrap_phase(percent: u8) -> String {
+    let (tag, summary) = match percent {
+        0 => ("starting", "Starting"),
+        100 => ("done", "Done"),
+        _ => ("loading_descriptors", "Loading relay descriptors"),
+    };
+    format!("NOTICE BOOTSTRAP PROGRESS={percent} TAG={tag} SUMMARY=\"{summary}\"")
 }

@@ -5,9 +5,8 @@ use rustbalance_vault::OnionAddress;
 
 use crate::arguments::bad_arguments;
 use crate::controlled::Controlled;
-use crate::event::{event_names, service_id};
+use crate::event::{bootstrap_phase, event_names, service_id};
 use crate::limits::CONTROL_KEYS_MAX;
-use crate::network::bootstrap_phase;
 use crate::reply::ControlReply;
 
 /// The version that the control port reports. Controllers choose their commands by it, so it is the

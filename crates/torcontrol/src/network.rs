@@ -36,13 +36,3 @@ impl NetworkState {
         self.is_bootstrapped() && self.is_live
     }
 }
-
-/// Returns tor's text for this bootstrap progress.
-pub(crate) fn bootstrap_phase(percent: u8) -> String {
-    let (tag, summary) = match percent {
-        0 => ("starting", "Starting"),
-        100 => ("done", "Done"),
-        _ => ("loading_descriptors", "Loading relay descriptors"),
-    };
-    format!("NOTICE BOOTSTRAP PROGRESS={percent} TAG={tag} SUMMARY=\"{summary}\"")
-}

@@ -7,30 +7,17 @@ use std::time::Instant;
 
 use rand::RngExt as _;
 
-use super::Engine;
+use super::{Engine, Hop};
 use crate::circuit::{Circuit, Client, PendingHandshake, PointState};
 use crate::congestion::Window;
 use crate::crypto::VirtualHop;
 use crate::event::{CircuitKey, LinkKey};
-use crate::handshake::{Binding, HandshakeKind, RelayKeys, padded_answer};
+use crate::handshake::{Binding, padded_answer};
 use crate::message::{self, Message, command};
 use crate::parameters::Parameters;
 
 /// Our circuit IDs: the side that has opened a link uses the IDs with the high bit set.
 const CIRCUIT_IDS: std::ops::RangeInclusive<u32> = 0x8000_0000..=u32::MAX;
-
-/// A relay to add to a circuit.
-#[derive(Clone)]
-pub struct Hop {
-    /// The relay's keys.
-    pub keys: RelayKeys,
-    /// The kind of handshake to use.
-    pub handshake: HandshakeKind,
-    /// The relay's link specifiers, encoded as in an EXTEND2: their count comes first.
-    pub link_specifiers: Vec<u8>,
-    /// The consensus's `cc_sendme_inc`.
-    pub sendme_inc: u8,
-}
 
 /// The parameters for joining a circuit with a client that waits at its last relay, the rendezvous
 /// point.

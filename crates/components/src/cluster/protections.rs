@@ -15,22 +15,12 @@ use rustbalance_onion::Service;
 use rustbalance_onion::instance_table::ClusterTerms;
 
 use super::local_node::LocalNode;
-use super::report::offered_points;
+use super::report::{offered_points, own_protections};
 use crate::registry::ServiceShared;
 
 /// The status text for a node that runs an earlier release, and so reports no protections. Shown
 /// only if another node requires proof of work or client authorization.
 const UNREPORTED: &str = "does not report its protections; check them there, or upgrade it";
-
-/// The protections that this node enforces for a service.
-pub(super) fn of_this_node(service: &Service) -> Protections {
-    Protections {
-        anonymity: service.settings.single_onion.is_none(),
-        authorization: service.is_private(),
-        pow: service.pow.is_some(),
-        writes_puzzles: ClusterTerms::CAN_WRITE_POW_PARAMS,
-    }
-}
 
 /// The protections that a member has reported for a service.
 pub(super) fn of_member(node: &Node, id: MemberId, service: &ServiceShared) -> Option<Protections> {
@@ -48,7 +38,7 @@ pub(super) fn descriptor_terms(
     // 0 shows that it does.
     let needs_puzzle = service.pow.is_none() && (comparison.requires_pow() || effort > 0);
     ClusterTerms {
-        is_left_out: comparison.is_left_out(Some(of_this_node(service))),
+        is_left_out: comparison.is_left_out(Some(own_protections(service))),
         pow_effort: needs_puzzle.then_some(effort),
         is_private: comparison.requires_authorization(),
         is_single_onion: comparison.published().map(|published| !published.anonymity),
@@ -96,7 +86,7 @@ impl LocalNode {
         let offered = offered_points(service);
         let this_node = ComparedNode {
             name: self.membership.name().to_owned(),
-            protections: Some(of_this_node(&service.service)),
+            protections: Some(own_protections(&service.service)),
             supply: point_supply(!offered.points.is_empty(), offered.percent),
         };
         Comparison(nodes.into_values().chain([this_node]).collect())

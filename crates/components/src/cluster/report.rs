@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rustbalance_cluster::node::Node;
+use rustbalance_cluster::protections::Protections;
 use rustbalance_cluster::protocol::{Served, Unable};
-use rustbalance_onion::OwnPoints;
 use rustbalance_onion::descriptor::point_text;
+use rustbalance_onion::instance_table::ClusterTerms;
 use rustbalance_onion::service::permit::Reason;
+use rustbalance_onion::{OwnPoints, Service};
 use rustbalance_types::clock;
 use rustbalance_types::serving::ServingStep;
 
 use super::local_node::LocalNode;
-use super::{protections, selection, shared_points, status};
+use super::{selection, shared_points, status};
 use crate::hydra::Hydra;
 use crate::registry::ServiceShared;
 use crate::{limits, serving};
@@ -28,7 +30,7 @@ impl LocalNode {
         hydra: &Hydra,
     ) {
         let protections_of = |service: &Arc<ServiceShared>| {
-            (service.onion.clone(), protections::of_this_node(&service.service))
+            (service.onion.clone(), own_protections(&service.service))
         };
         node.note_protections(services.iter().map(protections_of).collect());
         self.remember_protections(node);
@@ -159,6 +161,16 @@ fn is_clock_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
     let skews = services.iter().map(|service| service.publisher.borrow().clock_skew_ms);
     node.member().clocks().values().any(|(_, ahead_ms)| exceeds_limit(*ahead_ms))
         && skews.flatten().any(exceeds_limit)
+}
+
+/// The protections that this node enforces for a service.
+pub(super) fn own_protections(service: &Service) -> Protections {
+    Protections {
+        anonymity: service.settings.single_onion.is_none(),
+        authorization: service.is_private(),
+        pow: service.pow.is_some(),
+        writes_puzzles: ClusterTerms::CAN_WRITE_POW_PARAMS,
+    }
 }
 
 #[cfg(test)]

@@ -4,13 +4,15 @@
 //! older descriptors. A *round* builds a time period's descriptors and uploads them to the HSDirs.
 
 use super::{
-    CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX, PERIODS_LIVE_MAX,
-    PUBLISH_ROUND_INTERVAL_SECONDS, REFUSED_WAIT_MS_MAX,
+    CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX,
+    INTRO_POINTS_PER_INSTANCE_DEFAULT, PERIODS_LIVE_MAX, PUBLISH_ROUND_INTERVAL_SECONDS,
+    REFUSED_WAIT_MS_MAX,
 };
 
 /// Introduction points in a descriptor by default: 16 fit below 30 kB, above which the vanguards
 /// add-on of C tor clients closes the circuit that fetches the descriptor.
 pub const INTRO_POINTS_DEFAULT: u8 = 16;
+const _: () = assert!(INTRO_POINTS_PER_INSTANCE_DEFAULT <= INTRO_POINTS_DEFAULT);
 
 /// Above this size the vanguards add-on of C tor clients closes the circuit that fetches a
 /// descriptor.

@@ -6,7 +6,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::announcement::Announcement;
 use super::probe_request::ProbeRequest;
 use super::queued_upload::QueuedUpload;
-use super::verifier::{Question, QuestionId};
+use super::round::Question;
+use super::verifier::QuestionId;
 
 /// An action that the publisher has decided on; its result comes back as a `PublisherEvent`.
 pub(super) enum PublisherAction {

@@ -22,7 +22,6 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::announcement::{Announcement, Announcing};
 use super::now::Now;
-use super::verifier::Question;
 use crate::descriptor::hash_ring::ring_position;
 use crate::descriptor::period::{Period, PeriodError, ReadKeys};
 use crate::descriptor::spread::Spread;
@@ -55,6 +54,22 @@ pub(super) enum RoundError {
 pub(super) struct UploadId {
     round: u64,
     hsdir_index: usize,
+}
+
+/// A request to one HSDir for the descriptor that it holds, with what the HSDir should hold.
+#[derive(Clone)]
+pub(super) struct Question {
+    /// The upload to repeat if the HSDir has lost the descriptor.
+    pub(super) upload_id: UploadId,
+    pub(super) period: u64,
+    pub(super) hsdir: OwnedCircTarget,
+    pub(super) position: Position,
+    /// The keys to request and to decrypt the HSDir's descriptor.
+    pub(super) keys: ReadKeys,
+    /// The counter that the HSDir should hold. A descriptor of ours with a higher counter is fine.
+    pub(super) revision: u64,
+    /// Whether the HSDir has accepted our newest descriptor.
+    pub(super) has_accepted: bool,
 }
 
 /// An upload that is due: the text of a descriptor, and the HSDir that gets it.

@@ -27,38 +27,20 @@ use rand::{CryptoRng, RngExt as _};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::timers::shortened;
 use tor_hscrypto::pk::HsBlindId;
-use tor_linkspec::OwnedCircTarget;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::now::Now;
-use super::round::UploadId;
-use crate::descriptor::period::ReadKeys;
+use super::round::{Question, UploadId};
 use crate::limits;
 use crate::publish::history::DescriptorHistory;
 use crate::publish::hsdir::{Held, HeldDescriptor};
-use crate::status::{HeldState, HeldStatus, Position, Share, Verification};
+use crate::status::{HeldState, HeldStatus, Share, Verification};
 
 /// The message for the operator when another publisher has signed with our key.
 const ALARM: &str = "another publisher holds this service's key: an HSDir has a descriptor that is \
                      signed with it and that was not published here. Where tor, OnionBalance or \
                      another RustBalance publishes the same address, stop it; where none does, the \
                      key was stolen";
-
-/// A request to one HSDir for the descriptor that it holds, with what the HSDir should hold.
-#[derive(Clone)]
-pub(super) struct Question {
-    /// The upload to repeat if the HSDir has lost the descriptor.
-    pub(super) upload_id: UploadId,
-    pub(super) period: u64,
-    pub(super) hsdir: OwnedCircTarget,
-    pub(super) position: Position,
-    /// The keys to request and to decrypt the HSDir's descriptor.
-    pub(super) keys: ReadKeys,
-    /// The counter that the HSDir should hold. A descriptor of ours with a higher counter is fine.
-    pub(super) revision: u64,
-    /// Whether the HSDir has accepted our newest descriptor.
-    pub(super) has_accepted: bool,
-}
 
 /// Identifies a [`Question`] by the number of its check, and its index in that check.
 pub(super) struct QuestionId {
