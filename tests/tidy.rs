@@ -103,7 +103,7 @@ fn documents_have_one_title_and_links_that_resolve() {
 }
 
 #[test]
-fn a_change_touches_few_files_that_exist() {
+fn the_files_that_contributors_are_sent_to_exist() {
     expect_none("changes", changes::check(Tree::of_this_repository()));
 }
 
