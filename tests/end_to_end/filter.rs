@@ -51,9 +51,10 @@ fn allowed() -> BTreeSet<String> {
         let mut named = BTreeSet::new();
         let names = line.strip_prefix('~').unwrap_or(line);
         names.split_whitespace().for_each(|name| calls(name, &mut named));
-        match line.starts_with('~') {
-            true => allowed.retain(|call| !named.contains(call)),
-            false => allowed.append(&mut named),
+        if line.starts_with('~') {
+            allowed.retain(|call| !named.contains(call))
+        } else {
+            allowed.append(&mut named)
         }
     }
     allowed

@@ -13,12 +13,11 @@ use crate::service::{Service, Spec, echo};
 /// A second service with the built-in page, and an echo on the first one's port 7.
 fn spec(main: &str, second: bool, echo: &str) -> Spec {
     let port = format!("[[service.port]]\nvirtual = 7\nbackends = [\"{echo}\"]");
-    let second = match second {
-        true => {
-            "[[service]]\nname = \"second\"\nintro_points_per_instance = 2\n\
+    let second = if second {
+        "[[service]]\nname = \"second\"\nintro_points_per_instance = 2\n\
              [[service.port]]\nvirtual = 80\nhello = true"
-        }
-        false => "",
+    } else {
+        ""
     };
     Spec {
         top_lines: "drain_s = 4".to_owned(),

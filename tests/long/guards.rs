@@ -191,11 +191,10 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
     builder.recursive(true).mode(0o700).create(to).expect("it can be made");
     for entry in std::fs::read_dir(from).expect("it is there").flatten() {
         let (path, target) = (entry.path(), to.join(entry.file_name()));
-        match path.is_dir() {
-            true => copy(&path, &target),
-            false => {
-                std::fs::copy(&path, &target).expect("it can be copied");
-            }
+        if path.is_dir() {
+            copy(&path, &target)
+        } else {
+            std::fs::copy(&path, &target).expect("it can be copied");
         }
     }
 }

@@ -98,9 +98,8 @@ fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
 
     let tor = site.lab.client("honest").expect("a client starts");
     let (tor, arti) = (tor.with_timeout(Duration::from_secs(30)), ArtiClient::start(&site.lab));
-    let request = |onion: &str, by_arti: bool| match by_arti {
-        true => arti.echo(onion, b"hello").is_ok(),
-        false => reaches(&tor, onion),
+    let request = |onion: &str, by_arti: bool| {
+        if by_arti { arti.echo(onion, b"hello").is_ok() } else { reaches(&tor, onion) }
     };
     for (who, by_arti) in [("C tor", false), ("arti", true)] {
         wait_for(&ours, "the flood goes on", |status| status["pow"]["queue"].as_u64() > Some(5));

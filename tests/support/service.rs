@@ -250,9 +250,10 @@ pub fn ctor_table(lab: &Lab, root: &Path, daemons: u16) -> String {
 
 /// The configuration file.
 fn toml(lab: &Lab, spec: &Spec, dir: &Path) -> String {
-    let target = match spec.backends.is_empty() {
-        true => "hello = true".to_owned(),
-        false => format!("backends = {:?}", spec.backends),
+    let target = if spec.backends.is_empty() {
+        "hello = true".to_owned()
+    } else {
+        format!("backends = {:?}", spec.backends)
     };
     let vanguards = match spec.vanguards {
         Some(mode) => format!("[arti.vanguards]\nmode = \"{mode}\"\n"),

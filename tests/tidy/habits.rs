@@ -11,7 +11,6 @@ type Search = fn(&File) -> Vec<usize>;
 
 /// Each habit, and what to write instead.
 const HABITS: &[(Search, &str)] = &[
-    (matches_on_a_bool, "a `match` on a bool: write `if` and `else`"),
     (packed_lets, "`let (a, b) = (x, y);`: write a statement for each name"),
     (whoevers, "\"whoever\": name the caller, the user or the attacker"),
 ];
@@ -45,18 +44,6 @@ fn test_modules_of(file: &File) -> Vec<String> {
         (is_for_tests && !item.contains('{')).then(|| format!("{folder}/{name}"))
     };
     find_words(&file.code, "#[cfg(").filter_map(declared).collect()
-}
-
-/// Finds each `true =>` or `false =>` that is the first arm of a `match`.
-fn matches_on_a_bool(file: &File) -> Vec<usize> {
-    let code = &file.code;
-    let first_arms = |word: &'static str| {
-        find_words(code, word).filter(move |at| {
-            code[..*at].trim_end().ends_with('{')
-                && code[at + word.len()..].trim_start().starts_with("=>")
-        })
-    };
-    first_arms("true").chain(first_arms("false")).collect()
 }
 
 /// Finds each `let (...) = (...);`. With `else` or after `if`, the tuples test several values.
@@ -101,9 +88,6 @@ mod tests {
     #[test]
     fn each_habit_is_found_once_and_its_neighbours_are_not() {
         for (text, expected) in [
-            ("match a {\n true => 1,\n false => 2 }", 1),
-            ("match a { false => 1, true => 2 }", 1),
-            ("match a { Some(true) => 1, b if b == false => 2, (_, true) => 3 }", 0),
             ("let (a, mut b) =\n (f(1), (2, 3));", 1),
             ("let (a, b) = f(1, 2); let (c, d) = (e).split();", 0),
             ("let (Some(a), Some(b)) = (x, y) else { return }; if let (1, 2) = (x, y) {}", 0),

@@ -122,9 +122,10 @@ impl Tree {
                 self.walk(&entry.path(), &format!("{path}/"));
             } else if about.is_file() {
                 // What is no text is still listed, so that links to it resolve.
-                let text = match is_text(&path) {
-                    true => fs::read_to_string(entry.path()).unwrap_or_default(),
-                    false => String::new(),
+                let text = if is_text(&path) {
+                    fs::read_to_string(entry.path()).unwrap_or_default()
+                } else {
+                    String::new()
                 };
                 self.add(&path, text, about.permissions().mode() & 0o111 != 0);
             }

@@ -156,10 +156,7 @@ mod tests {
         for ban in BANS.iter().chain(BANNED_OUTSIDE_OF_TESTS) {
             let path = format!("{}a.rs", ban.banned_in[0]);
             let text = format!("fn f() {{ x{} y }}", ban.word);
-            let text = match ban.word.starts_with('.') {
-                true => text,
-                false => text.replacen('x', " ", 1),
-            };
+            let text = if ban.word.starts_with('.') { text } else { text.replacen('x', " ", 1) };
             assert_eq!(findings(&path, &text), 1, "{}", ban.word);
         }
     }

@@ -302,10 +302,8 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     let makes_sense = !matches!(tools.meeting, Meeting::Nonsense);
     let repeats = matches!(tools.meeting, Meeting::Repeated(_));
     let points = tools.points.lock().expect("no panic").clone();
-    let point = match makes_sense && !repeats {
-        true => points.choose(&mut rand::rng()),
-        false => points.first(),
-    };
+    let point =
+        if makes_sense && !repeats { points.choose(&mut rand::rng()) } else { points.first() };
     let point = point.expect("there is one");
     let target = netdir
         .circ_target_from_verbatim_linkspecs(point.link_specifiers(), point.ipt_ntor_key())

@@ -90,26 +90,23 @@ impl Lab {
     /// When it does not start.
     pub fn client_with(&self, name: &str, extra: &str) -> Result<Client> {
         let dir = self.new_directory(&format!("client-{name}"))?;
-        let (socks, control, mut torrc) = match self.has_dos_defence() || self.far.is_some() {
-            false => {
-                let (socks, control) = (free_port()?, free_port()?);
-                let torrc = format!(
-                    "SocksPort 127.0.0.1:{socks} IsolateSOCKSAuth\n\
-                     ControlPort 127.0.0.1:{control}\n"
-                );
-                let local = |port: u16| ([127, 0, 0, 1], port).into();
-                (SocksAddress::Tcp(local(socks)), ControlAddress::Tcp(local(control)), torrc)
-            }
+        let (socks, control, mut torrc) = if self.has_dos_defence() || self.far.is_some() {
             // A port in another namespace cannot be reached.
-            true => {
-                let (socks, control) = (dir.join("socks"), dir.join("control"));
-                let torrc = format!(
-                    "SocksPort unix:{} IsolateSOCKSAuth\nControlPort unix:{}\n",
-                    socks.display(),
-                    control.display()
-                );
-                (SocksAddress::Unix(socks), ControlAddress::Unix(control), torrc)
-            }
+            let (socks, control) = (dir.join("socks"), dir.join("control"));
+            let torrc = format!(
+                "SocksPort unix:{} IsolateSOCKSAuth\nControlPort unix:{}\n",
+                socks.display(),
+                control.display()
+            );
+            (SocksAddress::Unix(socks), ControlAddress::Unix(control), torrc)
+        } else {
+            let (socks, control) = (free_port()?, free_port()?);
+            let torrc = format!(
+                "SocksPort 127.0.0.1:{socks} IsolateSOCKSAuth\n\
+                     ControlPort 127.0.0.1:{control}\n"
+            );
+            let local = |port: u16| ([127, 0, 0, 1], port).into();
+            (SocksAddress::Tcp(local(socks)), ControlAddress::Tcp(local(control)), torrc)
         };
         if let (Some(namespaces), None) = (&self.record().namespaces, &self.far) {
             let address = namespaces.add_service_address()?;

@@ -155,10 +155,7 @@ impl Lab {
         // Tor insists on directories that other users cannot read.
         set_private(&dir)?;
         let keeper = Keeper::start(&dir, true)?;
-        let namespaces = match options.netns {
-            true => Some(Namespaces::create(&keeper)?),
-            false => None,
-        };
+        let namespaces = if options.netns { Some(Namespaces::create(&keeper)?) } else { None };
         let record = network::bring_up(&dir, &keeper, &options, namespaces)?;
         let text = serde_json::to_vec_pretty(&record)?;
         std::fs::write(dir.join(RECORD), text).context("cannot write the lab's record")?;

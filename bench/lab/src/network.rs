@@ -219,9 +219,10 @@ pub(crate) fn plan(
     let mut relays = Vec::new();
     for number in 0..total {
         let authority = number < AUTHORITIES;
-        let nickname = match authority {
-            true => format!("auth{number}"),
-            false => format!("relay{}", number - AUTHORITIES),
+        let nickname = if authority {
+            format!("auth{number}")
+        } else {
+            format!("relay{}", number - AUTHORITIES)
         };
         let address = match namespaces {
             Some(namespaces) => namespaces.add_relay_address(number)?,

@@ -128,8 +128,5 @@ pub(crate) async fn receive(
         }
     }
     let found = hash.map(|hash| <[u8; 32]>::from(hash.finalize()));
-    match found == plan.expect_sha256 {
-        true => Ok(BodyEnd::Whole),
-        false => Err(Failure::WrongHash),
-    }
+    if found == plan.expect_sha256 { Ok(BodyEnd::Whole) } else { Err(Failure::WrongHash) }
 }

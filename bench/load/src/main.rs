@@ -102,9 +102,10 @@ fn load(arguments: &Arguments) -> Result<ExitCode, Refusal> {
     if let (Err(error), Some(path)) = (written, &arguments.csv) {
         return Err((EX_CANTCREAT, csv_error(path, error)));
     }
-    Ok(match report.failed == 0 && report.succeeded > 0 {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::from(EX_FAILED),
+    Ok(if report.failed == 0 && report.succeeded > 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(EX_FAILED)
     })
 }
 
@@ -166,9 +167,10 @@ fn interrupted() -> Result<impl Future<Output = ()>, Refusal> {
 
 /// Print the report.
 fn print(arguments: &Arguments, report: &Report) -> anyhow::Result<()> {
-    let text = match arguments.json {
-        true => serde_json::to_string_pretty(report).context("cannot write JSON")? + "\n",
-        false => text::report(report),
+    let text = if arguments.json {
+        serde_json::to_string_pretty(report).context("cannot write JSON")? + "\n"
+    } else {
+        text::report(report)
     };
     std::io::stdout().lock().write_all(text.as_bytes()).context("cannot print the report")
 }

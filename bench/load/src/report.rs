@@ -187,9 +187,10 @@ impl Tally {
                 *self.failures.entry(failure).or_default() += 1;
             }
         }
-        match report.samples.len() < self.samples_max {
-            true => report.samples.push(sample),
-            false => report.samples_dropped += 1,
+        if report.samples.len() < self.samples_max {
+            report.samples.push(sample)
+        } else {
+            report.samples_dropped += 1
         }
     }
 
@@ -218,8 +219,5 @@ impl Tally {
 /// A number for each second; nothing in no time.
 #[expect(clippy::cast_precision_loss, reason = "rates are shown with a few digits")]
 pub(crate) fn per_second(count: u64, elapsed: Duration) -> f64 {
-    match elapsed.is_zero() {
-        true => 0.0,
-        false => count as f64 / elapsed.as_secs_f64(),
-    }
+    if elapsed.is_zero() { 0.0 } else { count as f64 / elapsed.as_secs_f64() }
 }

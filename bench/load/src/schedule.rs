@@ -15,9 +15,10 @@ pub(crate) fn open(index: u64, rate: f64, ramp: Duration) -> Duration {
     // At time t of the ramp, rate * t^2 / (2 * ramp) requests have begun: half of what the full
     // rate would have begun when it ends.
     let in_ramp = rate * ramp / 2.0;
-    let seconds = match index < in_ramp {
-        true => (2.0 * ramp * index / rate).sqrt(),
-        false => ramp + (index - in_ramp) / rate,
+    let seconds = if index < in_ramp {
+        (2.0 * ramp * index / rate).sqrt()
+    } else {
+        ramp + (index - in_ramp) / rate
     };
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
 }

@@ -228,29 +228,29 @@ fn kinds(level: Level, epoll: bool) -> Vec<Kind> {
 /// The suites of a run, in their order.
 fn chosen_suites(arguments: &Arguments, level: Level) -> Vec<Suite> {
     let all = Suite::value_variants();
-    match arguments.suites.is_empty() {
+    if !arguments.suites.is_empty() {
+        all.iter().copied().filter(|suite| arguments.suites.contains(suite)).collect()
+    } else if level == Level::Quick {
         // Each of these takes minutes of a quarter of an hour, and few changes concern it.
-        true if level == Level::Quick => {
-            let left_out = [
-                Suite::Scale,
-                Suite::Far,
-                Suite::Plane,
-                Suite::Dashboards,
-                Suite::Nodes,
-                Suite::Hydra,
-                Suite::Moves,
-                Suite::Tuning,
-                Suite::Wire,
-                Suite::Builds,
-                Suite::Users,
-                Suite::Steady,
-                Suite::Rough,
-                Suite::Turbo,
-            ];
-            all.iter().copied().filter(|suite| !left_out.contains(suite)).collect()
-        }
-        true => all.to_vec(),
-        false => all.iter().copied().filter(|suite| arguments.suites.contains(suite)).collect(),
+        let left_out = [
+            Suite::Scale,
+            Suite::Far,
+            Suite::Plane,
+            Suite::Dashboards,
+            Suite::Nodes,
+            Suite::Hydra,
+            Suite::Moves,
+            Suite::Tuning,
+            Suite::Wire,
+            Suite::Builds,
+            Suite::Users,
+            Suite::Steady,
+            Suite::Rough,
+            Suite::Turbo,
+        ];
+        all.iter().copied().filter(|suite| !left_out.contains(suite)).collect()
+    } else {
+        all.to_vec()
     }
 }
 

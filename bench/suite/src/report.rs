@@ -228,9 +228,8 @@ fn better_and_worse(samples: &[Sample]) -> String {
             );
         }
     }
-    let part = |title: &str, list: String| match list.is_empty() {
-        true => String::new(),
-        false => format!("\n## {title}\n\n{list}"),
+    let part = |title: &str, list: String| {
+        if list.is_empty() { String::new() } else { format!("\n## {title}\n\n{list}") }
     };
     part("Worse than C tor", worse)
         + &part("Better than C tor", better)
@@ -262,10 +261,12 @@ fn bounds(verdicts: &[Verdict]) -> String {
             );
             continue;
         }
-        let holds = match verdict.holds() {
-            true if bound.miss(*measured) <= 0.0 => "yes",
-            true => "within the noise",
-            false => "**NO**",
+        let holds = if !verdict.holds() {
+            "**NO**"
+        } else if bound.miss(*measured) <= 0.0 {
+            "yes"
+        } else {
+            "within the noise"
         };
         let _ = writeln!(
             text,

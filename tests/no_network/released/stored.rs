@@ -60,9 +60,10 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     for entry in std::fs::read_dir(directory).expect("it is there") {
         let path = entry.expect("it is there").path();
-        match path.is_dir() {
-            true => all.extend(files(&path)),
-            false => all.extend([(path.clone(), std::fs::read(path).expect("it is ours"))]),
+        if path.is_dir() {
+            all.extend(files(&path))
+        } else {
+            all.extend([(path.clone(), std::fs::read(path).expect("it is ours"))])
         }
     }
     all

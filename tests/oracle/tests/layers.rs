@@ -121,14 +121,18 @@ fn outbound_cells_are_those_of_tor_proto() {
             let mut expected = cells.clone();
             for (hop, (ours, oracle)) in circuit.iter_mut().enumerate().take(target + 1).rev() {
                 for cell in &mut expected {
-                    with_body(cell, |command, body| match hop == target {
-                        true => _ = oracle.client_out.originate_for(command, body),
-                        false => oracle.client_out.encrypt_outbound(command, body),
+                    with_body(cell, |command, body| {
+                        if hop == target {
+                            _ = oracle.client_out.originate_for(command, body)
+                        } else {
+                            oracle.client_out.encrypt_outbound(command, body)
+                        }
                     });
                 }
-                match hop == target {
-                    true => cells.iter_mut().for_each(|cell| ours.originate(cell)),
-                    false => ours.encrypt(&mut cells),
+                if hop == target {
+                    cells.iter_mut().for_each(|cell| ours.originate(cell))
+                } else {
+                    ours.encrypt(&mut cells)
                 }
                 assert!(cells == expected, "{backend:?}, hop {hop}, {count} cells");
             }

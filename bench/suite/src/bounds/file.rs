@@ -175,10 +175,13 @@ mod tests {
             let reported = format!("| {name} | {figure} | ");
             let line = reports.lines().find(|line| line.starts_with(&reported));
             let line = line.unwrap_or_else(|| panic!("no run of {suite} says {reported}"));
-            let expected = match bound.miss(figure.parse().expect(PAGE)) > 0.0 {
-                _ if line.contains(&format!("| {bound} | within the noise")) => "within the noise",
-                true => "**missed**",
-                false => "",
+            let is_missed = bound.miss(figure.parse().expect(PAGE)) > 0.0;
+            let expected = if line.contains(&format!("| {bound} | within the noise")) {
+                "within the noise"
+            } else if is_missed {
+                "**missed**"
+            } else {
+                ""
             };
             assert_eq!(mark, expected, "{name}");
         }

@@ -90,9 +90,12 @@ pub fn transfer(
     let body = site.body(bytes)?;
     let before = subject.inside();
     let ((), cost) = cost_of(&subject.tree, || {
-        all_at_once(users.len(), users.len(), |at| match down {
-            true => site.download(at, &subject.onion, &users[at], &body),
-            false => site.upload(at, &subject.onion, &users[at], bytes),
+        all_at_once(users.len(), users.len(), |at| {
+            if down {
+                site.download(at, &subject.onion, &users[at], &body)
+            } else {
+                site.upload(at, &subject.onion, &users[at], bytes)
+            }
         })
     })?;
     ensure!(cost.cpu_seconds > 0.0, "the subject's CPU time cannot be read");

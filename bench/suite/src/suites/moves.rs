@@ -129,10 +129,7 @@ fn kill_nodes(site: &Site, subject: &Subject, death: Death) -> Result<f64> {
             subject.status(site, *at).is_ok_and(|status| status["cluster"]["role"] == "leader")
         };
         let leader = (0..death.nodes).find(leads).filter(|leader| *leader != publisher);
-        match death.with_leader {
-            true => Some(vec![publisher, leader?]),
-            false => Some(vec![publisher]),
-        }
+        if death.with_leader { Some(vec![publisher, leader?]) } else { Some(vec![publisher]) }
     })?;
     // Relays that send each other nothing learn late that a point is gone, and the one that is left
     // of two nodes asks them.

@@ -50,9 +50,12 @@ fn a_batch_of_any_size_gives_what_single_cells_give() {
     for backend in Backend::available() {
         for is_cgo in [false, true] {
             let keys: [u8; 160] = rng.random();
-            let [mut ours, mut single] = [backend, portable()].map(|backend| match is_cgo {
-                true => RelayLayer::cgo(backend, &keys),
-                false => RelayLayer::tor1(backend, bytes_at(&keys, 0)),
+            let [mut ours, mut single] = [backend, portable()].map(|backend| {
+                if is_cgo {
+                    RelayLayer::cgo(backend, &keys)
+                } else {
+                    RelayLayer::tor1(backend, bytes_at(&keys, 0))
+                }
             });
             for count in (0..70).chain([127, 128, 129]) {
                 let mut cells = random_cells(&mut rng, count + 1);

@@ -161,10 +161,8 @@ fn where_none_has_all_keys_the_one_that_can_sign_the_most_publishes() {
         let first = settled_publisher(&workers).await;
         let best = (first + 1) % workers.len();
         for (at, worker) in workers.iter().enumerate() {
-            let (why, signs) = match at == best {
-                true => (Unable::NoKeys, 2),
-                false => (Unable::NoCredentials, 1),
-            };
+            let (why, signs) =
+                if at == best { (Unable::NoKeys, 2) } else { (Unable::NoCredentials, 1) };
             worker.node.note_signs(signs);
             worker.node.note_unable(Some(why));
         }

@@ -113,9 +113,10 @@ impl MemberClient {
             (random.random_range(1..20), random.random_bool(0.01))
         };
         SimRuntime::sleep(Duration::from_millis(delay)).await;
-        match is_lost || self.world.lock().cut.contains(&(from, to)) {
-            true => Err(Unreachable::from_string("it is lost")),
-            false => Ok(()),
+        if is_lost || self.world.lock().cut.contains(&(from, to)) {
+            Err(Unreachable::from_string("it is lost"))
+        } else {
+            Ok(())
         }
     }
 
@@ -219,10 +220,7 @@ impl SharedWorld {
             let done = leader.client_write(written).await.ok()?;
             Some((done.log_id.index(), done.data))
         };
-        match leader == from {
-            true => write(member).await,
-            false => client.ask(write).await.ok(),
-        }
+        if leader == from { write(member).await } else { client.ask(write).await.ok() }
     }
 
     /// Returns the replicated state as member `id` knows it, if that member is running.

@@ -170,9 +170,10 @@ impl World {
             Stage::Member(cluster, _) => {
                 let state = &self.clusters[&cluster].state;
                 let members = state.members().len() as u64;
-                match state.is_known(asks) {
-                    true => Some(MeetAnswer::Member { cluster, members }),
-                    false => Some(MeetAnswer::Stranger(cluster)),
+                if state.is_known(asks) {
+                    Some(MeetAnswer::Member { cluster, members })
+                } else {
+                    Some(MeetAnswer::Stranger(cluster))
                 }
             }
         }

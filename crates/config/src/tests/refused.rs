@@ -27,10 +27,8 @@ const VALUES: [&str; 13] = [
 
 /// A file in which `line` sets `key` of a table, and everything else is right.
 pub(super) fn with(table: &Table, key: &str, line: &str) -> String {
-    let unless = |other: &str, text: &str| match key == other {
-        true => String::new(),
-        false => format!("{text}\n"),
-    };
+    let unless =
+        |other: &str, text: &str| if key == other { String::new() } else { format!("{text}\n") };
     let head = table.heading;
     match head {
         "" => format!("{line}\n{MINIMAL}"),

@@ -213,9 +213,10 @@ fn an_id_is_held_after_a_destroy_either_way_and_its_cells_are_dropped() {
     {
         let mut link = Link::new();
         link.send(owner, 7, CREATE2);
-        match is_remote {
-            true => assert_eq!(link.receive(7, &[RELAY, DESTROY, RELAY, DESTROY]), [owner; 2]),
-            false => assert_eq!(link.send(owner, 7, DESTROY), Fate::Left),
+        if is_remote {
+            assert_eq!(link.receive(7, &[RELAY, DESTROY, RELAY, DESTROY]), [owner; 2])
+        } else {
+            assert_eq!(link.send(owner, 7, DESTROY), Fate::Left)
         }
         link.now += Duration::from_secs(ID_HELD_SECONDS - 1);
         assert_eq!(link.send(owner, 7, DESTROY), Fate::Dropped);

@@ -210,9 +210,10 @@ fn machines_that_come_and_go_break_no_epoch() {
                     assert!(is_replaced && !next.is_empty(), "seed {seed}");
                     continue;
                 }
-                match is_same_epoch {
-                    true => assert!(named.starts_with(&before.named), "seed {seed}"),
-                    false => last.clone_from(&before.named),
+                if is_same_epoch {
+                    assert!(named.starts_with(&before.named), "seed {seed}")
+                } else {
+                    last.clone_from(&before.named)
                 }
                 let may_be = |one: &Name32| able.contains(one) && !last.contains(one);
                 let stays = |one: &Name32| is_same_epoch && before.named.contains(one);

@@ -91,9 +91,10 @@ fn tasks_that_never_rest_starve_neither_timers_nor_other_cores() {
             loop {
                 // Wakes itself at once, which tokio's own yield does not.
                 let mut rested = false;
-                std::future::poll_fn(|cx| match std::mem::replace(&mut rested, true) {
-                    true => std::task::Poll::Ready(()),
-                    false => {
+                std::future::poll_fn(|cx| {
+                    if std::mem::replace(&mut rested, true) {
+                        std::task::Poll::Ready(())
+                    } else {
                         cx.waker().wake_by_ref();
                         std::task::Poll::Pending
                     }

@@ -68,9 +68,10 @@ fn the_circuit_goes_on_when_either_side_ends_the_stream_that_has_stopped_it() {
     for is_ended_by_client in [false, true] {
         let mut visit = Visit::new(VEGAS);
         upload_beyond_the_xoff(&mut visit);
-        match is_ended_by_client {
-            true => visit.client().end(1, reason::DONE),
-            false => visit.network.engine.end(visit.stream, reason::DONE, visit.network.now),
+        if is_ended_by_client {
+            visit.client().end(1, reason::DONE)
+        } else {
+            visit.network.engine.end(visit.stream, reason::DONE, visit.network.now)
         }
         let next = visit.network.open(FIRST, 2);
         assert_carries(&mut visit.network, (FIRST, 2), next, 200_000);

@@ -58,17 +58,19 @@ pub fn parse(cell: &Cell, is_cgo: bool) -> (u8, u16, &[u8]) {
     AnyRelayMsgOuter::decode_singleton(format, body(cell)).expect("a message that arti can read");
     let body = &cell[BODY_AT..];
     let number = |at: usize| u16::from_be_bytes([body[at], body[at + 1]]);
-    match is_cgo {
-        true => (body[16], 0, &body[19..][..number(17).into()]),
-        false => (body[0], number(3), &body[11..][..number(9).into()]),
+    if is_cgo {
+        (body[16], 0, &body[19..][..number(17).into()])
+    } else {
+        (body[0], number(3), &body[11..][..number(9).into()])
     }
 }
 
 /// A RELAY cell with a message, without ID and encryption.
 pub fn compose(command: u8, stream: u16, data: &[u8], is_cgo: bool) -> Cell {
-    let start = match is_cgo {
-        true => [&[0; 16][..], &[command]].concat(),
-        false => [&[command, 0, 0][..], &stream.to_be_bytes(), &[0; 4]].concat(),
+    let start = if is_cgo {
+        [&[0; 16][..], &[command]].concat()
+    } else {
+        [&[command, 0, 0][..], &stream.to_be_bytes(), &[0; 4]].concat()
     };
     cell_of(3, &[start, with_length(data)].concat())
 }
@@ -95,9 +97,10 @@ impl Relay {
             [0, 3] => ntor_v3(data, &mut keys),
             _ => panic!("an unknown handshake"),
         };
-        let relay = match is_cgo {
-            true => Relay::new::<Cgo, _, _>(&keys, is_cgo),
-            false => Relay::new::<Tor1, _, _>(&keys, is_cgo),
+        let relay = if is_cgo {
+            Relay::new::<Cgo, _, _>(&keys, is_cgo)
+        } else {
+            Relay::new::<Tor1, _, _>(&keys, is_cgo)
         };
         (relay, reply)
     }

@@ -181,9 +181,10 @@ impl<'a> Node<'a> {
     /// Changes a setting of the service, and reloads.
     fn reload(&self) -> Result<()> {
         let text = std::fs::read_to_string(&self.config)?;
-        let changed = match text.contains(RELOADED_SETTING) {
-            true => text.replace(RELOADED_SETTING, ""),
-            false => text.replace("[[service]]\n", &format!("[[service]]\n{RELOADED_SETTING}")),
+        let changed = if text.contains(RELOADED_SETTING) {
+            text.replace(RELOADED_SETTING, "")
+        } else {
+            text.replace("[[service]]\n", &format!("[[service]]\n{RELOADED_SETTING}"))
         };
         self.reload_with(&changed)
     }

@@ -31,15 +31,16 @@ impl Old {
 impl Succession for Old {
     fn offer(&self) -> Result<HandoverTerms, SuccessionError> {
         self.note("offer");
-        match self.refuses {
-            true => Err(SuccessionError::Ending),
-            false => Ok(HandoverTerms {
+        if self.refuses {
+            Err(SuccessionError::Ending)
+        } else {
+            Ok(HandoverTerms {
                 state_dir: "/state".into(),
                 creates: 25,
                 rest_ms: 10,
                 services: vec!["main".to_owned()],
                 stands_by: false,
-            }),
+            })
         }
     }
 
@@ -53,9 +54,10 @@ impl Succession for Old {
     }
 
     fn drains(&self) -> BoxFuture<'static, ()> {
-        match self.refuses_to_drain {
-            true => futures::future::pending().boxed(),
-            false => futures::future::ready(()).boxed(),
+        if self.refuses_to_drain {
+            futures::future::pending().boxed()
+        } else {
+            futures::future::ready(()).boxed()
         }
     }
 

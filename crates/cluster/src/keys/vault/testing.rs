@@ -112,17 +112,18 @@ impl HostServices for TestKeys {
 impl TestVault {
     /// Creates the vault of `host`. The key `master` is unlocked if `is_open`, and else locked.
     pub(crate) fn new(host: VaultHost, master: &MasterKey, is_open: bool) -> TestVault {
-        let keys = match is_open {
-            true => MasterKey::from_tor_file_bytes(&master.to_tor_file_bytes())
+        let keys = if is_open {
+            MasterKey::from_tor_file_bytes(&master.to_tor_file_bytes())
                 .expect("a key reads its own file")
-                .into(),
-            false => ServiceKeys::Locked(Locked {
+                .into()
+        } else {
+            ServiceKeys::Locked(Locked {
                 address: master.onion_address(),
                 kind: KeysKind::Master,
                 since: clock::wall(),
                 all: true,
                 stored: None,
-            }),
+            })
         };
         let keys = Arc::new(TestKeys {
             keys: Arc::new(keys),

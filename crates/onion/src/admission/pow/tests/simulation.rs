@@ -149,9 +149,8 @@ fn an_unpaid_flood_in_pulses_shuts_few_clients_out() {
 
 #[test]
 fn a_paying_flood_in_pulses_shuts_few_clients_out() {
-    holds(&simulate("pulsed, following", 180, |second, effort| match is_in_pulse(second) {
-        true => following(FLOOD_BUDGET, effort),
-        false => NO_FLOOD,
+    holds(&simulate("pulsed, following", 180, |second, effort| {
+        if is_in_pulse(second) { following(FLOOD_BUDGET, effort) } else { NO_FLOOD }
     }));
 }
 

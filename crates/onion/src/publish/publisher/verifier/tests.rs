@@ -180,9 +180,8 @@ fn an_hsdir_that_lost_the_descriptor_gets_it_again() {
     let mut bench = Bench::new();
     let mut verifier = Verifier::new(None, None);
     let mut first = true;
-    let remedies = bench.check(&mut verifier, |question| match std::mem::take(&mut first) {
-        true => Held::Nothing,
-        false => bench.faithful(question),
+    let remedies = bench.check(&mut verifier, |question| {
+        if std::mem::take(&mut first) { Held::Nothing } else { bench.faithful(question) }
     });
     let [Remedy::Upload(name)] = remedies[..] else { panic!("{remedies:?}") };
     assert!(!verifier.last_full_check.as_ref().expect("a check was made").is_good());
@@ -219,9 +218,8 @@ fn a_foreign_descriptor_is_an_alarm_and_is_exceeded_until_checks_are_clean() {
     let mut verifier = Verifier::new(None, None);
     let high = u64::from(u32::MAX) << 8;
     let mut first = true;
-    let remedies = bench.check(&mut verifier, |question| match std::mem::take(&mut first) {
-        true => foreign(high),
-        false => bench.faithful(question),
+    let remedies = bench.check(&mut verifier, |question| {
+        if std::mem::take(&mut first) { foreign(high) } else { bench.faithful(question) }
     });
     assert!(
         matches!(remedies[..], [Remedy::ExceedCounter(_, counter)] if counter == high),

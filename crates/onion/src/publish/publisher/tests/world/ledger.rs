@@ -167,9 +167,10 @@ impl World {
         let together: Vec<_> = self.processes.iter().filter(|(one, _)| hears(one)).collect();
         let next = self.counts["turns"] % together.len();
         for (number, (_, process)) in together.into_iter().enumerate() {
-            match number == next {
-                true => process.service.publish_right.give_back(Reason::NotDrawn),
-                false => process.service.publish_right.withhold(Reason::NotDrawn),
+            if number == next {
+                process.service.publish_right.give_back(Reason::NotDrawn)
+            } else {
+                process.service.publish_right.withhold(Reason::NotDrawn)
             }
         }
         self.apply_all(|| PublisherEvent::Tick);
@@ -216,9 +217,10 @@ impl World {
         // It may have died meanwhile.
         let Some(asks) = self.processes.get(&process) else { return };
         let permit = &asks.service.publish_right;
-        let end = match permit.is_elsewhere() {
-            true => Err(NotAnnounced::NotNow("it has no permit".to_owned())),
-            false => ledger.take(process, key, counter, documents),
+        let end = if permit.is_elsewhere() {
+            Err(NotAnnounced::NotNow("it has no permit".to_owned()))
+        } else {
+            ledger.take(process, key, counter, documents)
         };
         self.count(if end.is_ok() { "announcements" } else { "refused announcements" });
         self.apply(process, PublisherEvent::Announced(AnnouncementDone { round, end }));
