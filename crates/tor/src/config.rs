@@ -337,6 +337,9 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     let timeout = i64::try_from(limits::GUARD_ANSWER_MS_MAX).unwrap_or(i64::MAX);
     put_default(table, &["override_net_params", "cbtdisabled"], 1.into());
     put_default(table, &["override_net_params", "cbtinitialtimeout"], timeout.into());
+    // The consensus cannot switch congestion control off, and CGO with it (tor's ticket 41361).
+    // The value 2 selects Vegas, for both engines.
+    put_default(table, &["override_net_params", "cc_alg"], 2.into());
     // arti accepts a list of authorities only if a list of fallback directories is set too.
     if value_at(table, "tor_network.authorities.v3idents").is_none() {
         put_default(table, &["tor_network", "authorities", "v3idents"], authorities::identities());
@@ -450,4 +453,23 @@ pub fn report(error: &dyn std::error::Error) -> String {
         cause = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::ArtiSettings;
+
+    #[test]
+    fn only_the_operator_can_switch_congestion_control_off() {
+        for (text, expected) in [("", 2), ("override_net_params.cc_alg = 0", 0)] {
+            let table: toml::Table = text.parse().expect("it is TOML");
+            let settings =
+                ArtiSettings::check(&table, Path::new("/srv/state")).expect("it is right");
+            // The directory manager applies these to the parameters of each consensus.
+            let directory = settings.config().dir_mgr_config().expect("it is complete");
+            assert_eq!(directory.override_net_params.get("cc_alg"), Some(&expected), "{text}");
+        }
+    }
 }
