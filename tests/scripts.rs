@@ -130,7 +130,8 @@ const SMALL_WORKSPACE: &str = r#"mkdir .ci .cargo scripts tests bin
     chmod +x scripts/setup bin/*
     echo | tee tests/tidy.rs >tests/scripts.rs
     printf '%s\n' '[package]' 'name = "small"' 'edition = "2024"' 'rust-version = "1.85"' \
-        'autotests = false' '[lib]' 'path = "small.rs"' '[workspace]' >Cargo.toml
+        'autotests = false' '[lib]' 'path = "small.rs"' '[workspace]' \
+        '[[test]]' 'name = "scripts"' 'test = false' >Cargo.toml
     cargo generate-lockfile --offline"#;
 
 #[test]
@@ -161,6 +162,11 @@ fn a_lint_or_the_format_fails_ci_and_not_the_readmes_command_and_both_share_a_bu
     }
     let (passes, said) = run("pub fn f() {}\n", ".ci/run");
     assert!(passes, "{said}");
+    // A test that a plain `cargo test` leaves out is linted too.
+    let left_out = directory.path().join("tests/scripts.rs");
+    std::fs::write(left_out, "fn unused() {}\n").expect("it is writable");
+    let (passes, said) = run("pub fn f() {}\n", ".ci/run");
+    assert!(!passes && said.contains("FAIL  build"), "{said}");
 }
 
 /// Runs a copy of `.ci/run` without cargo-deny, and with stand-ins for the programs it calls.
