@@ -36,7 +36,7 @@ pub(crate) fn run(args: &CheckArgs) -> ExitCode {
 /// Runs the checks, prints their results, and returns the exit code.
 fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::io::Result<u8> {
     let named = args.onionbalance.as_deref().or(args.config.as_deref());
-    let Some(path) = named.or_else(|| package::file()) else {
+    let Some(path) = named.or(package::file()) else {
         writeln!(err, "rustbalance: there is no {PACKAGE_FILE}; give --config <FILE>")?;
         return Ok(EXIT_USAGE);
     };

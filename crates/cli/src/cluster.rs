@@ -29,11 +29,11 @@ use crate::args::{
     ClusterArgs, ClusterGrant as Grant, ClusterSubcommand, EXIT_FAILED, EXIT_USAGE, InitArgs,
     JoinArgs, RouletteSubcommand, Target,
 };
+use crate::errors::error_text;
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 use crate::output::{
-    TextTable, error_text, fail, finish, json, or_dash, print_stdout, show, show_and_judge,
-    variant_name,
+    TextTable, fail, finish, json, or_dash, print_stdout, show, show_and_judge, variant_name,
 };
 use crate::target::socket;
 use crate::vault;

@@ -30,7 +30,8 @@ pub use self::commands::{
 use self::conversion::Released as _;
 pub use self::root::{ReleasedCli, ReleasedCliCommand};
 use crate::args::{RunArgs, print_error};
-use crate::configuration::{error_lines, from_files, from_run_args};
+use crate::configuration::{from_files, from_run_args};
+use crate::errors::error_lines;
 use crate::{check, doctor, import, key};
 
 /// Parses the command line. The first of the `arguments` is the program's name.

@@ -7,8 +7,8 @@ use rustbalance_config::import::onionbalance::OnionBalance;
 use rustbalance_config::{Config, ConfigError, FullConfig};
 
 use crate::args::RunArgs;
+use crate::errors::{error_lines, error_text};
 use crate::onionbalance;
-use crate::output::error_text;
 use crate::service_user::ServiceUser;
 
 /// Returns the configuration for `rustbalance run`. Loads it from the files that `args` names, or
@@ -51,11 +51,6 @@ pub(crate) fn enter_service_user(config: &Config) -> Result<Option<String>, Stri
         let error = access(file, AccessFlags::R_OK).err()?;
         Some(format!("the service's user cannot read {}: {}", file.display(), error.desc()))
     }))
-}
-
-/// Splits an error's text into its lines, one for each mistake.
-pub(crate) fn error_lines(error: ConfigError) -> Vec<String> {
-    error.to_string().lines().map(str::to_owned).collect()
 }
 
 #[cfg(test)]

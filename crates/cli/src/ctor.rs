@@ -14,10 +14,9 @@ use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{MasterKey, ServiceKeys, control_port};
 
 use crate::args::{CtorArgs, CtorSubcommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs};
-use crate::configuration::error_lines;
+use crate::errors::{error_lines, error_text};
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{print_stderr, warn};
-use crate::output::error_text;
 use crate::passphrase;
 use crate::service_user::ServiceUser;
 

@@ -33,6 +33,7 @@ mod configuration;
 pub mod ctor;
 pub mod descriptor;
 mod doctor;
+mod errors;
 mod event_log;
 pub mod events;
 mod hydra;

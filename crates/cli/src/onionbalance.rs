@@ -14,7 +14,7 @@ use rustbalance_config::import::onionbalance::{InProcess, LocalPorts, OnionBalan
 use rustbalance_config::{Config, FullConfig, Log};
 
 use crate::args::RunArgs;
-use crate::configuration::error_lines;
+use crate::errors::error_lines;
 
 /// The prefix of OnionBalance's environment variables.
 const PREFIX: &str = "ONIONBALANCE_";

@@ -58,14 +58,6 @@ pub(crate) fn finish(result: Result<(), impl Display>) -> ExitCode {
     result.map_or_else(|error| fail(EXIT_FAILED, error), |()| ExitCode::SUCCESS)
 }
 
-/// Formats an error with those of its causes that its message does not quote already.
-pub(crate) fn error_text(error: anyhow::Error) -> String {
-    let causes = error.chain().map(ToString::to_string);
-    causes.fold(error.to_string(), |text, cause| {
-        if text.contains(&cause) { text } else { format!("{text}: {cause}") }
-    })
-}
-
 /// Calls `command` with the admin socket of the process that `target` names, and returns its exit
 /// code.
 pub(crate) fn with_socket(target: &Target, command: impl FnOnce(&Path) -> ExitCode) -> ExitCode {

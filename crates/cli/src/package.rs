@@ -16,8 +16,8 @@ pub(crate) fn file() -> Option<&'static Path> {
     Some(Path::new(PACKAGE_FILE)).filter(|file| file.exists())
 }
 
-/// As [`file()`], but only for root, and only if the service has a user of its own. Other users, and
-/// root without such a service, have the default configuration.
+/// As [`file()`], but only for root, and only if the service has a user of its own. Other users,
+/// and root without such a service, have the default configuration.
 pub(crate) fn file_for_root() -> Option<&'static Path> {
     file().filter(|_| is_root_beside_service())
 }

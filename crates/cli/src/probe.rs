@@ -15,7 +15,8 @@ use rustbalance_vault::client_keys::read_private;
 
 use self::route::ProbeRoute;
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, ProbeArgs};
-use crate::output::{TextTable, error_text, fail, json, print_stdout};
+use crate::errors::error_text;
+use crate::output::{TextTable, fail, json, print_stdout};
 use crate::process;
 use crate::service_user::ServiceUser;
 

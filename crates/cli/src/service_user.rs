@@ -22,8 +22,8 @@ use rustbalance_types::state_dir::{SYSTEM_STATE_DIR, StateDir, StateDirError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::errors::error_text;
 use crate::limits::{CHILD_ANSWER_BYTES_MAX, PATH_LINKS_MAX};
-use crate::output::error_text;
 use crate::process;
 
 /// Linux's overflow group, `nogroup`. It replaces root's group as that of a state directory.

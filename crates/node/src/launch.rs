@@ -152,7 +152,8 @@ impl Launch {
     /// interrupting the service: this process publishes first, and then the old one drains and
     /// ends.
     ///
-    /// A key from memory has to be given to [`Launch::key`] again. If no such process runs, or without the feature `admin`, the start is an ordinary one.
+    /// A key from memory has to be given to [`Launch::key`] again. If no such process runs, or
+    /// without the feature `admin`, the start is an ordinary one.
     #[must_use]
     pub fn take_over(self, take_over: bool) -> Launch {
         Launch { take_over, ..self }

@@ -3,11 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_components::keys::vault::{address_file, source};
-use rustbalance_components::limits::LINE_FILE_BYTES_MAX;
+use rustbalance_components::keys::vault::{address_file, read_address, source};
 use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_config::Config;
-use rustbalance_types::bounded_file::read_text;
 use rustbalance_vault::unlock::{Found, Unlocker};
 use rustbalance_vault::{MasterKey, Protection};
 
@@ -51,8 +49,7 @@ pub(crate) fn check_provided_key(
         ));
     }
     let file = address_file(&config.state_dir, name);
-    let stored = read_text(&file, LINE_FILE_BYTES_MAX);
-    if stored.is_ok_and(|stored| stored.trim() != key.onion_address().to_string()) {
+    if read_address(&file).is_some_and(|stored| stored != key.onion_address()) {
         let fix = format!("provide the earlier key, or remove {} and {name}.key", file.display());
         return Err(refusal(name, &format!("it has had another onion address; {fix}")));
     }

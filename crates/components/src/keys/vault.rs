@@ -7,11 +7,8 @@
 //! The configuration names the key files. The [`Vault`] opens them with its [`Unlocker`], and puts
 //! the keys into each [`ServiceShared`], from which the publisher reads them. The commands to lock,
 //! unlock and wipe come from the admin handler, or from an embedding program through `Running`.
-//!
-//! A service that starts with locked keys still needs its onion address, for its introduction
-//! points and its status. So the address is stored in the state directory when the keys are first
-//! opened.
 
+mod address;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod disk;
@@ -29,23 +26,23 @@ use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rustbalance_config::{Config, Service};
-use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
-use rustbalance_types::whole_file;
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::file::sealed_address_file;
 use rustbalance_vault::sealed::Passphrase;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
-use rustbalance_vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
+use rustbalance_vault::{KeyError, KeysKind, Locked, ServiceKeys};
 use tokio::sync::watch;
 
+use self::address::save_address;
+pub use self::address::{address_file, read_address};
 use self::disk::InspectedFiles;
 use self::removal::PendingRemoval;
 use crate::change_lock::ChangeLock;
 use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
-use crate::limits::{LINE_FILE_BYTES_MAX, UNLOCK_TRIES_A_MINUTE};
+use crate::limits::UNLOCK_TRIES_A_MINUTE;
 use crate::registry::{ServiceRegistry, ServiceShared};
 
 /// Why nothing was locked, opened or wiped.
@@ -180,27 +177,6 @@ pub fn sources(config: &Config) -> Vec<(String, KeySource)> {
     config.services.iter().map(entry).collect()
 }
 
-/// The file that stores the address of a service with sealed keys.
-pub fn address_file(state_dir: &Path, service: &str) -> PathBuf {
-    state_dir.join(format!("address-{service}"))
-}
-
-/// Store the onion address of the key file `sealed`, for a later start that cannot open it. If an
-/// address file next to the keys holds a different address, it belongs to earlier keys, and is
-/// overwritten.
-fn save_address(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddress) {
-    let text = format!("{address}\n");
-    let next_to_keys = Some(sealed_address_file(sealed)).filter(|file| file.exists());
-    let files = next_to_keys.into_iter().chain([address_file(state_dir, service)]);
-    let is_up_to_date =
-        |file: &PathBuf| read_text(file, LINE_FILE_BYTES_MAX).is_ok_and(|stored| stored == text);
-    for file in files.filter(|file| !is_up_to_date(file)) {
-        if let Err(error) = whole_file::replace(&file, text.as_bytes()) {
-            tracing::warn!("cannot write {}: {error}; a locked start needs it", file.display());
-        }
-    }
-}
-
 /// Decides, for a start or a reload, with which keys a service runs. A service whose sealed file
 /// cannot be opened may still run, with locked keys.
 pub struct SealedKeysContext<'a> {
@@ -246,8 +222,8 @@ impl SealedKeysContext<'_> {
         let next_to_keys = sealed_address_file(key_source.path());
         let stored_address = [next_to_keys.clone(), address_file(&config.state_dir, name)]
             .into_iter()
-            .find_map(|path| read_text(&path, LINE_FILE_BYTES_MAX).ok()?.trim().parse().ok());
-        let Some(address): Option<OnionAddress> = stored_address else {
+            .find_map(|path| read_address(&path));
+        let Some(address) = stored_address else {
             return Err(format!(
                 "service {name:?}: its keys are sealed, and its address is not known: put the file \
                  beside them that `rustbalance key seal` has made ({}), or start it once with its \

@@ -18,7 +18,8 @@ use rustbalance_config::Config;
 use super::config_file::ConfigFile;
 use super::installation::{Installation, check_listen, wait_for_node};
 use crate::args::{InitArgs, Target};
-use crate::output::{error_text, print_stdout};
+use crate::errors::error_text;
+use crate::output::print_stdout;
 use crate::target::is_same_file;
 use crate::upgrade;
 
