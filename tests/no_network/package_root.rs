@@ -70,7 +70,8 @@ fn roots_commands_find_the_configuration_and_leave_all_files_to_the_service() {
     assert_eq!(probe.code, 1, "the service has no network: {probe:?}");
     drop(process);
 
-    fs::write(FILE, format!("{PACKAGE}{NO_NETWORK}")).expect("there is room");
+    let with_backend = PACKAGE.replace("\nhello = true", "\nbackends = ['127.0.0.1:8080']");
+    fs::write(FILE, format!("{with_backend}{NO_NETWORK}")).expect("there is room");
     assert!(does(&home, &format!("ctor generate stack --config {FILE}")).starts_with(&onion));
     let roots = Command::new("find").args(["/var/lib/rustbalance", "-uid", "0"]).output();
     assert_eq!(String::from_utf8_lossy(&roots.expect("find runs").stdout), "");
