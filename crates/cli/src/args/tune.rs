@@ -12,9 +12,9 @@ pub(super) const LONG: &str = "Tune this machine for an onion service: show what
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance tune                    current and wanted values, with reasons\n  \
-        sudo rustbalance tune apply         save the original values, then change them\n  \
+        rustbalance tune apply              as root: save the original values, then change them\n  \
         rustbalance tune verify             exit code 1 where something has changed since\n  \
-        sudo rustbalance tune rollback      put the originals back\n\n\
+        rustbalance tune rollback           as root: put the originals back\n\n\
         `apply` never lowers a value that the profile only raises. It skips what this \
         machine does not have, and keeps what a file of yours in sysctl.d says. No change survives \
         a reboot: docs/tasks/tuning.md has a unit that applies it again.\n\n\
