@@ -47,7 +47,9 @@ fn three_programs_outlive_the_one_that_had_the_key_and_no_disk_has_it() {
             let last = out.lines().rfind(|line| line.ends_with(" publishes"))?;
             (last.contains("\"b\"") || last.contains("\"c\"")).then(String::new)
         });
-        (0..5).for_each(|_| served());
+        // The client's descriptor may list the dead node alone, so the first visits can fail.
+        let in_a_row = || (0..10).all(|_| client.fetch_fresh(&onion, 80, "/").is_ok());
+        wait_until("ten pages in a row", 120, || in_a_row().then_some(())).expect("b or c serves");
     });
     println!("{} visits across the kill; failed: {:?}", visits.count, visits.failed);
 
