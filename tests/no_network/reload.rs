@@ -25,6 +25,16 @@ fn a_reload_reports_each_change_and_a_wrong_file_changes_nothing() {
     assert_eq!((answer.code, answer.out.as_str()), (0, expected), "{answer:?}");
     assert!(reload().out.starts_with("drain_s: "), "the restart is still due");
 
+    configure("log.level = 'warn'", &format!("{backend}\n[service.clients]\npublic = true"));
+    assert_eq!(reload().out, "applied: service \"main\" has other settings\n");
+
+    configure("ctor.instances = 1", &backend);
+    let answer = reload().out;
+    assert!(
+        answer.contains("\n[ctor] instances: ") && !answer.contains("applied: [ctor]"),
+        "{answer}"
+    );
+
     configure("", "helo = true");
     let answer = reload();
     assert!(answer.code == 78 && answer.err.contains("rustbalance.toml:7"), "{answer:?}");

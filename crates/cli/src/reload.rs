@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use rustbalance_admin::ReloadAnswer;
 use rustbalance_admin::client::AskError;
-use rustbalance_config::{FullConfig, restart};
+use rustbalance_config::{FullConfig, Service, restart};
 use rustbalance_node::{Changes, Running};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, ReloadArgs, RunArgs};
@@ -49,7 +49,11 @@ impl Reloader<'_> {
     pub(crate) fn reload(&mut self, running: &Running) -> ReloadAnswer {
         let mut answer = ReloadAnswer::default();
         if let Err(problems) = self.apply(running, &mut answer) {
-            warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
+            if answer.is_transient {
+                warn(&"SIGHUP: the configuration cannot be applied now; reload again later");
+            } else {
+                warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
+            }
             problems.iter().for_each(|problem| warn(problem));
             answer.problems = problems;
         }
@@ -73,8 +77,7 @@ impl Reloader<'_> {
         inform(
             &"SIGHUP: services, listeners and the log's level are as the configuration says now",
         );
-        // A notice that begins with a key's name says that this change of it needs a restart.
-        let waits = |key: &String| answer.notices.iter().any(|notice| notice.starts_with(key));
+        let waits = |key: &String| answer.notices.contains(&restart::zero_notice(key));
         let keys = restart::applied(&self.in_force, &config).into_iter();
         answer.applied.extend(keys.filter(|key| !waits(key)));
         answer.notices.extend(config.warnings.iter().map(|text| format!("warning: {text}")));
@@ -91,15 +94,27 @@ fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec
         lines.extend(names.iter().map(|name| format!("service {name:?} {verb}")));
     }
     for service in &new.services {
-        let name = &service.settings.name;
+        // Every field is named, so none can change without a line. `changes` covers `settings`.
+        let Service {
+            settings,
+            key_path,
+            credentials_path,
+            has_clusters_key,
+            is_declared_public,
+            circuit_limits,
+            ports,
+        } = service;
+        let name = &settings.name;
         let before = old.services.iter().find(|before| before.settings.name == *name);
         let Some(before) = before else { continue };
-        if before.ports != service.ports {
+        if before.ports != *ports {
             lines.push(format!("service {name:?} has other ports or backends"));
         }
-        let differs = before.circuit_limits != service.circuit_limits
-            || before.key_path != service.key_path
-            || before.credentials_path != service.credentials_path
+        let differs = before.circuit_limits != *circuit_limits
+            || before.key_path != *key_path
+            || before.credentials_path != *credentials_path
+            || before.has_clusters_key != *has_clusters_key
+            || before.is_declared_public != *is_declared_public
             || old.extension.service(name) != new.extension.service(name);
         if differs && !changed.contains(name) && !added.contains(name) {
             lines.push(format!("service {name:?} has other settings"));

@@ -36,6 +36,12 @@ pub fn applied(old: &FullConfig, new: &FullConfig) -> Vec<String> {
     changed_process_keys(old, new, Effect::Reload)
 }
 
+/// Returns the notice for a number of instances that a reload cannot apply, since the process would
+/// gain or lose a kind of instance.
+pub fn zero_notice(key: &str) -> String {
+    format!("{key}: this change from or to 0 takes effect after a restart")
+}
+
 fn changed_process_keys(old: &FullConfig, new: &FullConfig, effect: Effect) -> Vec<String> {
     let tables = [
         changed_keys::<RawConfig>,

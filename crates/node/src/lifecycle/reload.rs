@@ -17,7 +17,7 @@ use rustbalance_components::registry::{
     ServiceRegistry, ServiceShared, needs_new_generation, reconfigure,
 };
 use rustbalance_config::full::ConfigExtension;
-use rustbalance_config::{Config, FullConfig, Service};
+use rustbalance_config::{Config, FullConfig, Service, restart};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
 use rustbalance_vault::ServiceKeys;
@@ -199,15 +199,13 @@ impl Components {
         // whose number it changes: in-process instances, or C tor daemons (`Engine::Ctor`).
         let options = turbo_options(&config.workload());
         if turbo.engine() != options.map(|options| options.engine) {
-            let text = "[turbo] instances: a change from or to 0 takes effect after a restart";
-            notify(Notice::Warning(text.to_owned()));
+            notify(Notice::Warning(restart::zero_notice("[turbo] instances")));
         } else if let Some(options) = options {
             turbo.configure(options);
         }
         let has_fixed_daemons = turbo.engine() != Some(Engine::Ctor);
         if has_fixed_daemons && !self.daemons.set_wanted_count(config.ctor.instances) {
-            let text = "[ctor] instances: a change from 0 takes effect after a restart";
-            notify(Notice::Warning(text.to_owned()));
+            notify(Notice::Warning(restart::zero_notice("[ctor] instances")));
         }
         // Listeners change after the services, since they forward clients to the services.
         changes.listeners = listeners.apply(listens).map_err(listen_error)?;
