@@ -205,7 +205,8 @@ impl ControlCore {
         runtime::spawn(recent.watch(move || crate::status::full_status(&components)));
         let components = self.process.components.clone();
         runtime::spawn(async move {
-            components.events.run(|| crate::status::full_status(&components)).await;
+            let status = || crate::status::full_status(&components);
+            components.events.run(status, || components.cluster.roulette().level).await;
         });
         if self.process.control_keys.listen.is_some() {
             let log_book = self.process.options.log_book.clone();

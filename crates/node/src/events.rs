@@ -14,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_admin::status::FullStatus;
+use rustbalance_admin::status::{FullStatus, RouletteLevel};
 use rustbalance_types::sync::Mutex;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
@@ -101,11 +101,18 @@ impl EventSource {
     }
 
     /// Sends the changes of `status` whenever there is a reader. Never returns.
-    pub(crate) async fn run(&self, status: impl Fn() -> FullStatus) {
+    ///
+    /// The status has Roulette's level only within a service, and a node has no service until it
+    /// has received the keys. So the level comes from `roulette`.
+    pub(crate) async fn run(
+        &self,
+        status: impl Fn() -> FullStatus,
+        roulette: impl Fn() -> RouletteLevel,
+    ) {
         loop {
             self.has_new_reader.notified().await;
             while matches!(*self.channel.lock(), EventChannel::Open { .. }) {
-                self.send_changes(EventStates::of(&status()));
+                self.send_changes(EventStates::of(&status(), roulette()));
                 tokio::time::sleep(Duration::from_millis(EVENTS_POLL_MS)).await;
             }
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_admin::status::{FullStatus, ServiceStatus, ServiceStatusExtension};
+use rustbalance_admin::status::{FullStatus, RouletteLevel, ServiceStatus, ServiceStatusExtension};
 
 use super::event::Event;
 
@@ -16,10 +16,10 @@ pub(super) struct EventStates {
 }
 
 impl EventStates {
-    pub(super) fn of(status: &FullStatus) -> EventStates {
+    pub(super) fn of(status: &FullStatus, roulette: RouletteLevel) -> EventStates {
         let services = status.services.iter().zip(&status.extension.services);
         let services = services.map(|(base, more)| (base.name.clone(), of_service(base, more)));
-        EventStates { services: services.collect(), cluster: of_cluster(status) }
+        EventStates { services: services.collect(), cluster: of_cluster(status, roulette) }
     }
 
     /// Returns the events of the states that `before` lacks.
@@ -64,7 +64,7 @@ fn of_service(status: &ServiceStatus, extension: &ServiceStatusExtension) -> Vec
     states
 }
 
-fn of_cluster(status: &FullStatus) -> Vec<Event> {
+fn of_cluster(status: &FullStatus, roulette: RouletteLevel) -> Vec<Event> {
     let Some(cluster) = &status.cluster else { return Vec::new() };
     let mut states = vec![Event::Quorum { reached: cluster.quorum }];
     states.extend(cluster.members.iter().map(|member| Event::Node {
@@ -73,9 +73,7 @@ fn of_cluster(status: &FullStatus) -> Vec<Event> {
         flooded: member.flooded,
     }));
     states.push(Event::Publisher { node: cluster.publisher.clone() });
-    if let Some(service) = status.services.first() {
-        states.push(Event::Roulette { level: service.roulette.level });
-    }
+    states.push(Event::Roulette { level: roulette });
     let history = status.extension.cluster.iter().flat_map(|cluster| &cluster.events);
     states.extend(history.cloned().map(Event::Selection));
     states
