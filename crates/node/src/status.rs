@@ -177,7 +177,9 @@ fn core_statuses(cores: &Cores) -> Vec<CoreStatus> {
             None => Some("tokio".to_owned()),
         },
         tasks: core.tasks() as u64,
-        cpu_ms: core.cpu_time().map(in_ms),
+        // libfaketime shifts this clock too, and a negative reading wraps around. Such a time is
+        // unknown: as the largest number it would overflow every sum.
+        cpu_ms: core.cpu_time().and_then(|time| time.as_millis().try_into().ok()),
         waiting_ms: in_ms(core.waiting()),
         lag: core.waits(),
         circuits_started_total: circuits_started(core.id()),
