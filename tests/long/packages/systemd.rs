@@ -2,6 +2,7 @@
 //! boot and a purge.
 
 use std::io::{Read as _, Write as _};
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -23,11 +24,17 @@ const MAKE_NEXT: &str = "dpkg-deb --raw-extract rustbalance_*.deb next
     dpkg-deb -Znone --build next next.deb";
 
 /// Boots a guest and installs the package, with a configuration of an echo service for each name.
-fn installed(lab: &Lab, names: &[&str]) -> VirtualMachine {
+/// An `earlier` package is installed in its place.
+fn installed(lab: &Lab, names: &[&str], earlier: Option<&Path>) -> VirtualMachine {
     let backend = echo();
     let mut guest = VirtualMachine::boot(lab, std::slice::from_ref(&backend));
     run(Command::new("sh").args(["-ec", MAKE_NEXT]).current_dir(guest.share()));
-    guest.does(INSTALL);
+    if let Some(earlier) = earlier {
+        std::fs::copy(earlier, guest.share().join("earlier.deb")).expect("the package exists");
+        guest.does("dpkg --install earlier.deb");
+    } else {
+        guest.does(INSTALL);
+    }
     let config = format!(
         "drain_s = 120\n[turbo]\ninstances = 2\n[[service]]\nname = \"main\"\n[[service.port]]\n\
          virtual = 80\nbackends = [\"{backend}\"]"
@@ -94,12 +101,38 @@ fn stop_drains(guest: &mut VirtualMachine, streams: Vec<Stream>) {
     assert_eq!(property(guest, "rustbalance", "Result"), "success");
 }
 
-/// `RUSTBALANCE_TEST_OLD_BINARY` may name an earlier release, which the package then replaces.
+#[test]
+fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() {
+    let Some(earlier) = std::env::var_os("RUSTBALANCE_TEST_OLD_PACKAGE") else {
+        return rustbalance_lab::skipped("RUSTBALANCE_TEST_OLD_PACKAGE names no package");
+    };
+    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let client = lab.client("before").expect("a client starts");
+    let guest = &mut installed(&lab, &["rustbalance"], Some(earlier.as_ref()));
+    guest.does("systemctl start rustbalance");
+    let before = status(guest, "rustbalance");
+    assert_ne!(before["version"], env!("CARGO_PKG_VERSION"));
+    let onion = before["services"][0]["onion"].as_str().expect("a service has an address");
+    let open = |client: &Client| client.stream(onion, 80, &fresh_user()).expect("the unit serves");
+
+    let of_old_process = open(&client);
+    let output = under_requests(guest, &client, onion, &format!("{INSTALL} && sleep 20"));
+    assert!(output.contains("rustbalance.service: upgraded"));
+    assert_eq!(status(guest, "rustbalance")["version"], env!("CARGO_PKG_VERSION"));
+    guest.does("rustbalance check && rustbalance reload");
+    let later = lab.client("after").expect("a client starts");
+    stop_drains(guest, vec![of_old_process, open(&later)]);
+
+    // Only now does the new unit file start a process, on the state of the earlier release.
+    guest.does("systemctl start rustbalance");
+    assert!(reaches(&lab.client("restarted").expect("a client starts"), onion));
+}
+
 #[test]
 fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes() {
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let client = lab.client("upgrades").expect("a client starts");
-    let guest = &mut installed(&lab, &["rustbalance"]);
+    let guest = &mut installed(&lab, &["rustbalance"], None);
     guest.does("systemctl start rustbalance");
     let onion = status(guest, "rustbalance")["services"][0]["onion"].take();
     let onion = onion.as_str().expect("a service has an address");
@@ -119,10 +152,6 @@ fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes(
     let after_crash = lab.client("after-crash").expect("a client starts");
     stop_drains(guest, vec![open(&after_crash)]);
 
-    if let Some(old) = std::env::var_os("RUSTBALANCE_TEST_OLD_BINARY") {
-        std::fs::copy(old, guest.share().join("old")).expect("the variable names a file");
-        guest.does("install old /usr/bin/rustbalance");
-    }
     guest.does("systemctl start rustbalance");
     let old = property(guest, "rustbalance", "MainPID");
 
@@ -145,7 +174,7 @@ fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes(
 #[test]
 fn instances_hold_up_no_boot_are_told_apart_and_are_purged() {
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let guest = &mut installed(&lab, &["rustbalance", "shop"]);
+    let guest = &mut installed(&lab, &["rustbalance", "shop"], None);
     let seal = r#""$0" key new plain.key; echo secret | "$0" key seal plain.key shop.key \
         --passphrase-fd 0"#;
     run(Command::new("sh").args(["-ec", seal, support::binary()]).current_dir(guest.share()));
