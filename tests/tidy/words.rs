@@ -26,8 +26,10 @@ const PROGRAM: &[&str] = SOURCES;
 /// Files that may print: the command line, the binary, and the helpers of tests.
 const MAY_PRINT: &[&str] = &["crates/cli/", "src/main.rs", "crates/types/src/testing.rs"];
 
-/// Files that may sleep in a test: the helpers that wait on a condition.
-const MAY_POLL: &[&str] = &["tests/support/", "tests/support.rs"];
+/// Files that may sleep in a test: the helpers that wait on a condition, and the released
+/// examples, which are only compiled.
+const MAY_POLL: &[&str] =
+    &["tests/support/", "tests/support.rs", "tests/no_network/released/examples/"];
 
 const BANS: &[Ban] = &[
     ban("#[ignore", EVERYWHERE, &[], "call a slow test's file tests/long/NAME.rs: it runs then"),

@@ -368,6 +368,17 @@ mod tests {
     }
 
     #[test]
+    fn the_classes_that_a_release_has_stored_are_read_whole() {
+        let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/no_network/released/stored");
+        let bytes = std::fs::read(format!("{stored}/0.4.0/classes.json")).expect("a fixture");
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        drop(open(dir.path(), None));
+        std::fs::write(dir.path().join("state/classes.json"), &bytes).expect("there is room");
+        let released: serde_json::Value = serde_json::from_slice(&bytes).expect("a file of JSON");
+        assert_eq!(serde_json::json!(open(dir.path(), None).classes()), released);
+    }
+
+    #[test]
     fn a_circuit_timeout_that_was_learned_earlier_is_not_read() {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let state = open(dir.path(), None);

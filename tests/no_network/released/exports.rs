@@ -93,7 +93,7 @@ fn a_new_type_of_the_root_can_grow() {
     assert!(exported.iter().any(|name| name == "FullConfig"), "nothing was read");
     // A released type keeps its shape under a new path too.
     let is_released = |name: &str| {
-        let modules = ["", "admin::", "admin::status::", "base::histogram::"];
+        let modules = ["", "status::", "admin::", "admin::status::", "base::histogram::"];
         modules.iter().any(|module| released.contains(format!("{module}{name}").as_str()))
     };
     let names = exported.iter().filter_map(|path| path.rsplit("::").next());

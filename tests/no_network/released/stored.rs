@@ -29,6 +29,9 @@ const WRITTEN_AT_SECONDS: i128 = 1_798_328_360;
 /// The same for 1d08e5ac.
 const WRITTEN_BY_1D08E5AC_AT_SECONDS: i128 = 1_798_769_020;
 
+/// The same for 0.4.0.
+const WRITTEN_BY_0_4_0_AT_SECONDS: i128 = 1_798_856_000;
+
 /// Where arti keeps its guards.
 const GUARDS: &str = "state/arti/state/state/guards.json";
 
@@ -262,6 +265,27 @@ fn a_node_of_a_release_has_its_identity_and_credentials_and_looks_for_its_peer()
         let expected = "68beabc6af5b88ff89f1e5f635a4339d33fb1763a1b8d1a1da139fa34b424146";
         assert_eq!(identity.out.trim(), expected);
         process.wait_for("it dials the other node", |_| peer.accept().ok());
+    });
+}
+
+#[test]
+fn a_node_whose_keys_a_release_kept_in_memory_has_its_address_and_waits_for_them() {
+    in_a_namespace(|| {
+        for (name, port) in [("founder", 47831), ("joiner", 47832)] {
+            let tables = format!(
+                "[cluster]\nenabled = true\nname = \"{name}\"\nlisten = \"127.0.0.1:{port}\"\n\
+                 [[service]]\nname = \"main\"\nkey = \"cluster\"\n{PORT}"
+            );
+            let place = place(&format!("0.4.0/{name}"), &tables);
+            let (_process, status) = start_at(&place, WRITTEN_BY_0_4_0_AT_SECONDS);
+            let service = &status["services"][0];
+            assert_eq!(service["onion"], json(&fixture("0.4.0/told.json"))["onion"], "{name}");
+            assert_eq!(service["vault"]["state"], "locked", "{name}");
+            let vault =
+                place.rustbalance(&["vault", "status", "--json", "--socket", "state/admin.sock"]);
+            let vault: Value = vault.out.parse().expect("the command prints JSON");
+            assert_eq!(vault["main"]["key_on_disk"], "none", "{name}");
+        }
     });
 }
 

@@ -137,10 +137,12 @@ mod tests {
     use super::Level::{Calm, Off, Panic};
     use super::{Level, LevelMemory};
 
-    /// A new process whose file says that a command has set `calm` over the configured `off`.
+    /// A new process with the file of release 0.4.0, which says that a command has set `calm` over
+    /// the configured `off`.
     fn restarted(configured: Level) -> LevelMemory {
-        let stored = serde_json::from_str(r#"{"level":"calm","configured":"off"}"#);
-        LevelMemory { configured, stored: stored.expect("this is the format"), seen: None }
+        let file = "tests/no_network/released/stored/0.4.0/founder/state/roulette.json";
+        let stored = super::read(&rustbalance_types::testing::repository().join(file));
+        LevelMemory { configured, stored: stored.expect("the fixture parses"), seen: None }
     }
 
     #[test]

@@ -34,8 +34,6 @@ DERIVED = {
     "IntoParams": "utoipa::IntoParams", "Zeroize": "zeroize::Zeroize",
     "ZeroizeOnDrop": "zeroize::ZeroizeOnDrop",
 }
-# Crates whose types are in signatures, and that only lower crates depend on: no test can name them.
-OF_CORE_ALONE = ("tor_memquota",)
 # The library's macros that make public items, and what they make.
 MACROS = [(r"counter!\((?:\s*///.*)*\s*(\w+),\s*(\w+),\s*\w+\s*\);",
            r"pub fn \1(&self) {} pub fn \2(&self) -> u64 {}"),
@@ -203,8 +201,6 @@ class Scope:
         found = [one for one in found if isinstance(one, str) or not one.is_module] or [written]
         item = found[0]
         if isinstance(item, str):
-            if item.split("::")[0] in OF_CORE_ALONE:
-                raise Unnameable
             return item
         self.library.mentioned.add(item)
         if item.paths:
@@ -290,6 +286,14 @@ def literal(scope, path, body):
         return scope.function([scope.own], "", f"if let {path} = a0 {{}}")
 
 
+def pattern(scope, path, body):
+    """A function that reads the fields of a variant that a program cannot make."""
+    fields = fields_of(body)
+    names = "".join(f"{one[0]}: b{index}, " for index, one in enumerate(fields))
+    typed = "".join(f"let _: {scope.write(one[1])} = b{index}; " for index, one in enumerate(fields))
+    return scope.function([scope.own], "", f"if let {path} {{ {names}.. }} = a0 {{ {typed}}}")
+
+
 def of_type(library, item):
     """Name and maker of each line about a type, its `impl` blocks aside."""
     node, path, body = item.node, item.paths[0], field(item.node, "body")
@@ -313,10 +317,11 @@ def of_type(library, item):
             yield f"{path} {{}}", lambda: literal(scope, path, body)
     if node.type == "enum_item":
         arms = []
-        for variant, _ in members(body):
+        for variant, attributes in members(body):
             name, inner = f"{path}::{text(field(variant, 'name'))}", field(variant, "body")
             arms.append(name + " { .. }" * bool(inner))
-            yield name, lambda: literal(scope, name, inner)
+            write = pattern if "non_exhaustive" in attributes else literal
+            yield name, lambda: write(scope, name, inner)
         if closed:
             yield f"{path} match", lambda: scope.function(
                 [scope.own], "", f"match a0 {{ {' | '.join(arms)} => {{}} }}" if arms else "match a0 {}")

@@ -45,13 +45,18 @@ ARGUMENTS = {
     "ID": ["1/666", "fc00:dead:beef:4dad:0:1:0:29a"], "IO": ["auto", "uring", "epoll"],
     "PID": ["1"], "SHELL": ["bash", "zsh", "fish"], "DATE": ["2026-01-01", "2026-01-01T00:00:00Z"],
     "IDENTITY": ["ab" * 32], "HEX": ["ab" * 16], "TICKET": ["ticket"], "GID": ["1000"],
-    "PATH": ["/text"],
+    "PATH": ["/text"], "IP:PORT": ["127.0.0.1:7400", "[::1]:7400"],
     "PORT=BACKEND": ["80=127.0.0.1:8080", "80=[::1]:8080", "80=unix:/run/app.sock"],
 }
 # What a flag needs beside it, where the usage does not say.
 NEEDS = {"descriptor verify --every": "--watch", "cluster ticket --grant": "--for " + "ab" * 32,
          "cluster join --config": "ticket", "cluster join --socket": "ticket",
-         "cluster join --onionbalance": "ticket", "probe --state-dir": "--standalone"}
+         "cluster join --onionbalance": "ticket", "probe --state-dir": "--standalone",
+         "cluster join --listen": "ticket",
+         **{f"cluster init --{flag}": "--listen 127.0.0.1:7400"
+            for flag in ["advertise", "name", "hydra", "standby", "draw", "profile"]},
+         **{f"cluster join --{flag}": "ticket --listen 127.0.0.1:7400"
+            for flag in ["advertise", "name", "yes", "location-is-public"]}}
 # Values for the status fields whose text a metric reads, by the end of the field's path.
 TEXTS = {("_at", "until", "since"): "2026-01-01T00:00:00Z", ("purpose",): "guard"}
 # Wrong command lines.
@@ -75,11 +80,12 @@ EXITS = [
     "vault status", "vault lock", "cluster status", "admin token", "client list",
     "client add alice", "client remove alice --disconnect", "cluster approve 0",
     "service add mirror --port 80=127.0.0.1:2", "service add mirror --port 81=127.0.0.1:2",
-    "service list", "service remove mirror", "service remove main",
+    "service list", "service remove mirror", "service remove main", "reload", "circuit list",
 ]]
 OUTPUTS = [f"{command} --json --config rustbalance.toml" for command in [
     "status", "descriptor show", "descriptor verify", "backend list", "doctor", "turbo status",
     "hydra status", "vault status", "service add --port 80=127.0.0.1:2", "service list",
+    "circuit list",
 ]]
 LINES = [
     {"command": "status"}, {"command": "descriptor"}, {"command": "verify"},
@@ -98,6 +104,7 @@ LINES = [
      "service": {"name": "added", "port": [{"virtual": 80, "hello": True}]}},
     {"command": "list_services"}, {"command": "remove_service", "service": "added"},
     {"command": "remove_service", "service": "main"},
+    {"command": "reload"}, {"command": "seal", "bytes": 1000000},
 ]
 # For the control port, beside the scripts with which the release's tests compare it with C tor.
 SCRIPTS = [">GETINFO config/names", ">GETINFO events/names", ">GETINFO signal/names",
@@ -194,7 +201,7 @@ def commands(path):
     yield from (f"{path} {flag}" for flag in ["-h", "--help"] + ["-V", "--version"] * (not path))
     if "<COMMAND>" in usage:
         return
-    entries = re.findall(r"^(?:  (-\w), |      |  )(--[\w-]+|[<[][A-Z]+[]>])( \[?<[\w.=]+>\]?)?"
+    entries = re.findall(r"^(?:  (-\w), |      |  )(--[\w-]+|[<[][A-Z]+[]>])( \[?<[\w.=:]+>\]?)?"
                          r"(.*?)(?=^  -\w, |^      --|^  [<[][A-Z]|^\w|\Z)", text, re.S | re.M)
 
     def values(name):
@@ -321,7 +328,7 @@ def fields(source, path, kind):
     elif re.fullmatch(r"bool|[uif](\d+|size)", kind):
         yield f"{path} {dict(bool='true', f64='1.5').get(kind, '1')}"
     else:
-        found = re.search(r"Serialize[^\n]*\n((?:#.*\n)*)pub (struct|enum) " + kind
+        found = re.search(r"Serialize[^\n]*\n((?:#.*\n)*)pub (struct|enum) " + kind.split("::")[-1]
                           + r" \{\n((?:.*\n)*?)\}", source)
         body = re.sub(r" *///.*\n", "", found[3])
         for word in re.findall(r"^    (\w+),", body, re.M) * (found[2] == "enum"):
