@@ -10,7 +10,9 @@ use std::io;
 use std::net::TcpListener;
 use std::process::Command;
 
-use rustbalance::{Error, ErrorKind, FullConfig, Launch, LaunchError, Notice, Running};
+use rustbalance::{
+    ConfigBuilder, Error, ErrorKind, FullConfig, Launch, LaunchError, Notice, Running,
+};
 use support::program::{NO_NETWORK, Place};
 
 /// Write a configuration whose one service has this backend, with `tables` after the service.
@@ -96,6 +98,11 @@ fn each_thing_that_an_operator_has_to_mend_has_its_kind() {
 
     let running = spawn(&place).expect("no network is needed");
     assert_eq!(refusal(&place).kind(), ErrorKind::AlreadyRunning);
+
+    let empty = ConfigBuilder::new(place.path("state")).build_full().expect("no service is needed");
+    let error = running.reconfigure(&empty, drop).expect_err("the last service would go");
+    assert_eq!(error.problems(), ["no service would be left"]);
+    assert_eq!((error.kind(), error.is_transient()), (ErrorKind::Config, false));
 
     std::fs::remove_file(place.path("state/main.key")).expect("the start has made a key");
     let error = running.reconfigure(&config, drop).expect_err("the key is gone");

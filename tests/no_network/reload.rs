@@ -1,5 +1,7 @@
 //! `rustbalance reload` says what was applied, what needs a restart, and what is wrong.
 
+use std::net::TcpListener;
+
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
 
@@ -13,7 +15,7 @@ fn a_reload_reports_each_change_and_a_wrong_file_changes_nothing() {
     let reload = || place.rustbalance(&["reload", "--socket", "state/admin.sock"]);
     configure("", "hello = true");
     assert_eq!(reload().code, 1, "no process runs");
-    let process = Process::start(&place);
+    let mut process = Process::start(&place);
     let backends = || process.status().map(|status| status["services"][0]["backends"].to_string());
     assert!(reload().out.starts_with("no setting was applied"));
 
@@ -39,4 +41,15 @@ fn a_reload_reports_each_change_and_a_wrong_file_changes_nothing() {
     let answer = reload();
     assert!(answer.code == 78 && answer.err.contains("rustbalance.toml:7"), "{answer:?}");
     assert!(backends().is_some_and(|backends| backends.contains("app.sock")));
+
+    // An address in use is no fault of the file.
+    let occupied = TcpListener::bind(support::free_address()).expect("the port is free");
+    let address = occupied.local_addr().expect("the socket is bound");
+    configure("", &format!("{backend}\n[[listen]]\naddress = '{address}'\nvirtual = 80"));
+    assert_eq!(reload().code, 1);
+    process.wait_for("the log advises a retry", |process| {
+        process.read("err").contains("reload again later").then_some(())
+    });
+    drop(occupied);
+    assert!(reload().out.contains("applied: listeners"));
 }

@@ -30,7 +30,7 @@ const WRITTEN_AT_SECONDS: i128 = 1_798_328_360;
 const WRITTEN_BY_1D08E5AC_AT_SECONDS: i128 = 1_798_769_020;
 
 /// The same for 0.4.0.
-const WRITTEN_BY_0_4_0_AT_SECONDS: i128 = 1_798_856_000;
+const WRITTEN_BY_0_4_0_AT_SECONDS: i128 = 1_798_855_121;
 
 /// Where arti keeps its guards.
 const GUARDS: &str = "state/arti/state/state/guards.json";

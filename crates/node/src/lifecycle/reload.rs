@@ -216,8 +216,8 @@ impl Components {
 
 fn change_error(error: ChangeError) -> Error {
     let kind = match error {
+        ChangeError::NoService => return Error::from_cause(ErrorKind::Config, error),
         ChangeError::Ending | ChangeError::HandingOver => ErrorKind::Busy,
-        ChangeError::NoService => ErrorKind::Config,
         ChangeError::Revisions(_) => ErrorKind::StateDir,
     };
     Error::from_cause(kind, error).transient()
