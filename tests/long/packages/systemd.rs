@@ -28,11 +28,11 @@ const MAKE_NEXT: &str = "dpkg-deb --raw-extract rustbalance_*.deb next
 fn installed(lab: &Lab, names: &[&str], earlier: Option<&Path>) -> VirtualMachine {
     let backend = echo();
     let mut guest = VirtualMachine::boot(lab, std::slice::from_ref(&backend));
-    run(Command::new("sh").args(["-ec", MAKE_NEXT]).current_dir(guest.share()));
     if let Some(earlier) = earlier {
         std::fs::copy(earlier, guest.share().join("earlier.deb")).expect("the package exists");
         guest.does("dpkg --install earlier.deb");
     } else {
+        run(Command::new("sh").args(["-ec", MAKE_NEXT]).current_dir(guest.share()));
         guest.does(INSTALL);
     }
     let config = format!(
@@ -101,6 +101,17 @@ fn stop_drains(guest: &mut VirtualMachine, streams: Vec<Stream>) {
     assert_eq!(property(guest, "rustbalance", "Result"), "success");
 }
 
+/// With a misspelt key, a reload and the upgrade by `install` fail, and the process goes on.
+fn wrong_file_keeps_the_process(guest: &mut VirtualMachine, install: &str) {
+    let old = property(guest, "rustbalance", "MainPID");
+    guest.does("sed -i '1i misspelt = 1' /etc/rustbalance/rustbalance.toml");
+    assert_eq!(guest.run("systemctl reload rustbalance").code, Some(1));
+    let output = guest.does(install);
+    assert!(output.contains("rustbalance.service: failed") && output.contains("misspelt"));
+    assert_eq!(property(guest, "rustbalance", "MainPID"), old);
+    guest.does("sed -i 1d /etc/rustbalance/rustbalance.toml");
+}
+
 #[test]
 fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() {
     let Some(earlier) = std::env::var_os("RUSTBALANCE_TEST_OLD_PACKAGE") else {
@@ -114,6 +125,8 @@ fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() 
     assert_ne!(before["version"], env!("CARGO_PKG_VERSION"));
     let onion = before["services"][0]["onion"].as_str().expect("a service has an address");
     let open = |client: &Client| client.stream(onion, 80, &fresh_user()).expect("the unit serves");
+
+    wrong_file_keeps_the_process(guest, INSTALL);
 
     let of_old_process = open(&client);
     let output = under_requests(guest, &client, onion, &format!("{INSTALL} && sleep 20"));
@@ -155,12 +168,7 @@ fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes(
     guest.does("systemctl start rustbalance");
     let old = property(guest, "rustbalance", "MainPID");
 
-    guest.does("sed -i '1i misspelt = 1' /etc/rustbalance/rustbalance.toml");
-    assert_eq!(guest.run("systemctl reload rustbalance").code, Some(1));
-    let output = guest.does(INSTALL_NEXT);
-    assert!(output.contains("rustbalance.service: failed") && output.contains("misspelt"));
-    assert_eq!(property(guest, "rustbalance", "MainPID"), old);
-    guest.does("sed -i 1d /etc/rustbalance/rustbalance.toml");
+    wrong_file_keeps_the_process(guest, INSTALL_NEXT);
 
     let of_old_process = open(&client);
     let output = under_requests(guest, &client, onion, INSTALL_NEXT);
