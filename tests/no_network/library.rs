@@ -7,12 +7,12 @@ mod without_tor;
 
 use std::error::Error as _;
 use std::io;
-use std::net::TcpListener;
 use std::process::Command;
 
 use rustbalance::{
     ConfigBuilder, Error, ErrorKind, FullConfig, Launch, LaunchError, Notice, Running,
 };
+use support::occupied_address;
 use support::program::{NO_NETWORK, Place};
 
 /// Write a configuration whose one service has this backend, with `tables` after the service.
@@ -38,13 +38,6 @@ fn refusal(place: &Place) -> Error {
 
 fn system_error(error: &Error) -> Option<io::ErrorKind> {
     error.source()?.downcast_ref::<io::Error>().map(io::Error::kind)
-}
-
-/// A listener of the test, and a table `[[listen]]` with the same address.
-fn occupied_address() -> (TcpListener, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let address = listener.local_addr().expect("it is bound");
-    (listener, format!("[[listen]]\naddress = \"{address}\"\nvirtual = 80"))
 }
 
 #[test]

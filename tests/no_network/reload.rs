@@ -1,7 +1,5 @@
 //! `rustbalance reload` says what was applied, what needs a restart, and what is wrong.
 
-use std::net::TcpListener;
-
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
 
@@ -43,9 +41,8 @@ fn a_reload_reports_each_change_and_a_wrong_file_changes_nothing() {
     assert!(backends().is_some_and(|backends| backends.contains("app.sock")));
 
     // An address in use is no fault of the file.
-    let occupied = TcpListener::bind(support::free_address()).expect("the port is free");
-    let address = occupied.local_addr().expect("the socket is bound");
-    configure("", &format!("{backend}\n[[listen]]\naddress = '{address}'\nvirtual = 80"));
+    let (occupied, listen) = support::occupied_address();
+    configure("", &format!("{backend}\n{listen}"));
     assert_eq!(reload().code, 1);
     process.wait_for("the log advises a retry", |process| {
         process.read("err").contains("reload again later").then_some(())

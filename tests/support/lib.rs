@@ -33,7 +33,7 @@ pub mod spellings;
 pub mod spread;
 pub mod upgrading;
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -73,4 +73,11 @@ pub fn unfolded(status: &str) -> String {
 /// the kernel chooses would not: any connection may get it as its source port.
 pub fn free_address() -> SocketAddr {
     ([127, 0, 0, 1], rustbalance_lab::free_port().expect("loopback has ports")).into()
+}
+
+/// Returns a listener of the test, and a table `[[listen]]` with the same address.
+pub fn occupied_address() -> (TcpListener, String) {
+    let address = free_address();
+    let listener = TcpListener::bind(address).expect("the port is free");
+    (listener, format!("[[listen]]\naddress = \"{address}\"\nvirtual = 80"))
 }
