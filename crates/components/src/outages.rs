@@ -6,6 +6,7 @@
 //! ends. It also reports *path bias*, which means that most circuits through one guard fail at a
 //! later hop.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rustbalance_onion::defence::DefenceFinding;
@@ -33,7 +34,9 @@ pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
         // Count only links whose handshake has identified the relay. That excludes connections that
         // only probe whether the network is reachable.
         let links = cores.group.links();
-        let has_link = links.into_iter().any(|link| link.first_hop().relay.is_some());
+        let links = links.into_iter().filter(|link| link.first_hop().relay.is_some());
+        let links: BTreeSet<u64> = links.map(|link| link.number).collect();
+        let has_link = !links.is_empty();
         let points_established =
             served.iter().map(|shared| shared.service.points_established_total()).sum();
         let mut counts = ConnectivityCounts { has_link, ..ConnectivityCounts::default() };
@@ -47,7 +50,7 @@ pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
         for finding in outages.poll(clock::now(), counts, thresholds) {
             defence.note(finding);
         }
-        if let Some(outage) = recovery.check(has_link, points_established, clock::now()) {
+        if let Some(outage) = recovery.check(links, points_established, clock::now()) {
             tracing::info!("clients are served again, after an outage of {} s", outage.as_secs());
         }
         let path_bias: u64 = stacks.running().map(|stack| path_bias_total(&stack)).sum();
@@ -66,6 +69,10 @@ struct Recovery {
     /// During an outage: the time at which the last link was found closed, and the total of
     /// established introduction points at that time.
     outage: Option<(Instant, u64)>,
+    /// The numbers of the links that were open at the previous check.
+    links: BTreeSet<u64>,
+    /// The total of established introduction points at the previous check.
+    established: u64,
 }
 
 impl Recovery {
@@ -73,10 +80,14 @@ impl Recovery {
     /// when a link is open and an introduction point has been established again. `established` is
     /// the total of points established so far. The time from the process's start until its first
     /// point does not count as an outage.
-    fn check(&mut self, has_link: bool, established: u64, now: Instant) -> Option<Duration> {
-        if !has_link && established > 0 {
-            self.outage.get_or_insert((now, established));
+    fn check(&mut self, links: BTreeSet<u64>, established: u64, now: Instant) -> Option<Duration> {
+        let has_link = !links.is_empty();
+        // All links may close, and a new one may open and get its points, between two checks.
+        let established_before = if has_link { self.established } else { established };
+        if links.is_disjoint(&self.links) && established_before > 0 {
+            self.outage.get_or_insert((now, established_before));
         }
+        (self.links, self.established) = (links, established);
         let ended = self.outage.take_if(|(_, before)| has_link && established != *before);
         ended.map(|(since, _)| now - since)
     }
@@ -90,15 +101,32 @@ mod tests {
 
     use super::Recovery;
 
-    #[test]
-    fn an_outage_ends_once_with_the_first_point_on_a_new_link() {
+    /// Checks once a second, with these links and this total of points. Returns the seconds of the
+    /// outage that has ended at each check.
+    fn ends(checks: &[(&[u64], u64)]) -> Vec<Option<u64>> {
         let start = clock::now();
         let mut recovery = Recovery::default();
-        let checks = [(false, 0), (true, 6), (false, 6), (true, 6), (true, 7), (true, 12)];
-        let ends = checks.into_iter().zip(0..).map(|((has_link, established), second)| {
-            recovery.check(has_link, established, start + Duration::from_secs(second))
+        let ends = checks.iter().zip(0..).map(|((links, established), second)| {
+            let now = start + Duration::from_secs(second);
+            Some(recovery.check(links.iter().copied().collect(), *established, now)?.as_secs())
         });
-        let outage = Some(Duration::from_secs(2));
-        assert_eq!(ends.collect::<Vec<_>>(), [None, None, None, None, outage, None]);
+        ends.collect()
+    }
+
+    #[test]
+    fn an_outage_ends_once_with_the_first_point_on_a_new_link() {
+        let ends = ends(&[(&[], 0), (&[1], 6), (&[], 6), (&[2], 6), (&[2], 7), (&[2], 12)]);
+        assert_eq!(ends, [None, None, None, None, Some(2), None]);
+    }
+
+    #[test]
+    fn the_loss_of_all_links_between_two_checks_is_an_outage() {
+        assert_eq!(ends(&[(&[1, 2], 6), (&[3], 6), (&[3], 7)]), [None, None, Some(1)]);
+        assert_eq!(ends(&[(&[1, 2], 6), (&[3], 12), (&[3], 13)]), [None, Some(0), None]);
+    }
+
+    #[test]
+    fn the_loss_of_one_link_of_two_is_no_outage() {
+        assert_eq!(ends(&[(&[1, 2], 6), (&[2], 6), (&[2, 3], 9)]), [None; 3]);
     }
 }
