@@ -253,21 +253,24 @@ fn guards_that_refuse_circuits_are_kept() {
     let client = client.expect("a client starts");
     let refusals = || service.status()["network"]["creates_refused_total"].as_u64();
     let is_rationed = || service.log().contains("a guard refuses circuits");
-    // Some of the links are those of the bootstrap.
-    let mut relays = used.iter();
-    let mut refuse_next = || {
-        let defence = "DoSCircuitCreationMinConnections=1 DoSCircuitCreationRate=1 \
-                       DoSCircuitCreationBurst=1";
-        relays.next().map(|relay| configure(relay, defence))
-    };
-    while refusals() == Some(0) {
-        refuse_next().expect("one of them is a guard");
+    let defence = "DoSCircuitCreationMinConnections=1 DoSCircuitCreationRate=1 \
+                   DoSCircuitCreationBurst=1 DoSCircuitCreationDefenseType=2";
+    // Some of the links are those of the bootstrap, and a guard on a busy core may get no circuit.
+    // So a relay that has refused nothing stops its defence, or both guards could come to refuse.
+    let is_one_refusing = used.iter().any(|relay| {
+        configure(relay, defence);
         assert_eq!(fetch(&client, &service, 24, 12), [""; 0], "{}", service.log());
-    }
+        let has_refused = relay.circuits_refused().expect("it reports") > 0 && refusals() > Some(0);
+        if !has_refused {
+            configure(relay, "DoSCircuitCreationDefenseType=1");
+        }
+        has_refused
+    });
+    assert!(is_one_refusing, "one of them is a guard\n{}", service.log());
     assert_eq!(fetch(&client, &service, 40, 8), [""; 0], "{}", service.log());
     println!("{:?} circuits refused by one guard", refusals());
     assert!(refusals() > Some(3) && !is_rationed(), "{:?}\n{}", refusals(), service.log());
-    while refuse_next().is_some() {}
+    used.iter().for_each(|relay| configure(relay, defence));
     wait_until("circuits are rationed", 60, || {
         with_clients(&client, &service, 1);
         is_rationed().then_some(())
