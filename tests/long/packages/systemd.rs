@@ -127,6 +127,9 @@ fn a_package_upgrades_the_running_package_of_an_earlier_release_under_clients() 
     let open = |client: &Client| client.stream(onion, 80, &fresh_user()).expect("the unit serves");
 
     wrong_file_keeps_the_process(guest, INSTALL);
+    // That has unpacked the new files. The clients are to see the whole upgrade.
+    let output = guest.does("dpkg --install earlier.deb");
+    assert!(output.contains("rustbalance.service: skipped: it runs this version"), "{output}");
 
     let of_old_process = open(&client);
     let output = under_requests(guest, &client, onion, &format!("{INSTALL} && sleep 20"));
