@@ -260,7 +260,8 @@ fn guards_that_refuse_circuits_are_kept() {
     let is_one_refusing = used.iter().any(|relay| {
         configure(relay, defence);
         assert_eq!(fetch(&client, &service, 24, 12), [""; 0], "{}", service.log());
-        let has_refused = relay.circuits_refused().expect("it reports") > 0 && refusals() > Some(0);
+        let refused_by_relay = relay.circuits_refused().expect("the relay logs a heartbeat");
+        let has_refused = refused_by_relay > 0 && refusals().is_some_and(|count| count > 0);
         if !has_refused {
             configure(relay, "DoSCircuitCreationDefenseType=1");
         }
