@@ -14,6 +14,8 @@
 //! with the pinned version of arti. If another version breaks it, the test
 //! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
 
+mod expiry_task;
+
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
@@ -140,6 +142,9 @@ impl Spawn for CoreRuntime {
                 try_spawn(future)
             }
             Some(SpawnKind::Circuit) => try_spawn(BuildTask::new(future)),
+            None if expiry_task::is_spawned_by(Location::caller()) => {
+                try_spawn(expiry_task::until_overdue(future))
+            }
             None => try_spawn(future),
         };
         // Return a failed spawn as an error. Otherwise arti would blame the guard for a dead link.
@@ -151,13 +156,15 @@ impl SleepProvider for CoreRuntime {
     type SleepFuture = Sleep;
 
     fn sleep(&self, duration: Duration) -> Self::SleepFuture {
-        // arti sleeps for a zero duration before it dials. That sleep must not yield while the
-        // handshake of an inherited link is replayed, since a replay has to finish in one poll.
-        if duration.is_zero() && replay::age().is_some() {
-            time::no_sleep()
-        } else {
-            time::sleep(duration)
+        if duration.is_zero() {
+            expiry_task::note_zero_sleep();
+            // arti sleeps for a zero duration before it dials. That sleep must not yield while the
+            // handshake of an inherited link is replayed, since a replay has to finish in one poll.
+            if replay::age().is_some() {
+                return time::no_sleep();
+            }
         }
+        time::sleep(duration)
     }
 
     fn now(&self) -> Instant {
