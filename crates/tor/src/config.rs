@@ -337,6 +337,9 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     let timeout = i64::try_from(limits::GUARD_ANSWER_MS_MAX).unwrap_or(i64::MAX);
     put_default(table, &["override_net_params", "cbtdisabled"], 1.into());
     put_default(table, &["override_net_params", "cbtinitialtimeout"], timeout.into());
+    // arti forgets `cbtdisabled` for a moment when it gets the lock on its state after an upgrade.
+    // It must not build a circuit to measure then, since such a circuit has no vanguards.
+    put_default(table, &["override_net_params", "cbtmaxopencircs"], 0.into());
     // The consensus cannot switch congestion control off, and CGO with it (tor's ticket 41361).
     // The value 2 selects Vegas, for both engines.
     put_default(table, &["override_net_params", "cc_alg"], 2.into());

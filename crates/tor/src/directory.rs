@@ -27,7 +27,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use rustbalance_link::CoreRuntime;
 use rustbalance_runtime as runtime;
-use rustbalance_types::sync::Mutex;
+use rustbalance_types::sync::{Mutex, RwLock};
 use tokio::sync::{broadcast, watch};
 use tor_circmgr::CircMgr;
 use tor_dirmgr::{DirMgr, DirMgrConfig};
@@ -41,6 +41,7 @@ use crate::config::report;
 use crate::error::{StackError, cannot};
 use crate::limits;
 use crate::state::StateFiles;
+use crate::window_cap::RelayQueues;
 
 type Manager = DirMgr<CoreRuntime>;
 
@@ -61,6 +62,8 @@ pub(crate) struct Directory {
     /// The first stack's state. Only the process that holds its lock changes the permanent cache.
     state: StateFiles,
     circmgr: Arc<CircMgr<CoreRuntime>>,
+    /// The limits of relays' queues. Written with each consensus, and read by the data cores.
+    pub(crate) relay_queues: Arc<RwLock<RelayQueues>>,
     /// Announces changes of the directory.
     events: broadcast::Sender<DirEvent>,
 }
@@ -93,6 +96,7 @@ impl Directory {
             has_lost_microdescs: AtomicBool::new(false),
             state,
             circmgr,
+            relay_queues: Arc::default(),
             events: broadcast::Sender::new(limits::DIRECTORY_EVENTS_MAX),
         });
         runtime::spawn(forward_events(Arc::downgrade(&directory), directory.watch_manager()));
@@ -245,6 +249,18 @@ impl Directory {
         true
     }
 
+    /// Reads the limits of relays' queues from the cached consensus, because arti drops parameters
+    /// that it does not know. Returns `false`, and keeps the limits, if the cache cannot be read.
+    fn update_relay_queues(&self) -> bool {
+        let params = database::consensus_params(&self.cache().config.cache_dir).ok();
+        let Some(params) = params.and_then(|params| params.parse().ok()) else { return false };
+        let queues = RelayQueues::from_params(&params);
+        if std::mem::replace(&mut *self.relay_queues.write(), queues) != queues {
+            tracing::debug!(?queues, "the consensus changes the cap on cells in flight");
+        }
+        true
+    }
+
     fn cache(&self) -> Arc<Cache> {
         Arc::clone(&self.cache.lock())
     }
@@ -314,6 +330,8 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
     let mut is_announced = false;
     // Whether the cache was updated since the directory or the manager last changed.
     let mut is_cache_updated = false;
+    // Whether the limits of relays' queues are still those of an earlier consensus.
+    let mut has_old_queues = false;
     loop {
         let event = match &mut subscription {
             Some((_, events)) => tokio::select! {
@@ -340,6 +358,9 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
             other => other,
         };
         is_announced = is_timely && (is_announced || matches!(event, Some(DirEvent::NewConsensus)));
+        if has_old_queues || matches!(event, Some(DirEvent::NewConsensus)) {
+            has_old_queues = !directory.update_relay_queues();
+        }
         for event in event.into_iter().chain(has_added.then_some(DirEvent::NewDescriptors)) {
             // The event may have no receiver.
             let _ = directory.events.send(event);

@@ -22,12 +22,19 @@ pub(crate) mod health;
 /// gets a three-hop circuit. The public network had 10,261 relays on 2026-04-18.
 pub(crate) const DIRECT_LINKS_MAX: usize = 16_384;
 
-/// A relay closes a circuit that has this many cells waiting for the next relay
-/// (`circ_max_cell_queue_size_out` on the public network; arti does not read the parameter).
-pub(crate) const RELAY_OUTBOUND_QUEUE_CELLS_MAX: i32 = 1000;
+/// The cells that may wait in a relay for the next relay, if the consensus does not say. It is the
+/// public network's `circ_max_cell_queue_size_out` of 2026-04-18, and below C tor's own default.
+pub(crate) const RELAY_OUTBOUND_QUEUE_CELLS_DEFAULT: i32 = 1000;
 
 /// The same for cells that a rendezvous point passes on to the client (`circ_max_cell_queue_size`).
-pub(crate) const RELAY_QUEUE_CELLS_MAX: i32 = 1250;
+pub(crate) const RELAY_QUEUE_CELLS_DEFAULT: i32 = 1250;
+
+/// C tor raises a lower value of either parameter to this.
+pub(crate) const RELAY_QUEUE_CELLS_MIN: i32 = 50;
+
+/// The bytes at the beginning of a consensus in which its parameters are sought. The public
+/// network's end within 3 kB.
+pub(crate) const CONSENSUS_PREAMBLE_BYTES_MAX: u64 = 64 << 10;
 
 /// A client can acknowledge this many cells that it has not got yet. Only a random byte in every
 /// hundredth cell keeps it from computing further SENDMEs for content that it knows.

@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use rustbalance_link::CoreRuntime;
+use rustbalance_types::sync::RwLock;
 use tor_circmgr::hspool::HsCircPool;
 use tor_netdir::NetDirProvider;
 use tor_proto::circuit::UniqId;
@@ -17,6 +18,7 @@ use crate::engine::{CoreEngine, PathPlanner};
 use crate::guards::GuardSupervisor;
 use crate::load::{CircuitLaunchError, CountedCircuit, Load};
 use crate::turns::Purpose;
+use crate::window_cap::RelayQueues;
 
 /// Builds the circuits of one core.
 #[derive(Clone)]
@@ -29,6 +31,8 @@ pub struct CircuitPool {
     pub(crate) allows_local_addrs: bool,
     /// Whether the operator has set `cc_cwnd_max`.
     pub(crate) has_window_override: bool,
+    /// The limits of relays' queues in the current consensus.
+    pub(crate) relay_queues: Arc<RwLock<RelayQueues>>,
     /// The core's own circuit engine; `None` if arti carries this core's circuits.
     pub(crate) engine: Option<CoreEngine>,
     /// Chooses the paths of the core's circuits; `None` if arti chooses them.

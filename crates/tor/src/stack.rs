@@ -29,6 +29,7 @@ use futures::StreamExt;
 use rustbalance_link::rtcompat::without_spawning;
 use rustbalance_link::{CoreRuntime, circuits_started, connect_attempts, open_links};
 use rustbalance_runtime::{self as runtime, blocking};
+use rustbalance_types::sync::RwLock;
 use tor_chanmgr::ChannelUsage;
 use tor_circmgr::hspool::HsCircPool;
 use tor_linkspec::{HasRelayIds as _, OwnedChanTarget};
@@ -55,6 +56,7 @@ pub use crate::pool::CircuitPool;
 use crate::quota::QueueQuota;
 use crate::skew::{Clocks, FastProof, Skews};
 use crate::turns::GuardShare;
+use crate::window_cap::RelayQueues;
 use crate::{limits, network, protocols};
 
 /// A Tor stack: the one that all cores share, or one of several.
@@ -77,6 +79,8 @@ pub struct TorStack {
     allows_local_addrs: bool,
     /// Whether the operator has set `cc_cwnd_max`.
     has_window_override: bool,
+    /// The limits of relays' queues in the current consensus, the same for all stacks.
+    relay_queues: Arc<RwLock<RelayQueues>>,
     /// The clock skews that relays report.
     skews: Skews,
     /// The circuit counts of the stack's links, and its rate limit.
@@ -123,6 +127,7 @@ impl TorStack {
         let mut stack =
             TorStack::launch(managers, settings, plan, 0, provider, queue_quota, share)?;
         stack.kept_guards = Arc::new(read_kept_guards(settings, plan)?);
+        stack.relay_queues = Arc::clone(&fetcher.relay_queues);
         stack.fetcher = Some(fetcher);
         stack.locked_cache_download = locked_cache_download;
         Ok(Arc::new(stack))
@@ -184,6 +189,7 @@ impl TorStack {
         let mut stack =
             TorStack::launch(managers, settings, first.plan, number, directory, quota, share)?;
         stack.allows_local_addrs = first.allows_local_addrs;
+        stack.relay_queues = Arc::clone(&first.relay_queues);
         stack.kept_guards = Arc::clone(&first.kept_guards);
         // Restrict the guards before any task of the managers runs and asks for a guard.
         stack.apply_relay_share();
@@ -216,6 +222,7 @@ impl TorStack {
             reachable: settings.reachable().to_vec(),
             allows_local_addrs: settings.allows_local_addrs,
             has_window_override: settings.override_net_params.get("cc_cwnd_max").is_some(),
+            relay_queues: Arc::default(),
             skews: Skews::default(),
             load,
             advance_builds,
@@ -316,6 +323,7 @@ impl TorStack {
             load: Arc::clone(&self.load),
             allows_local_addrs: self.allows_local_addrs,
             has_window_override: self.has_window_override,
+            relay_queues: Arc::clone(&self.relay_queues),
             _tasks: tasks,
             _task_directory: task_directory,
             is_used,
@@ -392,8 +400,11 @@ impl TorStack {
                 self.skews.note_no_report(link.number);
                 continue;
             };
-            // The link is open, so this only looks it up.
-            let open = self.managers.chanmgr.get_or_launch(&relay, ChannelUsage::UserTraffic);
+            // The link is open, so this only looks it up. `UserTraffic` also switches padding on,
+            // which an inherited link to a guard needs, and one to a directory cache must not get.
+            let is_guard = link.first_hop().is_guard;
+            let usage = if is_guard { ChannelUsage::UserTraffic } else { ChannelUsage::Dir };
+            let open = self.managers.chanmgr.get_or_launch(&relay, usage);
             let wait = Duration::from_millis(limits::CLOCK_SKEW_ASK_MS_MAX);
             match (runtime::timeout(wait, open).await, relay.rsa_identity()) {
                 (Ok(Ok((channel, _))), Some(identity)) => {

@@ -7,31 +7,61 @@
 //! and not impossible.
 
 use tor_netdir::params::{FromInt32Saturating, NetParameters};
+use tor_netdoc::doc::netstatus::NetParams;
 
 use crate::limits;
 
 /// The cells that one SENDME acknowledges on a circuit without congestion control.
 const FIXED_SENDME_CELLS: i32 = 100;
 
+/// The cells in a circuit's queue at which a relay closes the circuit. Relays take both limits from
+/// the consensus, and arti reads neither.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RelayQueues {
+    /// Towards the next relay, as at a guard.
+    outbound_cells: i32,
+    /// Towards the client, as at a rendezvous point.
+    inbound_cells: i32,
+}
+
 /// The limit that applies to one circuit's window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WindowCap {
-    /// The circuit's first relay is a guard.
-    Guard,
-    /// The circuit's only relay is the rendezvous point, in single onion mode.
-    Direct,
+    /// The circuit's first relay closes it when so many cells are queued.
+    Queue(i32),
     /// The operator has set `cc_cwnd_max`, which holds instead.
     Overridden,
+}
+
+impl Default for RelayQueues {
+    fn default() -> RelayQueues {
+        RelayQueues::from_params(&NetParams::new())
+    }
+}
+
+impl RelayQueues {
+    /// Takes the limits from the parameters of a consensus. As in C tor, the inbound limit also
+    /// bounds the outbound queue unless that has a limit of its own.
+    pub(crate) fn from_params(params: &NetParams<i32>) -> RelayQueues {
+        let cells = |name| params.get(name).map(|&cells| cells.max(limits::RELAY_QUEUE_CELLS_MIN));
+        let inbound_cells =
+            cells("circ_max_cell_queue_size").unwrap_or(limits::RELAY_QUEUE_CELLS_DEFAULT);
+        let outbound_cells = cells("circ_max_cell_queue_size_out")
+            .unwrap_or(inbound_cells.min(limits::RELAY_OUTBOUND_QUEUE_CELLS_DEFAULT));
+        RelayQueues { outbound_cells, inbound_cells }
+    }
+
+    /// Returns the cap of a circuit through a guard, or with `is_direct` that of a circuit whose
+    /// only relay is the rendezvous point.
+    pub(crate) fn cap(self, is_direct: bool) -> WindowCap {
+        WindowCap::Queue(if is_direct { self.inbound_cells } else { self.outbound_cells })
+    }
 }
 
 impl WindowCap {
     /// Lowers the windows in `params` to the cap.
     pub fn apply(self, params: &mut NetParameters) {
-        let queue_cells_max = match self {
-            WindowCap::Guard => limits::RELAY_OUTBOUND_QUEUE_CELLS_MAX,
-            WindowCap::Direct => limits::RELAY_QUEUE_CELLS_MAX,
-            WindowCap::Overridden => return,
-        };
+        let WindowCap::Queue(queue_cells_max) = self else { return };
         let sendme_cells = params.cc_sendme_inc.get();
         let room = queue_cells_max - limits::ACKNOWLEDGED_AHEAD_CELLS_MAX - sendme_cells;
         let window = (room - room % sendme_cells).max(params.cc_cwnd_min.get());
@@ -54,27 +84,42 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::{NetParameters, WindowCap};
+    use super::{NetParameters, RelayQueues, WindowCap};
+
+    type Cap = fn(RelayQueues) -> WindowCap;
+    const GUARD: Cap = |queues| queues.cap(false);
+    const DIRECT: Cap = |queues| queues.cap(true);
 
     /// Returns the largest window, that of slow start, and the fixed one.
-    fn windows(cap: WindowCap, consensus: &str) -> [i32; 3] {
-        let mut params = NetParameters::from_map(&consensus.parse().expect("they are parameters"));
-        cap.apply(&mut params);
+    fn windows(cap: Cap, consensus: &str) -> [i32; 3] {
+        let consensus = consensus.parse().expect("they are parameters");
+        let mut params = NetParameters::from_map(&consensus);
+        cap(RelayQueues::from_params(&consensus)).apply(&mut params);
         [params.cc_cwnd_max.get(), params.cc_ss_max.get(), params.circuit_window.get()]
     }
 
     #[test]
     fn every_window_stays_below_the_queue_of_the_first_relay() {
-        assert_eq!(windows(WindowCap::Guard, "cc_cwnd_min=124"), [868, 868, 800]);
-        assert_eq!(windows(WindowCap::Direct, "cc_cwnd_min=124"), [1116, 1116, 1000]);
-        assert_eq!(windows(WindowCap::Guard, "cc_cwnd_max=5000"), [868, 868, 800]);
-        assert_eq!(windows(WindowCap::Guard, "cc_sendme_inc=50")[0], 850);
+        assert_eq!(windows(GUARD, "cc_cwnd_min=124"), [868, 868, 800]);
+        assert_eq!(windows(DIRECT, "cc_cwnd_min=124"), [1116, 1116, 1000]);
+        assert_eq!(windows(GUARD, "cc_cwnd_max=5000"), [868, 868, 800]);
+        assert_eq!(windows(GUARD, "cc_sendme_inc=50")[0], 850);
+    }
+
+    #[test]
+    fn the_cap_follows_the_queues_of_the_consensus() {
+        let both = "circ_max_cell_queue_size=2500 circ_max_cell_queue_size_out=700";
+        assert_eq!(windows(GUARD, both), [558, 558, 500]);
+        assert_eq!(windows(DIRECT, both), [2356, 2356, 1000]);
+        assert_eq!(windows(GUARD, "circ_max_cell_queue_size=700"), [558, 558, 500]);
+        // The specification allows no lower values of these three parameters.
+        assert_eq!(windows(GUARD, "circ_max_cell_queue_size_out=-2147483648"), [500, 500, 100]);
     }
 
     #[test]
     fn a_smaller_window_and_the_smallest_of_the_consensus_hold_and_so_does_the_operators() {
-        assert_eq!(windows(WindowCap::Guard, "cc_cwnd_max=600 circwindow=500"), [600, 868, 500]);
-        assert_eq!(windows(WindowCap::Guard, "cc_cwnd_min=1000")[0], 1000);
-        assert_eq!(windows(WindowCap::Overridden, "cc_cwnd_max=4000"), [4000, 5000, 1000]);
+        assert_eq!(windows(GUARD, "cc_cwnd_max=600 circwindow=500"), [600, 868, 500]);
+        assert_eq!(windows(GUARD, "cc_cwnd_min=1000")[0], 1000);
+        assert_eq!(windows(|_| WindowCap::Overridden, "cc_cwnd_max=4000"), [4000, 5000, 1000]);
     }
 }

@@ -33,6 +33,14 @@ fn arti_never_gives_up_a_directory_unless_asked_to() {
 }
 
 #[test]
+fn arti_builds_no_circuit_to_measure_build_times() {
+    let settings = check("").expect("no table is a fine table");
+    let directory = settings.config().dir_mgr_config().expect("it is complete");
+    let params = tor_netdir::params::NetParameters::from_map(&directory.override_net_params);
+    assert_eq!(params.cbt_max_open_circuits_for_testing.get(), 0);
+}
+
+#[test]
 fn unknown_keys_are_errors() {
     let errors = check("[path_rules]\nipv4_subnet_family_prefxi = 33").expect_err("a typo");
     assert!(errors[0].contains("path_rules.ipv4_subnet_family_prefxi"), "{errors:?}");

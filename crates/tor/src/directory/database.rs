@@ -11,7 +11,7 @@
 //! task ends if it finds the database locked by another writer.
 
 use std::collections::HashSet;
-use std::io;
+use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
@@ -95,6 +95,29 @@ pub(super) fn forget_old_consensuses(cache: &Path) -> Result<(), DatabaseError> 
     Ok(())
 }
 
+/// Returns the arguments of the line `params` in the newest usable consensus, which arti has
+/// verified. They are empty if there is no such line.
+pub(super) fn consensus_params(cache: &Path) -> Result<String, DatabaseError> {
+    let name: String = open(cache)?.query_row(
+        "SELECT filename FROM Consensuses JOIN ExtDocs USING (digest)
+         WHERE pending = 0 ORDER BY valid_until DESC LIMIT 1",
+        [],
+        |row| row.get(0),
+    )?;
+    let name = Path::new(&name).file_name().unwrap_or_default();
+    let file = bounded_file::open_regular(&cache.join(BLOBS).join(name))?;
+    for line in BufReader::new(file.take(limits::CONSENSUS_PREAMBLE_BYTES_MAX)).lines() {
+        let line = line?;
+        match line.split_once(' ') {
+            Some(("params", params)) => return Ok(params.to_owned()),
+            // The preamble has ended. Text behind the signatures would not be signed.
+            Some(("dir-source", _)) => break,
+            _ => {}
+        }
+    }
+    Ok(String::new())
+}
+
 /// Add the microdescriptors, the authorities' certificates and the newest usable consensus of the
 /// cache `from` to the cache `to`. arti verifies each document when it loads it.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<(), DatabaseError> {
@@ -169,7 +192,9 @@ mod tests {
     use tempfile::TempDir;
     use tor_dirmgr::{DirMgrConfig, DirMgrStore};
 
-    use super::{BLOBS, Unlisted, copy, forget_old_consensuses, mark_listed, open};
+    use super::{
+        BLOBS, Unlisted, consensus_params, copy, forget_old_consensuses, mark_listed, open,
+    };
 
     /// A cache with arti's tables, and with these microdescriptors of the year 2020.
     fn cache(digests: &[&str]) -> TempDir {
@@ -252,6 +277,18 @@ mod tests {
         add_consensus(&cache, "pending", 3, true);
         forget_old_consensuses(cache.path()).expect("it is writable");
         assert_eq!(values(&cache, "SELECT digest FROM Consensuses"), "pending usable");
+    }
+
+    #[test]
+    fn parameters_come_from_the_preamble_of_the_newest_verified_consensus() {
+        let cache = cache(&[]);
+        let params = || consensus_params(cache.path()).ok();
+        assert_eq!(params(), None);
+        add_consensus(&cache, "dir-source a\nparams unsigned=1", 1, false);
+        assert_eq!(params().as_deref(), Some(""));
+        add_consensus(&cache, "known-flags Fast\nparams a=1 b=2\ndir-source a", 2, false);
+        add_consensus(&cache, "params unverified=1", 3, true);
+        assert_eq!(params().as_deref(), Some("a=1 b=2"));
     }
 
     #[test]

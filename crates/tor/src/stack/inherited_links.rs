@@ -50,8 +50,8 @@ pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> VerifiedLink
         let mut target = OwnedChanTarget::builder();
         target.ed_identity(link.relay.into()).addrs(vec![link.peer]);
         let target = target.build().expect("an identity and an address make a target");
-        // `ChannelUsage` only decides whether arti pads the link. Padding is switched on later,
-        // when the first circuit for a client or an introduction point is built on it.
+        // `ChannelUsage` only decides whether arti pads the link. `TorStack::meet_links` switches
+        // that on for the links to guards.
         let open = tokio::task::unconstrained(manager.get_or_launch(&target, ChannelUsage::Dir));
         match open.now_or_never() {
             Some(Ok((channel, _))) if link.is_direct => {

@@ -23,10 +23,8 @@ pub fn pool_engine(pool: &CircuitPool) -> Option<&CoreEngine> {
 pub fn window_cap(pool: &CircuitPool, is_direct: bool) -> WindowCap {
     if pool.has_window_override {
         WindowCap::Overridden
-    } else if is_direct {
-        WindowCap::Direct
     } else {
-        WindowCap::Guard
+        pool.relay_queues.read().cap(is_direct)
     }
 }
 

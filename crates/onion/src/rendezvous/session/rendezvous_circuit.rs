@@ -232,7 +232,7 @@ mod tests {
         let percent = |line: &str| {
             let params =
                 super::NetParameters::from_map(&line.parse().expect("they are parameters"));
-            super::virtual_hop_params(&params, super::WindowCap::Guard)
+            super::virtual_hop_params(&params, super::WindowCap::Overridden)
                 .cc_cwnd_inc_pct_ss
                 .as_percent()
                 .get()
