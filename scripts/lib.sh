@@ -199,9 +199,6 @@ failed_of() {
         final && /^ +[A-Z][A-Z0-9 +-]* \[/ { print $NF }' "$1" | sort --unique
 }
 
-# retried_of LOG: the names of tests that have passed only at a retry, a line each.
-retried_of() { awk '/^ +FLAKY [0-9]+\/[0-9]+ \[/ { print $NF }' "$1" | sort --unique; }
-
 # panics_of LOG: where and why tests have panicked, the first lines of each message.
 panics_of() {
     awk '/^ *thread .* panicked at / { left = 6; print "" }
@@ -292,7 +289,7 @@ ensure_packages() {
         # Ask for the password now, while the user can see the question.
         sudo --validate
     fi
-    say "Installing ${missing[*]}"
+    say "Installing ${missing[*]}; their services stay stopped and disabled"
     local log status=0
     log=$(mktemp --tmpdir rustbalance-apt.XXXXXX)
     run_step "apt-get install" 60 "$log" install_packages "${sudo[*]}" "${missing[@]}" || status=$?
@@ -300,16 +297,41 @@ ensure_packages() {
     return "$status"
 }
 
+# boot_links ETC: the links by which systemd or SysV init starts a service at boot, a line each.
+# Those that the boot itself needs, such as a console's, are left out.
+boot_links() {
+    local link
+    for link in "$1"/systemd/system/*.wants/*.{service,socket,timer,path} "$1"/rc[2-5].d/S*; do
+        if [[ -L $link && ! $link =~ /(getty|sysinit)\.target\.wants/ ]]; then say "$link"; fi
+    done
+}
+
+# disable_new_links AS_ROOT ETC BEFORE: disables each service that was enabled since `boot_links`
+# printed BEFORE.
+disable_new_links() {
+    local as_root=$1 link
+    comm -13 <(sort <<<"$3") <(boot_links "$2" | sort) | while read -r link; do
+        if [[ $link == */rc?.d/S* ]]; then
+            $as_root mv "$link" "${link/.d\/S/.d/K}"
+        else
+            $as_root rm "$link"
+        fi
+    done
+}
+
 # install_packages AS_ROOT PACKAGE...: AS_ROOT is `sudo` or nothing. Runs in a shell of its own.
+# shellcheck disable=SC2064  # the traps run when the local variables are gone
 install_packages() {
-    local as_root=$1 policy=/usr/sbin/policy-rc.d
+    local as_root=$1 policy=/usr/sbin/policy-rc.d undo
     shift
-    # Debian starts tor, nginx and haproxy when it installs them; we want the programs, not the
-    # services. `policy-rc.d` is the documented way to say so, and it goes again at once.
+    # Debian starts tor, nginx and haproxy when it installs them, and enables them for the next
+    # boot. We want the programs, not the services. `policy-rc.d` is the documented way to prevent
+    # the start, and it goes again at once.
+    printf -v undo 'disable_new_links %q /etc %q' "$as_root" "$(boot_links /etc)"
+    trap "$undo" EXIT
+    trap 'exit 143' TERM
     if [[ ! -e $policy ]]; then
-        # shellcheck disable=SC2064  # both are known now
-        trap "$as_root rm --force '$policy'" EXIT
-        trap 'exit 143' TERM
+        trap "$as_root rm --force '$policy'; $undo" EXIT
         printf '#!/bin/sh\nexit 101\n' | $as_root tee "$policy" >/dev/null
         $as_root chmod 755 "$policy"
     fi
@@ -431,7 +453,7 @@ tar_of() {
 
 # --- A lab in the background --------------------------------------------------------------------
 
-# lab_begin LAB_BINARY SIZE WORK_DIR LOG: brings a private Tor network up in the background.
+# lab_begin LAB_BINARY SIZE WORK_DIR LOG [FLAG...]: brings a private Tor network up in the background.
 #
 # It lives for as long as this script holds the write end of a pipe: when the script ends, in
 # whatever way, the lab's command reads the end of its input and the lab takes itself down.
@@ -442,7 +464,7 @@ lab_begin() {
     # shellcheck disable=SC2016  # the inner shell expands these
     local hold='printf "%s\n" "$RUSTBALANCE_LAB_DIR" >"$1.new"; mv "$1.new" "$1"; cat >/dev/null'
     set -m
-    "$lab" run --size "$size" -- bash -c "$hold" hold "$work/lab.dir" \
+    "$lab" run --size "$size" "${@:5}" -- bash -c "$hold" hold "$work/lab.dir" \
         <"$work/lab.stdin" >"$log" 2>&1 &
     LAB_PID=$!
     set +m

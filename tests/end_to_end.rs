@@ -112,7 +112,7 @@ mod vaults;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use rustbalance_lab::{Client, Lab, Size};
+use rustbalance_lab::{Client, Lab, LabOptions};
 use support::{
     arti_client, daemon, drop_in, instances, introducer, named, nodes, offline as offline_master,
     recovery, service, spellings, upgrading,
@@ -122,7 +122,7 @@ use support::{
 fn lab() -> &'static (Lab, Client) {
     static LAB: OnceLock<(Lab, Client)> = OnceLock::new();
     LAB.get_or_init(|| {
-        let lab = Lab::shared(Size::Full).expect("a lab can be had");
+        let lab = Lab::shared_or(LabOptions::hourly()).expect("a lab can be had");
         let torrc = format!("Log [rend]info file {}", client_log(&lab).display());
         let client = lab.client_with("test", &torrc).expect("a client starts");
         (lab, client)

@@ -33,11 +33,11 @@ fn bash(directory: &Path, commands: &str) -> (bool, String) {
 }
 
 /// What scripts/test reads from this output: tests passed and failed, the names of those that have
-/// failed, of those that have needed a retry, and why some were skipped.
+/// failed, and why some were skipped.
 fn read(directory: &Directory, out: &str) -> String {
     std::fs::write(directory.path().join("log"), out).expect("it is writable");
     let commands = "echo $(sum_of passed log) $(sum_of failed log) \\
-        / $(failed_of log) / $(retried_of log) / $(reasons_of SKIPPED log)";
+        / $(failed_of log) / $(reasons_of SKIPPED log)";
     let (worked, said) = bash(directory.path(), commands);
     assert!(worked, "{said}");
     said.trim().to_owned()
@@ -55,7 +55,7 @@ fn one_hangs(threads: &str) {
         assert_eq!(out.matches(line).count(), 1, "{line}: {out}");
     }
     assert_eq!(out.matches("test d_fails ... FAILED").count(), 1, "it has no retry: {out}");
-    let expected = "5 2 / b_hangs d_fails / f_fails_once / as it is asked";
+    let expected = "4 3 / b_hangs d_fails f_fails_once / as it is asked";
     assert_eq!(read(&directory, out), expected, "{out}");
     let (_, panics) = bash(directory.path(), "panics_of log");
     assert!(panics.contains("panicked at") && panics.contains("as it is told"), "{panics}");
@@ -76,7 +76,7 @@ fn without_a_test_that_hangs_nothing_is_changed() {
     let directory = Directory::new("not-hanging");
     let answer = run(directory.path(), &["_passes"]);
     assert_eq!(answer.code, Some(0), "{}", answer.out);
-    assert_eq!(read(&directory, &answer.out), "2 0 / / /", "{}", answer.out);
+    assert_eq!(read(&directory, &answer.out), "2 0 / /", "{}", answer.out);
 }
 
 #[test]
@@ -93,6 +93,22 @@ fn what_was_skipped_is_counted_by_reason() {
     done";
     let expected = "3: 2 x there is no ring (EPERM); this user is not root\n1: no mounts\n";
     assert_eq!(bash(directory.path(), commands), (true, expected.to_owned()));
+}
+
+#[test]
+fn an_installation_leaves_enabled_only_what_was_enabled_before() {
+    let directory = Directory::new("enabled");
+    let commands = "mkdir -p etc/rc2.d etc/systemd/system/{multi-user,timers,getty}.target.wants
+        enable() { for link; do ln -s /nowhere etc/$link; done; }
+        units=systemd/system
+        enable rc2.d/S01ssh $units/multi-user.target.wants/ssh.service
+        before=$(boot_links etc)
+        enable rc2.d/S01tor $units/multi-user.target.wants/tor.service
+        enable $units/timers.target.wants/a.timer $units/getty.target.wants/getty@tty1.service
+        disable_new_links '' etc \"$before\"
+        find etc -type l -printf '%f\\n' | LC_ALL=C sort | xargs";
+    let left = "K01tor S01ssh getty@tty1.service ssh.service\n";
+    assert_eq!(bash(directory.path(), commands), (true, left.to_owned()));
 }
 
 #[test]

@@ -120,7 +120,6 @@ fn all_cores_serve_a_service_whose_points_are_on_one_instance() {
     let spec = Spec {
         instances: 3,
         backends: vec![echo()],
-        vanguards: None,
         service_lines: "intro_instances = 1".to_owned(),
         port_lines: "[single_onion]\nenabled = true\nlocation_is_public = true".to_owned(),
         ..Spec::default()

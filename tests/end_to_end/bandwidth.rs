@@ -13,7 +13,7 @@ use crate::service::{Service, Spec, state_dir};
 
 fn spec(instances: u16, mbit: u32) -> Spec {
     let turbo_lines = format!("bandwidth_mbit = {mbit}");
-    Spec { instances, turbo_lines, vanguards: None, ..Spec::default() }
+    Spec { instances, turbo_lines, ..Spec::default() }
 }
 
 fn stacks(service: &Service) -> usize {
@@ -83,7 +83,7 @@ fn further_instances_add_no_stack_also_after_a_restart_and_the_command_says_so()
 
 #[test]
 fn the_status_estimates_the_relays_from_classes_that_outlive_the_process() {
-    let spec = Spec { vanguards: None, ..Spec::default() };
+    let spec = Spec::default();
     let mut service = Service::start(&crate::lab().0, &spec);
     if service.status()["circuits"] == "arti" {
         return skipped("arti's circuits have no estimate");

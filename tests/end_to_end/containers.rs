@@ -13,7 +13,7 @@ fn another_user_serves_from_the_same_volume_with_the_same_guards() {
     pod.has_network = true;
     pod.configure(&format!(
         "trusted_group = {FS_GROUP}\n[turbo]\ninstances = 1\n[[service]]\n[[service.port]]\n\
-         virtual = 80\nhello = true\n[arti.vanguards]\nmode = \"lite\"\n{}",
+         virtual = 80\nhello = true\n{}",
         lab.arti_toml()
     ));
     let serve_as = |user| {

@@ -165,7 +165,7 @@ fn a_core_that_dies_is_started_again() {
 fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_serve() {
     let (lab, client) = crate::lab();
     let turbo_lines = "circuits = \"native\"".to_owned();
-    let spec = Spec { instances: 4, vanguards: None, turbo_lines, ..Spec::default() };
+    let spec = Spec { instances: 4, turbo_lines, ..Spec::default() };
     let service = start_with_guards_apart(lab, &spec);
     for _ in 0..30 {
         client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");

@@ -130,12 +130,12 @@ fn new_dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory can be made")
 }
 
-/// By a clock that is ten minutes fast, the lab's consensus, which is valid for 40 s, has expired;
-/// by the guard's clock it has not.
+/// By a clock that is four hours fast, the consensus, which is valid for three, has expired; by
+/// the guard's clock it has not.
 #[test]
 fn a_clock_that_guard_and_consensus_prove_to_be_fast_stops_publishing_and_says_so() {
     let (lab, _) = crate::lab();
-    let service = Service::start_with_clock(lab, &Spec::default(), new_dir(), "+10m");
+    let service = Service::start_with_clock(lab, &Spec::default(), new_dir(), "+4h");
     let said = wait_until("the clock is the reason", 60, || {
         let main = service.try_status()?["services"][0].clone();
         let reason = main["reason"].as_str()?.to_owned();
@@ -145,7 +145,7 @@ fn a_clock_that_guard_and_consensus_prove_to_be_fast_stops_publishing_and_says_s
     assert_eq!(main["state"], "starting", "{main:#}");
     assert_eq!(main["descriptors"].as_array().map(Vec::len), Some(0), "{main:#}");
     let skew = service.try_status().and_then(|status| status["clock_skew_ms"].as_i64());
-    assert!(skew.is_some_and(|skew| skew < -590_000), "{skew:?}");
+    assert!(skew.is_some_and(|skew| skew < -14_390_000), "{skew:?}");
 }
 
 #[test]

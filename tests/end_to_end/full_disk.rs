@@ -53,7 +53,7 @@ fn a_start_on_a_full_disk_keeps_guards_and_counters_and_has_new_points() {
     let (lab, client) = crate::lab();
     let disk = SmallDisk::mount(48);
     let top_lines = "drain_s = 1".to_owned();
-    let spec = Spec { instances: 1, vanguards: None, top_lines, ..Spec::default() };
+    let spec = Spec { instances: 1, top_lines, ..Spec::default() };
     let dir = tempfile::tempdir_in(disk.path()).expect("there is room");
     let mut service = Service::start_in(lab, &spec, dir);
     let state = state_dir(&service);

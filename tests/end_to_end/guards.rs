@@ -291,7 +291,7 @@ fn guards_that_refuse_circuits_are_kept() {
 
 #[test]
 fn a_service_has_both_layers_of_vanguards_by_default() {
-    let service = Service::start(&crate::lab().0, &Spec { vanguards: None, ..Spec::default() });
+    let service = Service::start(&crate::lab().0, &Spec::default());
     let stored = std::fs::read(state_dir(&service).join("arti/state/state/vanguards.json"));
     let stored: serde_json::Value =
         serde_json::from_slice(&stored.expect("arti has stored them")).expect("it is JSON");

@@ -19,7 +19,6 @@ fn spec(turbo_lines: &str) -> Spec {
         backends: vec![echo()],
         top_lines: "drain_s = 300".to_owned(),
         turbo_lines: turbo_lines.to_owned(),
-        vanguards: None,
         ..Spec::default()
     }
 }

@@ -1,8 +1,6 @@
 //! A node that has credentials for some time periods, and no master key: HSDirs take its
 //! descriptors, clients of tor and of arti read them, and other credentials come at SIGHUP.
 
-use std::time::Duration;
-
 use nix::sys::signal::Signal;
 use rustbalance_lab::wait_until;
 use rustbalance_types::clock;
@@ -21,7 +19,7 @@ fn revision(status: &Value) -> u64 {
 #[test]
 fn a_node_with_credentials_alone_is_found_by_both_clients() {
     let (lab, client) = crate::lab();
-    let master = Master::new();
+    let master = Master::new(lab);
     let derived = master.derive("main.periods", MANY, clock::wall());
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("main.periods");
@@ -47,8 +45,8 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
     assert!(all.clone().count() == 2 && all.clone().all(|one| one["hsdirs_ok"] != 0), "{status:#}");
 
     // Credentials that have ended: the service is as it was for who has its descriptor.
-    let hour_ago = clock::wall() - Duration::from_secs(3600);
-    put(&master.derive("ended.periods", "2", hour_ago), &file);
+    let long_ago = clock::wall() - 7 * lab.period();
+    put(&master.derive("ended.periods", "2", long_ago), &file);
     service.signal(Signal::SIGHUP);
     let ended = wait_until("the end is told", 10, || {
         Some(service.service_status()).filter(|status| status["vault"]["state"] == "expired")
@@ -65,7 +63,7 @@ fn a_node_with_credentials_alone_is_found_by_both_clients() {
     service.signal(Signal::SIGHUP);
     wait_until("it is refused", 10, || service.log().contains("is cut off").then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    let stranger = Master::new();
+    let stranger = Master::new(lab);
     put(&stranger.derive("main.periods", MANY, clock::wall()), &file);
     service.signal(Signal::SIGHUP);
     wait_until("it is refused", 10, || {

@@ -47,27 +47,21 @@ fn restart(service: &mut Service, signal: Signal, spec: &Spec) {
 }
 
 /// After `event`, a C tor client that may fetch no descriptor is served, and no relay refuses its
-/// introduction. The client drops its descriptor when a time period begins; then all is repeated.
-pub fn keeps_its_descriptor(service: &mut Service, mut event: impl FnMut(&mut Service)) {
+/// introduction.
+pub fn keeps_its_descriptor(service: &mut Service, event: impl FnOnce(&mut Service)) {
     let logged = LoggedClient::start(&crate::lab().0, &format!("holds{}", service.pid()), "");
     let client = logged.client.clone().with_timeout(Duration::from_secs(30));
     let ask = |command: &str| client.control().expect("tor answers").command(command);
     let onion = service.onion.clone();
     let held = format!("GETINFO hs/client/desc/id/{}", onion.trim_end_matches(".onion"));
-    for _ in 0..2 {
-        ask("SETCONF FetchHidServDescriptors=1").expect("tor has the option");
-        client.fetch_fresh(&onion, 80, "/").expect("the service is ready");
-        ask("SETCONF FetchHidServDescriptors=0").expect("tor has the option");
-        let before = ask(&held).ok();
-        event(service);
-        let fetched = (0..12).try_for_each(|_| client.fetch_fresh(&onion, 80, "/").map(drop));
-        if let Ok(after) = ask(&held) {
-            fetched.unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()));
-            assert!(Some(after) == before, "the client has fetched a descriptor");
-            return assert_eq!(logged.count("INTRODUCE_ACK nack"), 0, "{}", service.log());
-        }
-    }
-    panic!("the client has dropped its descriptor twice");
+    client.fetch_fresh(&onion, 80, "/").expect("the service is ready");
+    ask("SETCONF FetchHidServDescriptors=0").expect("tor has the option");
+    let before = ask(&held).expect("the client holds the descriptor");
+    event(service);
+    let fetched = (0..12).try_for_each(|_| client.fetch_fresh(&onion, 80, "/").map(drop));
+    fetched.unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()));
+    assert!(ask(&held).ok() == Some(before), "the client has dropped its descriptor");
+    assert_eq!(logged.count("INTRODUCE_ACK nack"), 0, "{}", service.log());
 }
 
 #[test]

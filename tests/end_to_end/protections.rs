@@ -1,7 +1,6 @@
 //! Nodes that differ in proof of work, authorization or single onion mode, as C tor sees them.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Client, Lab};
@@ -17,9 +16,6 @@ use crate::clients::{self, PRIVATE};
 use crate::vaults::{self, kill};
 
 const POW: &str = "[service.pow]\nenabled = true\n";
-
-/// The length of the lab's time periods.
-const PERIOD: Duration = Duration::from_secs(8 * 60);
 
 /// The descriptor that C tor fetches, if it is the last one that `publisher` has uploaded.
 fn fetch_text(publisher: &Node, client: &Client) -> Option<String> {
@@ -43,7 +39,8 @@ fn fetch_from(publisher: &Node, client: &Client) -> Option<HsDesc> {
 /// Decrypt a descriptor as a client without a key.
 fn read_publicly(text: &str, onion: &str) -> Option<HsDesc> {
     let key = HsIdKey::try_from(onion.parse::<HsId>().ok()?).ok()?;
-    let now = TimePeriod::new(PERIOD, clock::wall(), PERIOD / 2).ok()?;
+    let length = crate::lab().0.period();
+    let now = TimePeriod::new(length, clock::wall(), length / 2).ok()?;
     [now.prev(), Some(now), now.next()].into_iter().flatten().find_map(|period| {
         let (blinded, subcredential) = key.compute_blinded_key(period).ok()?;
         let read = HsDesc::parse_decrypt_validate(text, &blinded.id(), &subcredential, None);

@@ -13,12 +13,8 @@ const SINGLE: &str = "[single_onion]\nenabled = true\nlocation_is_public = true"
 #[test]
 fn clients_are_served_without_a_guard_once_the_address_is_confirmed() {
     let (lab, client) = crate::lab();
-    let spec = |service_lines: String| Spec {
-        backends: vec![echo()],
-        vanguards: None,
-        service_lines,
-        ..Spec::default()
-    };
+    let spec =
+        |service_lines: String| Spec { backends: vec![echo()], service_lines, ..Spec::default() };
     let mut service = Service::start(lab, &Spec { vanguards: Some("lite"), ..spec(String::new()) });
     assert_eq!(service.status()["single_onion"], false);
     service.configure(lab, &spec(SINGLE.to_owned()));

@@ -83,12 +83,7 @@ fn prepare(lab: &Lab, tor: &OnionService) -> Place {
     let without = "DirAuthority,TestingTorNetwork";
     let imported = place.rustbalance(&["import", "torrc", &torrc, "--without", without]);
     assert_eq!(imported.code, 0, "{imported:?}");
-    let vanguards = "[arti.vanguards]\nmode = \"lite\"\n";
-    place.configure(&format!(
-        "state_dir = \"state\"\n{}{vanguards}{}",
-        imported.out,
-        lab.arti_toml()
-    ));
+    place.configure(&format!("state_dir = \"state\"\n{}{}", imported.out, lab.arti_toml()));
     let command = imported.out.lines().find_map(|line| line.strip_prefix("#   rustbalance "));
     let copied = place.rustbalance(&Vec::from_iter(command.expect("one is printed").split(' ')));
     assert_eq!(copied.out.trim(), tor.hostname, "{copied:?}");

@@ -26,7 +26,7 @@ fn periods(status: &Value) -> impl Iterator<Item = u64> {
 fn a_window_of_three_periods_is_served_to_its_end_and_renewed() {
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let client = lab.client("offline").expect("a client starts");
-    let master = Master::new();
+    let master = Master::new(&lab);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("main.periods");
     put(&master.derive("main.periods", "3", clock::wall()), &file);

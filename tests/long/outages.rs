@@ -13,7 +13,7 @@ fn a_client_is_served_within_ten_seconds_after_an_outage() {
     let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
     let near = Lab::start(options).expect("a lab starts");
     let (lab, far) = near.far(Latency::ms(75, 0)).expect("root can make a namespace");
-    let service = Service::start(&lab, &Spec { vanguards: None, ..Spec::default() });
+    let service = Service::start(&lab, &Spec::default());
     let client = near.client("outages").expect("a client starts");
     for hangs in [false, true] {
         if hangs {

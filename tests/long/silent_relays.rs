@@ -23,7 +23,7 @@ fn silent_vanguards_do_not_starve_the_stems() {
     let near = lab();
     let (lab, far) = near.far(Latency::default()).expect("root can make a namespace");
     let turbo_lines = "[log]\nlevel = \"warn,rustbalance_tor::engine=debug\"".to_owned();
-    let spec = Spec { instances: CORES, vanguards: None, turbo_lines, ..Spec::default() };
+    let spec = Spec { instances: CORES, turbo_lines, ..Spec::default() };
     let service = Service::start(&lab, &spec);
     let stored = std::fs::read(state_dir(&service).join("arti/state/state/vanguards.json"));
     let stored: serde_json::Value =

@@ -7,27 +7,12 @@ use rustbalance_lab::{Lab, LabOptions, Size, wait_until};
 use rustbalance_types::clock;
 use support::service::{Service, Spec, echo, reaches, sum_of_instances};
 
+use crate::padding::{UNPADDED_MS, silences};
+
 /// Five times as long as a relay waits, and longer than arti keeps a link without a circuit.
 const IDLE: Duration = Duration::from_secs(300);
-/// A link with keepalives alone has been silent for this long at two in five moments. A padded link
-/// hardly ever has: its timeout is 9.5 s at most, which arti may begin anew once.
-const UNPADDED_MS: u64 = 12_000;
 /// Three points for each of two published instances and one standby.
 const POINTS: u64 = 9;
-
-/// Returns the milliseconds since each TCP connection of the service last sent, by its addresses.
-fn silences(lab: &Lab, service: &Service) -> BTreeMap<String, u64> {
-    let listed = lab.command("ss").args(["-HOtinp", "state", "established"]).output();
-    let listed = String::from_utf8(listed.expect("iproute2 is installed").stdout);
-    let listed = listed.expect("ss prints text");
-    let process = format!("pid={},", service.pid());
-    let silence = |line: &str| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let ms = words.iter().find_map(|word| word.strip_prefix("lastsnd:")?.parse().ok());
-        (words[2..4].join(" "), ms.unwrap_or(0))
-    };
-    listed.lines().filter(|line| line.contains(&process)).map(silence).collect()
-}
 
 #[test]
 fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
@@ -38,7 +23,6 @@ fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
     let spec = Spec {
         instances: 3,
         backends: vec![echo()],
-        vanguards: None,
         turbo_lines: turbo_lines.to_owned(),
         ..Spec::default()
     };
@@ -55,7 +39,7 @@ fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
     let mut silent_samples: BTreeMap<String, u32> = BTreeMap::new();
     while clock::since(begun) < IDLE {
         samples += 1;
-        for (link, ms) in silences(&lab, &service) {
+        for (link, ms) in silences(&service) {
             *silent_samples.entry(link).or_default() += u32::from(ms > UNPADDED_MS);
         }
         let log = service.log();
@@ -66,7 +50,8 @@ fn points_outlast_five_minutes_without_a_client_on_links_without_padding() {
     assert_eq!((points(), relays()), (POINTS, Some(relays_before)), "{status}");
     assert_eq!(sum_of_instances(&service.service_status(), "introductions_total"), 0);
 
-    let open = silences(&lab, &service);
+    let open = silences(&service);
+    // A link with keepalives alone counts as silent at two in five moments.
     let is_padded = |link: &&String| silent_samples.get(*link) < Some(&(samples / 5));
     let padded = open.keys().filter(is_padded).count();
     println!("points at {relays_before} relays; {padded} of {} links are padded", open.len());

@@ -7,7 +7,7 @@ use arti_client::config::dir::NetworkConfig;
 use rustbalance_tor::ArtiSettings;
 use rustbalance_types::clock;
 use support::cpu_time;
-use support::directory::{Directory, PROTOCOLS, database, folder_of_2019};
+use support::directory::{Directory, PROTOCOLS, QUEUE_CELLS, database, folder_of_2019};
 use support::program::Place;
 use support::running::Process;
 
@@ -116,6 +116,17 @@ fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
         process.read("err").contains("recommends the subprotocols Link=60").then_some(())
     });
     process.wait_for("it goes on", |process| process.status());
+}
+
+#[test]
+fn the_cap_on_cells_in_flight_is_taken_from_the_consensus() {
+    let place = place(&Directory::generate(100, clock::wall(), PROTOCOLS), 1);
+    let tables = std::fs::read_to_string(place.path("rustbalance.toml")).expect("it was written");
+    place.configure(&(tables + "[log]\nlevel = \"rustbalance_tor::directory=debug\"\n"));
+    let taken = format!("outbound_cells: {QUEUE_CELLS}");
+    Process::start(&place).wait_for("it reads the limit", |process| {
+        process.read("err").contains(&taken).then_some(())
+    });
 }
 
 /// The network of a process without `[arti]` tables. No socket is opened.

@@ -55,13 +55,13 @@ pub struct Answer {
     pub child_runs: Option<bool>,
 }
 
-/// Our settings for all tests, with a limit of six seconds, and a retry for one test.
+/// Our settings for all tests, with a limit of six seconds.
 fn settings() -> String {
     let ours = std::fs::read_to_string(root().join(".config/nextest.toml")).expect("it is there");
+    assert!(!ours.contains("retries"), "no test may have a retry");
     let (general, _) = ours.split_once("[test-groups]").expect("what names tests follows");
     let lines = general.lines().filter(|line| !line.starts_with("default-filter"));
-    let general = lines.collect::<Vec<_>>().join("\n").replace("\"60s\"", "\"3s\"");
-    general + "\n[[profile.default.overrides]]\nfilter = 'test(f_fails_once)'\nretries = 1\n"
+    lines.collect::<Vec<_>>().join("\n").replace("\"60s\"", "\"3s\"")
 }
 
 /// Compile it in `directory`, and run it.

@@ -5,16 +5,18 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::net::Ipv4Addr;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use digest::Digest as _;
+use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_lab::directory::{
+    NEVER, add_to_arti_cache, documents, generate, pem, router_statuses,
+};
 use rustbalance_link::CoreRuntime;
 use rustbalance_tor::ArtiSettings;
 use tor_checkable::{ExternallySigned as _, SelfSigned as _, Timebound as _};
@@ -33,8 +35,8 @@ Link=4-5 Microdesc=2 Relay=2-4
 required-client-protocols Cons=2 Desc=2 FlowCtrl=1 Link=4 Microdesc=2 Relay=2
 ";
 
-/// A date in arti's cache that never comes.
-const NEVER: &str = "2999-01-01 00:00:00";
+/// The limit of a guard's queues in a generated consensus, which is not the public network's.
+pub const QUEUE_CELLS: u32 = 900;
 
 /// The documents of a directory.
 pub struct Directory {
@@ -86,15 +88,15 @@ impl Directory {
             "network-status-version 3 microdesc\nvote-status consensus\nconsensus-method 35\n\
              valid-after {after}\nfresh-until {fresh}\nvalid-until {until}\nvoting-delay 300 300\n\
              known-flags Exit Fast Guard HSDir Running Stable V2Dir Valid\n{protocols}\
-             params guard-n-primary-guards-to-use=2 hsdir_spread_store=4\n\
+             params circ_max_cell_queue_size_out={QUEUE_CELLS} guard-n-primary-guards-to-use=2 \
+             hsdir_spread_store=4\n\
              shared-rand-previous-value 1 {previous}\nshared-rand-current-value 1 {current}\n\
              dir-source test {authority} 127.0.0.1 127.0.0.1 1 1\ncontact none\n\
              vote-digest {authority}\n"
         );
-        let mut identities: Vec<[u8; 20]> = (0..relays).map(|_| rng.random()).collect();
-        identities.sort_unstable();
-        let microdescs =
-            identities.iter().map(|one| relay(one, &mut consensus, &mut rng)).collect();
+        let mut relays = generate(relays);
+        consensus.push_str(&router_statuses(&mut relays));
+        let microdescs = relays.into_iter().map(|relay| relay.microdesc).collect();
         consensus.push_str("directory-footer\ndirectory-signature ");
         let signature = sign(&signing, "SIGNATURE", &Sha256::digest(&consensus));
         let _ = write!(consensus, "sha256 {authority} {signer}\n{signature}");
@@ -182,43 +184,12 @@ impl Directory {
 
 /// Write microdescriptors to arti's cache, as arti does when it has fetched them.
 pub fn add_to_cache(state_dir: &Path, microdescs: &[String]) {
-    let mut database = database(state_dir);
-    let all = database.transaction().expect("the database is free");
-    for text in microdescs {
-        let row = (hex(&Sha256::digest(text)), NEVER, text);
-        let done = all.execute("INSERT OR IGNORE INTO Microdescs VALUES (?,?,?)", row);
-        done.expect("this is arti's table");
-    }
-    all.commit().expect("the disk has room");
+    add_to_arti_cache(state_dir, microdescs).expect("arti has made the cache");
 }
 
-/// The database of arti's cache.
 /// Opens the database of a state directory's cache.
 pub fn database(state_dir: &Path) -> rusqlite::Connection {
     rusqlite::Connection::open(state_dir.join("arti/cache/dir.sqlite3")).expect("arti has made it")
-}
-
-/// Add a relay to a consensus; returns its microdescriptor.
-fn relay(identity: &[u8; 20], consensus: &mut String, rng: &mut StdRng) -> String {
-    let [ntor, ed25519] = [(); 2].map(|()| STANDARD_NO_PAD.encode(rng.random::<[u8; 32]>()));
-    let mut flag = |name, part| if rng.random_bool(part) { name } else { "" };
-    let (exit, guard, hsdir) = (flag("Exit ", 0.3), flag("Guard ", 0.63), flag("HSDir ", 0.6));
-    let policy = if exit.is_empty() { "" } else { "p accept 80,443\n" };
-    let microdesc = format!("onion-key\nntor-onion-key {ntor}\n{policy}id ed25519 {ed25519}\n");
-    let mut loopback = || Ipv4Addr::from_bits(127 << 24 | rng.random_range(2..0xff_ffff));
-    let (v4, v6) = (loopback(), loopback().to_ipv6_mapped());
-    let v6 = if rng.random_bool(0.6) { format!("a [{v6}]:1\n") } else { String::new() };
-    let _ = write!(
-        consensus,
-        "r relay {} 2038-01-01 00:00:00 {v4} 1 0\n{v6}m {}\n\
-         s {exit}Fast {guard}{hsdir}Running Stable V2Dir Valid\n\
-         pr Cons=1-2 Desc=1-4 DirCache=2 FlowCtrl=1-2 HSDir=2 HSIntro=4-5 HSRend=1-2 Link=3-5 \
-         Microdesc=1-3 Relay=2-6\nw Bandwidth={}\n",
-        STANDARD_NO_PAD.encode(identity),
-        STANDARD_NO_PAD.encode(Sha256::digest(&microdesc)),
-        rng.random_range(1_000..50_000),
-    );
-    microdesc
 }
 
 /// An authority's certificate that holds for a month around an hour.
@@ -238,18 +209,6 @@ fn certificate(identity: &KeyPair, signing: &KeyPair, hours: u64) -> String {
     text + &signature
 }
 
-/// The documents in a file of C tor's, each beginning with `keyword`, without annotations.
-fn documents(file: &str, keyword: &str) -> Vec<String> {
-    let mut documents: Vec<String> = Vec::new();
-    for line in file.split_inclusive('\n').filter(|line| !line.starts_with('@')) {
-        match documents.last_mut().filter(|_| !line.starts_with(keyword)) {
-            Some(document) => document.push_str(line),
-            None => documents.push(line.to_owned()),
-        }
-    }
-    documents
-}
-
 /// What follows a keyword in a document.
 fn value<'a>(document: &'a str, keyword: &str) -> &'a str {
     document.lines().find_map(|line| line.strip_prefix(keyword)).expect("it has the line").trim()
@@ -267,11 +226,6 @@ fn fingerprint(key: &KeyPair) -> String {
 
 fn sign(key: &KeyPair, label: &str, digest: &[u8]) -> String {
     pem(label, &key.sign(digest).expect("a digest is short enough"))
-}
-
-fn pem(label: &str, bytes: &[u8]) -> String {
-    let lines: Vec<String> = bytes.chunks(48).map(|line| STANDARD.encode(line)).collect();
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
 }
 
 fn hex(bytes: &[u8]) -> String {

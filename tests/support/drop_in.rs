@@ -26,11 +26,7 @@ impl DropIn {
     pub fn start(lab: &Lab, frontend: &Frontend, dir: &Path) -> DropIn {
         let state = dir.join("state");
         let base = dir.join("base.toml");
-        let text = format!(
-            "state_dir = \"{}\"\n[arti.vanguards]\nmode = \"lite\"\n{}",
-            state.display(),
-            lab.arti_toml()
-        );
+        let text = format!("state_dir = \"{}\"\n{}", state.display(), lab.arti_toml());
         std::fs::write(&base, text).expect("the directory is writable");
         let mut command = lab.command(crate::binary());
         command

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-/// The lab's time periods: 8 minutes, from the fourth minute of an hour on.
-const PERIOD: [&str; 4] = ["--period-minutes", "8", "--offset-minutes", "4"];
+use rustbalance_lab::Lab;
 
-/// As many periods as there may be: two days.
+/// As many periods as there may be.
 pub const MANY: &str = "366";
 
 /// `rustbalance key ...`: what it prints.
@@ -24,20 +23,16 @@ pub fn key(arguments: &[&str]) -> String {
 pub struct Master {
     /// Its directory.
     offline: tempfile::TempDir,
-}
-
-impl Default for Master {
-    fn default() -> Master {
-        Master::new()
-    }
+    /// The length of the lab's time periods.
+    period_minutes: u64,
 }
 
 impl Master {
     /// A new one.
-    pub fn new() -> Master {
+    pub fn new(lab: &Lab) -> Master {
         let offline = tempfile::tempdir().expect("a temporary directory");
         key(&["new", &offline.path().join("master.key").display().to_string()]);
-        Master { offline }
+        Master { offline, period_minutes: lab.period().as_secs() / 60 }
     }
 
     /// Credentials for so many periods, from a time on.
@@ -46,7 +41,8 @@ impl Master {
         let [key_path, path] = [&key_file, &file].map(|path| path.display().to_string());
         let from = humantime::format_rfc3339_seconds(from).to_string();
         let mut arguments = vec!["derive", &key_path, &path, "--periods", periods, "--from", &from];
-        arguments.extend(PERIOD);
+        let [length, offset] = [1, 2].map(|part| (self.period_minutes / part).to_string());
+        arguments.extend(["--period-minutes", &length, "--offset-minutes", &offset]);
         key(&arguments);
         file
     }

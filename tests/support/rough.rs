@@ -42,12 +42,12 @@ impl RoughService {
         )
     }
 
-    /// As [`RoughService::start`]. The backend and the vanguards of `spec` are replaced.
+    /// As [`RoughService::start`]. The backend of `spec` is replaced.
     pub fn start_with(options: RoughOptions, spec: Spec) -> RoughService {
         let rough = Rough::start(options).expect("root can start a rough network");
         let machine = rough.machine().expect("root can make a namespace");
         let backends = vec![machine.lab.pattern_backend().expect("the backend listens")];
-        let spec = Spec { backends, vanguards: None, ..spec };
+        let spec = Spec { backends, ..spec };
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         rough.assign_roles(&dir.path().join("state")).expect("the directory is writable");
         let mut service = Service::start_closed(&machine.lab, &spec, dir);

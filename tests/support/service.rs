@@ -43,7 +43,7 @@ impl Default for Spec {
         Spec {
             instances: 2,
             backends: Vec::new(),
-            vanguards: Some("lite"),
+            vanguards: None,
             service_lines: String::new(),
             port_lines: String::new(),
             turbo_lines: String::new(),

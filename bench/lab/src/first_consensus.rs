@@ -1,23 +1,60 @@
 //! Makes the first consensus of a network whose authorities vote seldom. That consensus has to list
 //! every relay, so the authorities hold their first vote back until they know all descriptors.
 
-use std::time::{Duration, Instant};
+use std::process::Child;
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result};
 
 use crate::network::AUTHORITIES;
-use crate::{Relay, wait_until};
+use crate::{Progress, Relay, node, wait_until};
 
-/// The lines of an authority's torrc that hold the first vote back.
-pub(crate) const AUTHORITY_TORRC: &str =
-    "TestingV3AuthInitialVotingInterval 1800\nV3AuthNIntervalsValid 3\n";
+/// Without a consensus the authorities vote at multiples of this time, the longest that tor allows.
+const HELD_VOTE_SECONDS: u64 = 1800;
+/// A vote that would come sooner than this is moved by as much. No lab that starts here has a
+/// shorter voting interval, which is tor's limit.
+const VOTE_OFFSET_SECONDS: u64 = 300;
 /// The longest wait for each step of the start.
-pub(crate) const STEP_SECONDS_MAX: u64 = 180;
+const STEP_SECONDS_MAX: u64 = 180;
 /// The time after which a relay is asked again to publish or to download.
 const REMINDER: Duration = Duration::from_secs(3);
 
+/// Returns the lines of an authority's torrc that hold the first vote back.
+pub(crate) fn authority_torrc() -> String {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    format!(
+        "TestingV3AuthInitialVotingInterval {HELD_VOTE_SECONDS}\nV3AuthNIntervalsValid 3\n\
+         TestingV3AuthVotingStartOffset {}\n",
+        vote_offset(now)
+    )
+}
+
+/// Starts each of `relays` by its index, and waits until all can serve a consensus that lists all.
+pub(crate) fn start(
+    relays: &[Relay],
+    progress: &mut Progress,
+    spawn: impl Fn(usize) -> Result<Child>,
+) -> Result<()> {
+    progress.tell("starting the relays");
+    for group in [0..AUTHORITIES, AUTHORITIES..relays.len()] {
+        let children = group.clone().map(&spawn).collect::<Result<Vec<_>>>()?;
+        for (relay, mut child) in relays[group].iter().zip(children) {
+            node::wait_for_log(&relay.dir, &mut child, "Bootstrapped 0%", STEP_SECONDS_MAX)?;
+        }
+    }
+    collect_descriptors(relays)?;
+    progress.tell("voting");
+    vote(relays)
+}
+
+/// Returns the seconds by which the held votes of a lab that starts at `unix_seconds` are moved.
+fn vote_offset(unix_seconds: u64) -> u64 {
+    let until_vote = HELD_VOTE_SECONDS - unix_seconds % HELD_VOTE_SECONDS;
+    if until_vote < VOTE_OFFSET_SECONDS { VOTE_OFFSET_SECONDS } else { 0 }
+}
+
 /// Waits until each authority has the descriptor of each relay.
-pub(crate) fn collect_descriptors(relays: &[Relay]) -> Result<()> {
+fn collect_descriptors(relays: &[Relay]) -> Result<()> {
     let authorities = relays[..AUTHORITIES].iter().map(|authority| authority.control());
     let mut authorities = authorities.collect::<Result<Vec<_>>>()?;
     let is_known = |relay: &Relay| {
@@ -30,12 +67,12 @@ pub(crate) fn collect_descriptors(relays: &[Relay]) -> Result<()> {
 }
 
 /// Has the authorities vote, and waits until each relay can serve the whole directory.
-pub(crate) fn vote(relays: &[Relay]) -> Result<()> {
+fn vote(relays: &[Relay]) -> Result<()> {
     let authorities = &relays[..AUTHORITIES];
     for authority in authorities {
         authority.control()?.command(
             "SETCONF TestingV3AuthInitialVotingInterval=10 TestingV3AuthInitialVoteDelay=2 \
-             TestingV3AuthInitialDistDelay=2",
+             TestingV3AuthInitialDistDelay=2 TestingV3AuthVotingStartOffset=0",
         )?;
     }
     let is_complete = |relay: &Relay| {
@@ -77,4 +114,17 @@ fn remind_until(
     });
     let names = || waiting.iter().map(|relay| relay.nickname.as_str()).collect::<Vec<_>>();
     done.with_context(|| format!("still waiting for {}", names().join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HELD_VOTE_SECONDS, STEP_SECONDS_MAX, vote_offset};
+
+    #[test]
+    fn at_no_time_of_the_day_do_the_authorities_vote_while_the_relays_start() {
+        for start in 0..2 * HELD_VOTE_SECONDS {
+            let is_vote = |second: u64| second % HELD_VOTE_SECONDS == vote_offset(start);
+            assert!(!(start + 1..start + STEP_SECONDS_MAX).any(is_vote), "{start}");
+        }
+    }
 }

@@ -18,6 +18,7 @@ mod assignment;
 mod backend;
 pub mod client;
 pub mod control;
+pub mod directory;
 mod far;
 mod first_consensus;
 mod keeper;
@@ -44,6 +45,7 @@ mod wait;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use serde::{Deserialize, Serialize};
@@ -102,6 +104,15 @@ pub struct LabOptions {
     pub dir: Option<PathBuf>,
     /// No progress on standard error.
     pub quiet: bool,
+}
+
+impl LabOptions {
+    /// Returns the options of a lab with the public network's calendar: a consensus every hour,
+    /// and time periods from noon to noon UTC. It has enough relays for full vanguards.
+    pub fn hourly() -> LabOptions {
+        let voting_seconds = Some(network::HOURLY_SECONDS);
+        LabOptions { size: Size::Full, voting_seconds, ..LabOptions::default() }
+    }
 }
 
 /// The record of a running lab, with which other processes attach to it.
@@ -212,9 +223,17 @@ impl Lab {
     /// # Errors
     /// As [`Lab::attach`] and [`Lab::start`].
     pub fn shared(size: Size) -> Result<Lab> {
+        Lab::shared_or(LabOptions { size, ..LabOptions::default() })
+    }
+
+    /// The same, with these `options` for a new one.
+    ///
+    /// # Errors
+    /// As [`Lab::shared`].
+    pub fn shared_or(options: LabOptions) -> Result<Lab> {
         match std::env::var_os("RUSTBALANCE_LAB_DIR") {
             Some(dir) if !dir.is_empty() => Lab::attach(Path::new(&dir)),
-            _ => Lab::start(LabOptions { size, ..LabOptions::default() }),
+            _ => Lab::start(options),
         }
     }
 
@@ -228,10 +247,9 @@ impl Lab {
         &self.record.relays
     }
 
-    /// Returns the seconds from a new time period to the next shared random value, and from that to
-    /// the next time period. Both begin at multiples of this Unix time.
-    pub fn half_period_seconds(&self) -> u64 {
-        u64::from(network::PERIOD_INTERVALS / 2 * self.record.voting_seconds)
+    /// Returns the length of a time period. The periods begin half a period after the epoch.
+    pub fn period(&self) -> Duration {
+        Duration::from_secs((network::PERIOD_INTERVALS * self.record.voting_seconds).into())
     }
 
     /// Whether the relays have the public network's DoS defence: see [`LabOptions::netns`].

@@ -8,38 +8,24 @@
 //! and gives OnionBalance the time periods that it expects.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::AtomicU32;
 
 use anyhow::{Context as _, Result};
 
 pub use crate::assignment::Assignment;
 use crate::assignment::fingerprints;
-use crate::control::ControlAddress;
-use crate::first_consensus::{self, AUTHORITY_TORRC, STEP_SECONDS_MAX};
 use crate::keeper::Keeper;
-use crate::network::{self, AUTHORITIES};
+use crate::network::{self, AUTHORITIES, HOURLY_SECONDS};
 use crate::{
     Lab, LabOptions, OnionBalance, OnionService, OnionServiceSpec, Progress, Record, Relay, Size,
-    node, require,
+    first_consensus, node, require,
 };
 
 /// The lowest `BandwidthRate` that C tor allows a relay, in kB/s.
 pub const RELAY_KB_MIN: u32 = 77;
-/// Seconds between two consensuses.
-const VOTING_SECONDS: u32 = 3600;
 /// The relays without a limit, the authorities among them.
 const UNLIMITED: usize = AUTHORITIES + 3;
-/// Runs OnionBalance with shorter pauses before its first descriptor. Its first argument is the
-/// number of points that it takes of each daemon.
-const ONIONBALANCE: &str = "import sys
-from onionbalance.hs_v3 import params
-params.N_INTROS_PER_INSTANCE = int(sys.argv.pop(1))
-params.INITIAL_CALLBACK_DELAY, params.FETCH_DESCRIPTOR_FREQUENCY = 5, 20
-params.PUBLISH_DESCRIPTOR_CHECK_FREQUENCY = 10
-from onionbalance.hs_v3 import manager
-from onionbalance.common import argparser
-manager.main(argparser.get_common_argparser().parse_args())";
 
 /// A running network. Dropping it ends all its processes.
 pub struct LimitedNetwork {
@@ -64,24 +50,15 @@ impl LimitedNetwork {
         crate::set_private(&dir)?;
         let keeper = Keeper::start(&dir, true)?;
         let relays = configure(&dir, bandwidths_kb, median_kb)?;
-        progress.tell("starting the relays");
-        for group in [&relays[..AUTHORITIES], &relays[AUTHORITIES..]] {
-            let start = |relay: &Relay| node::start(&keeper, Command::new("tor"), &relay.dir);
-            let children = group.iter().map(start).collect::<Result<Vec<_>>>()?;
-            for (relay, mut child) in group.iter().zip(children) {
-                node::wait_for_log(&relay.dir, &mut child, "Bootstrapped 0%", STEP_SECONDS_MAX)?;
-            }
-        }
-        first_consensus::collect_descriptors(&relays)?;
-        progress.tell("voting");
-        first_consensus::vote(&relays)?;
+        let spawn = |at: usize| node::start(&keeper, Command::new("tor"), &relays[at].dir);
+        first_consensus::start(&relays, &mut progress, spawn)?;
         progress.done(&format!("{} relays in the consensus", relays.len()));
         let record = Record {
             size: Size::Full,
             dir_authorities: network::dir_authority_lines(&relays),
             relays,
             namespaces: None,
-            voting_seconds: VOTING_SECONDS,
+            voting_seconds: HOURLY_SECONDS,
             holder: std::process::id(),
         };
         let lab = Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None };
@@ -129,28 +106,20 @@ impl LimitedNetwork {
             daemons.push(daemon);
         }
         let tor = lab.client_with("onionbalance", &self.client_torrc())?;
-        let ControlAddress::Tcp(control) = tor.control_address() else {
-            unreachable!("on loopback a client's control port is a TCP port");
-        };
-        let mut command = Command::new("/usr/bin/python3");
-        command.args(["-c", ONIONBALANCE, if daemons.len() > 10 { "1" } else { "2" }]);
-        command.args(["-i", "127.0.0.1", "-p", &control.port().to_string(), "-c"]);
-        command.arg(&frontend.config).stdout(Stdio::null());
-        let child = lab.keeper().spawn(command.stderr(std::fs::File::create(frontend.log())?))?;
-        Ok((OnionBalance { hostname: frontend.hostname, pid: child.id(), tor }, daemons))
+        let points = if daemons.len() > 10 { 1 } else { 2 };
+        Ok((lab.start_onionbalance_with(&frontend, &tor, "warning", points)?, daemons))
     }
 }
 
 /// Makes each relay's keys and torrc, and the authorities' file of weights.
 fn configure(dir: &Path, bandwidths_kb: &[u32], median_kb: u32) -> Result<Vec<Relay>> {
-    let options = LabOptions { voting_seconds: Some(VOTING_SECONDS), ..LabOptions::default() };
+    let options = LabOptions::hourly();
     let mut relays = network::plan(dir, UNLIMITED + bandwidths_kb.len(), &options, None)?;
     network::make_authority_keys(&relays)?;
     let limit = |at: usize| Some(bandwidths_kb[at.checked_sub(UNLIMITED)?]);
     let torrc = |(at, relay)| {
         let more = match limit(at) {
             Some(kb) => format!("BandwidthRate {kb}000 bytes\nBandwidthBurst {kb}000 bytes\n"),
-            None if at < AUTHORITIES => AUTHORITY_TORRC.to_owned(),
             None => String::new(),
         };
         network::own_torrc(relay, &options) + &more

@@ -88,12 +88,9 @@ enum What {
     Consensus(Place),
     /// Bring a lab up, run a command with RUSTBALANCE_LAB_DIR set, and end the lab
     Run {
-        /// How many relays.
-        #[arg(long, value_enum, default_value = "small")]
-        size: SizeName,
-        /// Two network namespaces and the public network's DoS parameters; needs root.
-        #[arg(long)]
-        netns: bool,
+        /// Its network.
+        #[command(flatten)]
+        network: NetworkArguments,
         /// The command.
         #[arg(last = true, required = true)]
         command: Vec<String>,
@@ -114,6 +111,17 @@ struct Place {
 /// What `up` takes.
 #[derive(clap::Args, Clone)]
 struct Up {
+    /// Its network.
+    #[command(flatten)]
+    network: NetworkArguments,
+    /// Where the lab is.
+    #[command(flatten)]
+    place: Place,
+}
+
+/// The network that `up` and `run` make.
+#[derive(clap::Args, Clone)]
+struct NetworkArguments {
     /// How many relays
     #[arg(long, value_enum, default_value = "small")]
     size: SizeName,
@@ -123,9 +131,9 @@ struct Up {
     /// A further consensus parameter, NAME=NUMBER
     #[arg(long)]
     param: Vec<String>,
-    /// Where the lab is.
-    #[command(flatten)]
-    place: Place,
+    /// A consensus every hour, as on the public network, in place of every 20 s
+    #[arg(long)]
+    hourly: bool,
 }
 
 /// What `far` takes.
@@ -217,7 +225,7 @@ fn run(what: &What) -> Result<ExitCode> {
         What::ArtiToml(place) => write!(out, "{}", Lab::join(&place.dir())?.arti_toml())?,
         What::Consensus(place) => write!(out, "{}", Lab::join(&place.dir())?.consensus()?)?,
         What::Far(far) => return run_far(far),
-        What::Run { size, netns, command } => return run_in(size.size(), *netns, command),
+        What::Run { network, command } => return run_in(network, command),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -231,21 +239,16 @@ fn socks_text(client: &Client) -> String {
 }
 
 /// The options that the arguments make.
-fn options(up: &Up) -> Result<LabOptions> {
+fn options(network: &NetworkArguments) -> Result<LabOptions> {
     let mut extra_params = Vec::new();
-    for param in &up.param {
+    for param in &network.param {
         let (name, value) =
             param.split_once('=').with_context(|| format!("{param}: write NAME=NUMBER"))?;
         let value = value.parse().with_context(|| format!("{param}: not a number"))?;
         extra_params.push((name.to_owned(), value));
     }
-    Ok(LabOptions {
-        size: up.size.size(),
-        netns: up.netns,
-        extra_params,
-        dir: Some(up.place.dir()),
-        ..LabOptions::default()
-    })
+    let calendar = if network.hourly { LabOptions::hourly() } else { LabOptions::default() };
+    Ok(LabOptions { size: network.size.size(), netns: network.netns, extra_params, ..calendar })
 }
 
 /// Start a process that holds the lab, and wait until it is up.
@@ -282,7 +285,7 @@ fn hold(up: &Up) -> Result<()> {
     ends.add(Signal::SIGTERM);
     ends.add(Signal::SIGINT);
     ends.thread_block()?;
-    let lab = Lab::start(options(up)?)?;
+    let lab = Lab::start(LabOptions { dir: Some(up.place.dir()), ..options(&up.network)? })?;
     // A reader of `lab up` through a pipe shall see its end.
     nix::unistd::dup2_stderr(std::fs::OpenOptions::new().write(true).open("/dev/null")?)?;
     ends.wait()?;
@@ -314,9 +317,9 @@ fn parse_url(url: &str) -> Result<(String, u16, String)> {
 }
 
 /// Run a command beside a lab of its own.
-fn run_in(size: Size, netns: bool, command: &[String]) -> Result<ExitCode> {
+fn run_in(network: &NetworkArguments, command: &[String]) -> Result<ExitCode> {
     let (program, arguments) = command.split_first().context("no command")?;
-    let lab = Lab::start(LabOptions { size, netns, ..LabOptions::default() })?;
+    let lab = Lab::start(options(network)?)?;
     let status = Command::new(program)
         .args(arguments)
         .env("RUSTBALANCE_LAB_DIR", lab.dir())

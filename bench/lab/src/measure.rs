@@ -60,6 +60,18 @@ pub fn thread_cpu_seconds(pid: u32) -> HashMap<String, f64> {
     threads
 }
 
+/// Returns how often the present threads of a process have slept and woken. A busy machine does not
+/// add to that, since it leaves out the times that a thread was preempted.
+pub fn wake_ups(pid: u32) -> u64 {
+    let of_thread = |task: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(task.path().join("status")).ok()?;
+        let count = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        count?.trim().parse::<u64>().ok()
+    };
+    let tasks = std::fs::read_dir(format!("/proc/{pid}/task"));
+    tasks.into_iter().flatten().flatten().filter_map(of_thread).sum()
+}
+
 /// Established TCP connections of a process to each relay's OR port, by nickname.
 pub fn connections_to_relays(pid: u32, relays: &[Relay]) -> HashMap<String, usize> {
     let mut by_nickname = HashMap::new();

@@ -15,13 +15,15 @@ use serde::{Deserialize, Serialize};
 use crate::control::{Control, ControlAddress};
 use crate::keeper::Keeper;
 use crate::namespaces::Namespaces;
-use crate::node;
 use crate::parameters::consensus_params;
 use crate::wait::{Progress, last_lines, wait_until};
-use crate::{LabOptions, Record};
+use crate::{LabOptions, Record, first_consensus, node};
 
 /// Authorities of every lab.
 pub(crate) const AUTHORITIES: usize = 3;
+
+/// Seconds between two consensuses of the public network.
+pub(crate) const HOURLY_SECONDS: u32 = 3600;
 
 /// A time period is this many voting intervals.
 pub(crate) const PERIOD_INTERVALS: u32 = 24;
@@ -186,12 +188,16 @@ pub(crate) fn bring_up(
     learn_identities(&mut relays, &own)?;
     write_bandwidths(&relays, |_| 10_000)?;
     let dir_authorities = dir_authority_lines(&relays);
-    let mut children = Vec::new();
     for (relay, own) in relays.iter().zip(&own) {
         node::write_torrc(&relay.dir, &format!("{own}{dir_authorities}"))?;
-        children.push(node::start(keeper, tor_of_relay(namespaces.as_ref()), &relay.dir)?);
     }
-    wait_for_consensus(&relays, options, &mut children, &mut progress)?;
+    let spawn = |at: usize| node::start(keeper, tor_of_relay(namespaces.as_ref()), &relays[at].dir);
+    if voting_seconds(options) == HOURLY_SECONDS {
+        first_consensus::start(&relays, &mut progress, spawn)?;
+    } else {
+        let mut children = (0..relays.len()).map(spawn).collect::<Result<Vec<_>>>()?;
+        wait_for_consensus(&relays, options, &mut children, &mut progress)?;
+    }
     progress.done(&format!("{} relays in the consensus", relays.len()));
     Ok(Record {
         size: options.size,
@@ -301,6 +307,9 @@ pub(crate) fn own_torrc(relay: &Relay, options: &LabOptions) -> String {
         let params = consensus_params(options, PERIOD_INTERVALS * voting_seconds(options) / 60);
         let _ = writeln!(text, "ConsensusParams {params}");
         let _ = writeln!(text, "V3BandwidthsFile {}", bandwidths(relay).display());
+        if voting_seconds(options) == HOURLY_SECONDS {
+            text.push_str(&first_consensus::authority_torrc());
+        }
     }
     text
 }

@@ -8,8 +8,22 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::control::ControlAddress;
 use crate::measure::has_ended;
+use crate::network::HOURLY_SECONDS;
 use crate::wait::{last_lines, require, wait_until};
 use crate::{Client, Lab, OnionService, OnionServiceSpec, free_port};
+
+/// Runs OnionBalance with the short pauses of its test mode. That mode also assumes a consensus
+/// every 20 s, so an hourly lab cannot use it. The first argument is the number of points that
+/// OnionBalance takes of each daemon.
+const ONIONBALANCE: &str = "import sys
+from onionbalance.hs_v3 import params
+params.N_INTROS_PER_INSTANCE = int(sys.argv.pop(1))
+if '--is-testnet' not in sys.argv:
+    params.INITIAL_CALLBACK_DELAY, params.FETCH_DESCRIPTOR_FREQUENCY = 5, 20
+    params.PUBLISH_DESCRIPTOR_CHECK_FREQUENCY = 10
+from onionbalance.hs_v3 import manager
+from onionbalance.common import argparser
+manager.main(argparser.get_common_argparser().parse_args())";
 
 /// A running nginx.
 #[derive(Debug)]
@@ -201,8 +215,20 @@ impl Lab {
         tor: &Client,
         level: &str,
     ) -> Result<OnionBalance> {
+        self.start_onionbalance_with(frontend, tor, level, 2)
+    }
+
+    /// The same, with so many introduction `points` of each daemon.
+    pub(crate) fn start_onionbalance_with(
+        &self,
+        frontend: &Frontend,
+        tor: &Client,
+        level: &str,
+        points: u8,
+    ) -> Result<OnionBalance> {
         let log = std::fs::File::options().create(true).append(true).open(frontend.log())?;
-        let mut command = self.command("onionbalance");
+        let mut command = self.command("/usr/bin/python3");
+        command.args(["-c", ONIONBALANCE, &points.to_string()]);
         match tor.control_address() {
             ControlAddress::Tcp(control) => {
                 command.args(["-i", "127.0.0.1", "-p", &control.port().to_string()])
@@ -210,7 +236,8 @@ impl Lab {
             ControlAddress::Unix(path) => command.arg("-s").arg(path),
         };
         command
-            .args(["--is-testnet", "-v", level, "-c"])
+            .args((self.record().voting_seconds != HOURLY_SECONDS).then_some("--is-testnet"))
+            .args(["-v", level, "-c"])
             .arg(&frontend.config)
             .stdout(Stdio::null())
             .stderr(log);

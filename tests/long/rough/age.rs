@@ -101,7 +101,6 @@ fn spec(turbo_lines: &str) -> Spec {
         turbo_lines: format!(
             "{turbo_lines}\n[log]\nlevel = \"warn,rustbalance=info,tor_dirmgr=info\""
         ),
-        vanguards: None,
         ..Spec::default()
     }
 }

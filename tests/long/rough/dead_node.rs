@@ -42,7 +42,6 @@ fn start_node(rough: &Rough, machine: &Machine, number: usize, points: u8) -> No
     let spec = Spec {
         instances: 1,
         backends: vec![machine.lab.pattern_backend().expect("the backend listens")],
-        vanguards: None,
         service_lines: format!("intro_points_per_instance = {points}\n{key}"),
         turbo_lines: format!(
             "[cluster]\nenabled = true\nname = {:?}\nlisten = \"{}:7400\"\n\

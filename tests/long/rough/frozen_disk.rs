@@ -44,7 +44,7 @@ fn open_streams_go_on_and_new_clients_are_served_while_the_disk_is_frozen() {
     for turbo_lines in ["", "stacks = 2"] {
         let disk = SmallDisk::mount_image(256);
         let turbo_lines = turbo_lines.to_owned();
-        let spec = Spec { backends: vec![echo()], vanguards: None, turbo_lines, ..Spec::default() };
+        let spec = Spec { backends: vec![echo()], turbo_lines, ..Spec::default() };
         let service = start_on(&disk, &lab, &spec);
         let open = || client.stream(&service.onion, 80, &fresh_user()).expect("it serves");
         let mut streams = [(); 6].map(|()| open());

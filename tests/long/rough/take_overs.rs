@@ -61,7 +61,7 @@ fn stored_points(service: &Service) -> BTreeSet<PathBuf> {
 /// for two minutes.
 fn old_process_fails(signal: Signal, step: &str) -> String {
     let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let service = Service::start(&lab, &Spec { instances: 1, vanguards: None, ..Spec::default() });
+    let service = Service::start(&lab, &Spec { instances: 1, ..Spec::default() });
     let client = lab.client("returning").expect("a client starts");
     let client = client.with_timeout(Duration::from_secs(15));
     served_again(&client, &service, 60);
@@ -120,7 +120,7 @@ fn links_pass_within_a_network_namespace_and_not_into_another() {
     let (first, first_network) = namespace();
     let (second, second_network) = namespace();
     let top_lines = "drain_s = 3".to_owned();
-    let spec = Spec { backends: vec![pages], vanguards: None, top_lines, ..Spec::default() };
+    let spec = Spec { backends: vec![pages], top_lines, ..Spec::default() };
     let service = Service::start(&first, &spec);
     let client = lab.client("containers").expect("a client starts");
     let load = OpenLoop::start(&[client], &service.onion, 1);

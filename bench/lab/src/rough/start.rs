@@ -13,11 +13,11 @@ use super::relay::dos_log;
 use super::roles::Role;
 use super::router::Router;
 use super::{Rough, RoughOptions, RoughRelay};
-use crate::first_consensus::{self, AUTHORITY_TORRC, STEP_SECONDS_MAX};
 use crate::keeper::Keeper;
-use crate::network::{self, AUTHORITIES};
 use crate::parameters::dos_torrc;
-use crate::{Lab, LabOptions, Progress, Record, Relay, Size, node, require};
+use crate::{
+    Lab, LabOptions, Progress, Record, Relay, Size, first_consensus, network, node, require,
+};
 
 /// Seconds between two consensuses. A time period is two hours.
 const VOTING_SECONDS: u32 = 300;
@@ -42,17 +42,8 @@ impl Rough {
         let keeper = Keeper::start(&dir, true)?;
         let router = Router::start()?;
         let relays = configure(&dir, &keeper, &router, options)?;
-        progress.tell("starting the relays");
-        for group in [&relays[..AUTHORITIES], &relays[AUTHORITIES..]] {
-            let children = group.iter().map(RoughRelay::spawn).collect::<Result<Vec<_>>>()?;
-            for (relay, mut child) in group.iter().zip(children) {
-                node::wait_for_log(&relay.dir, &mut child, "Bootstrapped 0%", STEP_SECONDS_MAX)?;
-            }
-        }
         let plain: Vec<Relay> = relays.iter().map(|relay| relay.relay.clone()).collect();
-        first_consensus::collect_descriptors(&plain)?;
-        progress.tell("voting");
-        first_consensus::vote(&plain)?;
+        first_consensus::start(&plain, &mut progress, |at| relays[at].spawn())?;
         router.set_delay(options.delay);
         progress.done(&format!("{} relays in the consensus", relays.len()));
         let record = Record {
@@ -130,7 +121,8 @@ fn torrc(relay: &Relay, role: Role, options: RoughOptions) -> String {
             let common = (0..Role::Common.count()).map(|number| Role::Common.nickname(number));
             let others = [Role::Authority.nickname(0), Role::HsDir.nickname(0)];
             format!(
-                "{AUTHORITY_TORRC}TestingDirAuthVoteHSDirIsStrict 1\nTestingDirAuthVoteHSDir {}\n",
+                "{}TestingDirAuthVoteHSDirIsStrict 1\nTestingDirAuthVoteHSDir {}\n",
+                first_consensus::authority_torrc(),
                 common.chain(others).collect::<Vec<_>>().join(",")
             )
         }

@@ -95,7 +95,7 @@ fn added_services(bench: &Bench) -> Result<Values> {
     if bench.level != Level::Smoke {
         std::thread::sleep(Duration::from_secs(60));
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
-        let wait = seconds_until_rest(now.as_secs(), site.lab.half_period_seconds());
+        let wait = seconds_until_rest(now.as_secs(), site.lab.period().as_secs() / 2);
         std::thread::sleep(Duration::from_secs(wait));
     }
     let ((), at_rest) = cost_of(&subject.tree, || {
