@@ -411,7 +411,8 @@ impl Probe {
         let target = guard.target.clone();
         let (sender, opened) = oneshot::channel();
         runtime::spawn(async move {
-            let open = links.get_or_launch(&target, ChannelUsage::UserTraffic);
+            // `Dir` leaves the link unpadded: this guard may never get a circuit.
+            let open = links.get_or_launch(&target, ChannelUsage::Dir);
             let _ = sender.send(runtime::timeout(PROBE_TIMEOUT, Box::pin(open)).await);
         });
         match opened.await.ok()?.ok()? {
