@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use rustbalance_lab::client::{random_file, sha256};
 use rustbalance_lab::measure::has_ended;
-use rustbalance_lab::wait_until;
+use rustbalance_lab::{Lab, LabOptions, wait_until};
 
 /// The commands below a heading of the README.
 fn commands(readme: &str, heading: &str) -> String {
@@ -25,7 +25,9 @@ fn pids(stack: &Path) -> Vec<u32> {
 
 #[test]
 fn the_generated_stack_serves_as_its_readme_says() {
-    let (lab, client) = crate::lab();
+    // On a test network the README runs OnionBalance's test mode, which has periods of 8 minutes.
+    let lab = Lab::start(LabOptions { quiet: true, ..LabOptions::default() }).expect("it starts");
+    let client = lab.client("classic").expect("a client starts");
     let root = tempfile::tempdir().expect("a temporary directory can be made");
     let hash = random_file(root.path(), "page", 100_000).expect("it can be written");
     let nginx = lab.nginx(root.path()).expect("nginx starts");

@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use rustbalance_lab::client::random_file;
 use rustbalance_lab::measure::connections_to_relays;
 use rustbalance_lab::{
-    Client, Far, Lab, LabOptions, Latency, NetworkPath, Relay, backend, skipped, wait_until,
+    Client, Far, Lab, LabOptions, Latency, NetworkPath, Relay, Size, backend, skipped, wait_until,
 };
 use rustbalance_types::clock;
 use support::recovery::outage;
@@ -233,7 +233,8 @@ fn rendezvous_are_built_over_links_of_varying_delay() {
 /// is gone is replaced although the other goes on refusing.
 #[test]
 fn guards_that_refuse_circuits_are_kept() {
-    let lab = Lab::start(LabOptions { quiet: true, ..LabOptions::default() }).expect("it starts");
+    let options = LabOptions { size: Size::Small, quiet: true, ..LabOptions::hourly() };
+    let lab = Lab::start(options).expect("it starts");
     let configure = |relay: &Relay, options: &str| {
         let mut tor = relay.control().expect("the relay answers");
         tor.command(&format!("SETCONF {options}")).expect("the relay takes it");
