@@ -172,6 +172,7 @@ fn only_reachable_addresses_of_relays_with_two_are_dialled() {
     if !nix::unistd::geteuid().is_root() {
         return skipped("a network namespace needs root");
     }
+    // A fast lab, since authorities list an IPv6 address only after they have tested it.
     let options = LabOptions { ipv6: true, quiet: true, ..LabOptions::default() };
     let near = Lab::start(options).expect("a lab starts");
     let start = |lab: &Lab, pattern: &str, more: &str| {

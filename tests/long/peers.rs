@@ -2,7 +2,8 @@
 //! tor onion services, HAProxy behind those, nginx behind that. They have to serve.
 
 use rustbalance_lab::client::{random_file, sha256};
-use rustbalance_lab::{Lab, LabOptions, Size, free_port, wait_until};
+use rustbalance_lab::{ClientCheck, Lab, LabOptions, Size, free_port, wait_until};
+use rustbalance_types::clock;
 
 #[test]
 fn onionbalance_c_tor_haproxy_and_nginx_serve_one_page_together() {
@@ -35,4 +36,18 @@ fn onionbalance_c_tor_haproxy_and_nginx_serve_one_page_together() {
     client
         .fetch_fresh(&balance.hostname, 80, "/page")
         .expect_err("HAProxy is gone and the page came all the same");
+}
+
+#[test]
+fn the_control_of_client_processes_finds_only_the_one_that_is_stuck() {
+    let lab = Lab::start(LabOptions::hourly()).expect("a lab can be had");
+    let clients = ["well", "stuck"].map(|name| lab.client(name).expect("a client starts"));
+    let begun = clock::now();
+    let check = ClientCheck::start(&lab, &clients).expect("both work");
+    let mut tor = clients[1].control().expect("tor answers");
+    let before = begun..clock::now();
+    tor.command("SETCONF DisableNetwork=1").expect("tor has the option");
+    let stuck = || Some(check.stuck_during(&(begun..clock::now()))).filter(|count| *count > 0);
+    assert_eq!(wait_until("a process is stuck", 90, stuck).ok(), Some(1));
+    assert_eq!(check.stuck_during(&before), 0);
 }

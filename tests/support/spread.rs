@@ -1,7 +1,8 @@
 //! Gets clients onto every instance. At rest only the cores that own a guard's link serve clients.
 
-use std::collections::BTreeSet;
+use std::fs::DirBuilder;
 use std::net::TcpListener;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
 use rustbalance_lab::client::{Client, fresh_user};
@@ -13,22 +14,19 @@ use crate::service::{Service, Spec};
 /// Clients before the load begins: one of two guards gets none of them once in 32,768 times.
 const CLIENTS_AT_REST: usize = 16;
 
-/// The most starts that [`start_with_guards_apart`] makes.
-const STARTS_MAX: usize = 8;
-
 /// Starts a service whose two guards' links are on different cores, as on the public network.
 ///
 /// In the lab every relay is a fallback directory. So a link of the bootstrap may turn out to lead
-/// to a guard, on the core of the other guard's link. A new service then takes that one's place.
+/// to a guard, on the core of the other guard's link. This service needs no such link: it gets the
+/// directory cache of another one.
 pub fn start_with_guards_apart(lab: &Lab, spec: &Spec) -> Service {
-    let has_guards_apart = |service: &Service| {
-        let status = service.status();
-        let links = status["links"].as_array().expect("links are a list");
-        let to_guards = links.iter().filter(|link| link["purpose"] == "guard");
-        to_guards.filter_map(|link| link["core"].as_u64()).collect::<BTreeSet<_>>().len() > 1
-    };
-    let mut services = (0..STARTS_MAX).map(|_| Service::start(lab, spec));
-    services.find(has_guards_apart).expect("the guards' links get different cores at some start")
+    let earlier = Service::start(lab, spec).take_dir();
+    let dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let arti = dir.path().join("state/arti");
+    DirBuilder::new().recursive(true).mode(0o700).create(&arti).expect("it is writable");
+    std::fs::rename(earlier.path().join("state/arti/cache"), arti.join("cache"))
+        .expect("the earlier service has a cache");
+    Service::start_in(lab, spec, dir)
 }
 
 /// Returns a count of each instance.

@@ -3,7 +3,7 @@
 //! Where points change, C tor itself loses one kind of request, which its own log shows. At the
 //! start of a time period the client forgets the descriptor that it has; a request that has chosen
 //! an introduction point by then looks the point up in the new descriptor, and is given up if that
-//! has others: `consider_sending_introduce1` in its `hs_client.c`. Only a fast lab shows that.
+//! has others: `consider_sending_introduce1` in its `hs_client.c`. A fast lab often shows that.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

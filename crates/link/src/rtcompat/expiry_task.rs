@@ -14,7 +14,7 @@ use std::task::Poll;
 use futures::task::FutureObj;
 
 /// The line of `mgr.rs` that spawns the task. The file's other task builds a circuit, and must go
-/// on after a sleep for zero time. `tests/long/rest.rs` fails if another arti spins on another line.
+/// on after a sleep for zero time. `tests/long/rest.rs` fails if another arti spins elsewhere.
 const SPAWN_LINE: u32 = 1849;
 
 tokio::task_local! {
