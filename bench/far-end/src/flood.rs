@@ -39,8 +39,6 @@ pub enum FloodKind {
     Unpaid,
     /// One that passes the test of the suggested effort, and fails Equi-X.
     Forged,
-    /// None, and the MAC is wrong too. A service without proof of work refuses only these.
-    Invalid,
 }
 
 /// A descriptor's puzzle.
@@ -111,10 +109,7 @@ impl FloodMessage {
     }
 
     /// Returns an INTRODUCE2 with a new cookie: any bytes of a stream cipher decrypt.
-    pub fn next(&mut self, kind: FloodKind) -> Vec<u8> {
-        if kind == FloodKind::Invalid {
-            return [&self.body[..], &rand::random::<[u8; 32]>()].concat();
-        }
+    pub fn next(&mut self) -> Vec<u8> {
         self.body[self.cookie_at..][..12].copy_from_slice(&rand::random::<[u8; 12]>());
         [&self.body[..], hs_mac(&self.mac_key, &self.body).as_ref()].concat()
     }

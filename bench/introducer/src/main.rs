@@ -1,4 +1,4 @@
-//! `introducer DIR ONION MS`: sends unpaid introductions to a service of the lab, for `bench/run`.
+//! `introducer DIR ONION MS`: sends unpaid introductions to a service of the lab, for the demo.
 //!
 //! `DIR` has the lab's tables in `arti.toml`, and the service's `descriptor`, which the caller may
 //! replace. Six introductions begin every `MS` milliseconds. For each line of its standard input

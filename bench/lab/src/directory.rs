@@ -16,7 +16,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use sha2::{Digest as _, Sha256};
 
-pub use self::large::{LargeDirectory, LargeOptions};
+pub use self::large::{LargeCache, LargeDirectory, LargeOptions};
 use crate::client::sha256;
 
 /// The relays of the public network on 2026-04-18.
@@ -68,7 +68,7 @@ pub fn router_statuses(relays: &mut [RelayEntry]) -> String {
     text
 }
 
-/// Writes microdescriptors to arti's cache below `state_dir`, as arti does when it has fetched them.
+/// Writes microdescriptors to arti's cache below `state_dir`, as if arti had fetched them.
 ///
 /// # Errors
 /// When arti has not made that cache.

@@ -17,6 +17,7 @@ pub mod age;
 mod assignment;
 mod backend;
 pub mod client;
+mod client_check;
 pub mod control;
 pub mod directory;
 mod far;
@@ -52,6 +53,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backend::backend;
 pub use self::client::{Client, Response};
+pub use self::client_check::ClientCheck;
 pub use self::far::Far;
 use self::keeper::Keeper;
 pub use self::log::Log;
@@ -68,7 +70,7 @@ pub use self::wait::{Progress, require, wait_until};
 /// How many relays a lab has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Size {
-    /// 3 authorities and 6 relays: quick, enough for 6 introduction points and vanguards `lite`.
+    /// 3 authorities and 6 relays: quick, but full vanguards take nearly all of them.
     #[default]
     Small,
     /// 3 authorities and 13 relays, so that vanguards `full` really run.

@@ -75,8 +75,8 @@ impl LimitedNetwork {
     pub fn client_torrc(&self) -> String {
         let unlimited = fingerprints(&self.lab.relays()[..UNLIMITED]);
         format!(
-            "EntryNodes {unlimited}\nMiddleNodes {unlimited}\nVanguardsLiteEnabled 0\n\
-             MaxClientCircuitsPending 1024"
+            "EntryNodes {unlimited}\nMiddleNodes {unlimited}\nExitNodes {unlimited}\n\
+             VanguardsLiteEnabled 0\nMaxClientCircuitsPending 1024"
         )
     }
 

@@ -31,7 +31,7 @@ pub(crate) const PERIOD_INTERVALS: u32 = 24;
 /// Ports of every relay: each has an address of its own.
 const OR_PORT: u16 = 5000;
 /// See [`OR_PORT`].
-const DIR_PORT: u16 = 7000;
+pub(crate) const DIR_PORT: u16 = 7000;
 /// The first ORPort at `[::1]`; all are below the ports that the kernel gives out.
 const IPV6_PORTS_FROM: u16 = 20_000;
 

@@ -15,13 +15,18 @@ use crate::{Client, Lab, OnionService, OnionServiceSpec, free_port};
 /// Runs OnionBalance with the short pauses of its test mode. That mode also assumes a consensus
 /// every 20 s, so an hourly lab cannot use it. The first argument is the number of points that
 /// OnionBalance takes of each daemon.
-const ONIONBALANCE: &str = "import sys
+///
+/// Outside its test mode, OnionBalance publishes nothing if the HSDirs of the two replicas overlap,
+/// as they often do among few relays. So that check is the test mode's too.
+const ONIONBALANCE: &str = "import inspect, sys
 from onionbalance.hs_v3 import params
 params.N_INTROS_PER_INSTANCE = int(sys.argv.pop(1))
 if '--is-testnet' not in sys.argv:
     params.INITIAL_CALLBACK_DELAY, params.FETCH_DESCRIPTOR_FREQUENCY = 5, 20
     params.PUBLISH_DESCRIPTOR_CHECK_FREQUENCY = 10
-from onionbalance.hs_v3 import manager
+from onionbalance.hs_v3 import manager, hashring
+ring = inspect.getsource(hashring.get_responsible_hsdirs)
+exec(ring.replace('my_onionbalance.is_testnet', 'True'), vars(hashring))
 from onionbalance.common import argparser
 manager.main(argparser.get_common_argparser().parse_args())";
 

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Error, Result};
+use rustbalance_lab::directory::{LargeDirectory, LargeOptions};
 
-use crate::cost::{Tree, machine_busy};
+use crate::cost::{Tree, machine_busy, machine_stolen};
 use crate::sample::{Sample, Values};
 use crate::site::Site;
 use crate::subject::{Kind, Subject};
@@ -18,9 +19,9 @@ use crate::turns;
 pub enum Level {
     /// Everything once and small: shows that the suites work, measures nothing.
     Smoke,
-    /// A quarter of an hour.
+    /// Fewer and shorter rounds.
     Quick,
-    /// An hour or two.
+    /// The measurements for which the bounds are set.
     Full,
 }
 
@@ -43,7 +44,11 @@ pub const C_TOR: &str = "C tor";
 pub const C_TOR_AGAIN: &str = "C tor (A/A)";
 /// Both.
 pub const C_TORS: [&str; 2] = [C_TOR, C_TOR_AGAIN];
-/// How often a void round is tried again.
+/// The suite and the case of the samples that have each suite's length and steal time.
+pub const HOST: (&str, &str) = ("machine", "during each suite");
+/// The part of all CPUs' time that the host has given to others.
+pub const STEAL: &str = "steal_percent";
+/// How often a void round is tried again, except in a smoke run.
 const VOID_ROUNDS_MAX: usize = 2;
 
 /// A run.
@@ -56,8 +61,6 @@ pub struct Bench {
     pub samples: Vec<Sample>,
     /// Where it is written as it comes.
     raw: File,
-    /// How often the idle machine was measured.
-    idles: usize,
     /// When it began.
     started: Instant,
     /// Steps that are done.
@@ -76,29 +79,27 @@ impl Bench {
         let raw = file.with_context(|| format!("cannot make {}", raw.display()))?;
         let started = Instant::now();
         let samples = Vec::new();
-        Ok(Bench { site, level, samples, raw, idles: 0, started, steps_done: 0, steps })
+        Ok(Bench { site, level, samples, raw, started, steps_done: 0, steps })
     }
 
-    /// Measure how busy the machine is without requests, for the subjects that run.
+    /// Runs a suite, and records its length and the CPU time that the host has withheld meanwhile.
     ///
     /// # Errors
-    /// When the raw data cannot be written.
-    pub fn measure_idle(&mut self) -> Result<()> {
-        let span = Duration::from_secs(self.level.pick(1, 5, 10));
-        let (busy, started) = (machine_busy(), Instant::now());
-        std::thread::sleep(span);
-        let idle = (machine_busy() - busy).as_secs_f64() / started.elapsed().as_secs_f64();
-        self.say(&format!("the idle machine takes {idle:.2} CPU seconds a second"));
-        self.record(Sample {
-            suite: "machine",
-            case: "without clients".to_owned(),
-            subject: "all that runs".to_owned(),
-            round: self.idles,
-            values: Values::from([("cpu_seconds_per_second", idle)]),
-            void: None,
-        })?;
-        self.idles += 1;
-        Ok(())
+    /// When the suite fails, or the raw data cannot be written.
+    pub fn run_suite(
+        &mut self,
+        name: &str,
+        run: impl FnOnce(&mut Bench) -> Result<()>,
+    ) -> Result<()> {
+        let stolen = machine_stolen();
+        let started = Instant::now();
+        let result = run(self);
+        let seconds = started.elapsed().as_secs_f64();
+        let cpus = std::thread::available_parallelism()?.get() as f64;
+        let steal = 100.0 * machine_stolen().saturating_sub(stolen).as_secs_f64() / seconds / cpus;
+        let values = Values::from([(STEAL, steal), ("minutes", seconds / 60.0)]);
+        self.record_result(HOST.0, HOST.1, name, 0, Ok(values))?;
+        result
     }
 
     /// One step is done: tell how far it is.
@@ -117,19 +118,22 @@ impl Bench {
         eprintln!("[{}/{}] {what}", self.steps_done, self.steps);
     }
 
-    /// Start subjects at once and wait until all of them serve.
+    /// Start subjects and wait until all of them serve. They get the lab's directory, enlarged as
+    /// `directory` says.
     ///
     /// # Errors
     /// When one does not.
-    pub fn start(&mut self, kinds: &[Kind]) -> Result<Vec<Subject>> {
+    pub fn start(&self, kinds: &[Kind], directory: Option<LargeOptions>) -> Result<Vec<Subject>> {
         let site = &self.site;
+        let enlarge = |options: LargeOptions| {
+            // A debug build is too slow for the whole directory.
+            let relays = self.level.pick(100, options.relays, options.relays);
+            LargeDirectory::new(&site.lab, LargeOptions { relays, ..options })
+        };
+        let large = directory.map(enlarge).transpose()?;
         let starting = kinds.iter().map(|kind| {
             eprintln!("starting {}", kind.name());
-            // Another process may take a port between its choice and its use.
-            kind.start(site).or_else(|error| {
-                eprintln!("{}: {error:#}; once more", kind.name());
-                kind.start(site)
-            })
+            kind.start(site, large.as_ref())
         });
         let mut subjects = starting.collect::<Result<Vec<_>>>()?;
         for subject in &subjects {
@@ -159,12 +163,14 @@ impl Bench {
     ) -> Result<()> {
         let (mut good, mut round) = (0, 0);
         let seed = rand::random();
-        while good < rounds && round < rounds + VOID_ROUNDS_MAX {
+        let rounds_max = rounds + self.level.pick(0, VOID_ROUNDS_MAX, VOID_ROUNDS_MAX);
+        while good < rounds && round < rounds_max {
             let mut results = Vec::new();
             let mut void = None;
             for turn in turns::order(subjects.len(), round, seed) {
                 let subject = &subjects[turn];
-                match measure(&self.site, subject) {
+                let measured = measure(&self.site, subject);
+                match subject.verify_directory().and(measured) {
                     Ok(values) => results.push((subject.name.clone(), values)),
                     Err(error) => {
                         results.push((subject.name.clone(), Values::new()));
@@ -213,11 +219,14 @@ impl Bench {
         why
     }
 
-    /// Keep a sample.
+    /// Keep a sample. It is void if a client process was stuck.
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn record(&mut self, sample: Sample) -> Result<()> {
+    pub fn record(&mut self, mut sample: Sample) -> Result<()> {
+        if sample.had_stuck_clients() {
+            sample.void = Some(format!("a client process of {} was stuck", sample.subject));
+        }
         sample.write(&mut self.raw)?;
         self.samples.push(sample);
         Ok(())

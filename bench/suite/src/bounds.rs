@@ -1,514 +1,272 @@
-//! How each bounded figure is computed from a run, and whether the run holds the bounds of
-//! `bench/bounds.txt`.
+//! Whether a run holds the bounds of `bench/bounds.txt`. Each suite computes its bounded figures,
+//! and a bound's name begins with that of its suite.
 
 mod file;
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
 
-use self::file::Bound;
-use crate::bench::{AGAIN, C_TOR, C_TORS};
-use crate::sample::{Sample, paired_ratio, summary};
-use crate::subject::{Kind, OTHER};
+pub use self::file::read;
+use self::file::{Bound, Bounds};
+use crate::bench::AGAIN;
+use crate::sample::{STUCK, Sample, Summary};
+use crate::subject::OTHER;
 use crate::suites::{
-    builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, plane, rendezvous,
-    rough, scale, start, steady, turbo, users, wire,
+    bytes, far, flood, memory, moves, plane, rendezvous, rough, scale, steady, turbo, users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
 pub const FILE: &str = "bench/bounds.txt";
 
-/// What one bound is about.
-struct Rule {
-    /// Its name in the file of bounds.
-    name: &'static str,
-    /// The suite that measures it.
-    suite: &'static str,
-    /// The measured value, `None` when the suite did not measure it.
-    measure: fn(&[Sample]) -> Option<f64>,
-}
+/// The beginnings of the bounds that count lost clients or single events. No noise excuses them.
+const WITHOUT_NOISE: [&str; 4] = ["flood.paying", "plane.killed", "steady.", "rough."];
 
 /// A bound, and what was measured.
 #[derive(Debug, PartialEq)]
 pub struct Verdict {
     /// Its name.
-    pub name: String,
+    pub name: &'static str,
     /// Its limit.
     pub bound: Bound,
     /// The better figure that is the aim, where the bound only guards against regression.
     pub goal: Option<f64>,
     /// What was measured; no number when every round was void.
     pub measured: f64,
-    /// By how much that differs between the two equal peers of the run; 0 where it has no peer.
+    /// By how much equal measurements of that figure differ in the run.
     pub noise: f64,
-    /// Whether it compares with another binary, and the run had none: it neither holds nor fails.
-    pub lacks_other: bool,
+    /// What follows from these.
+    pub finding: BoundFinding,
 }
 
-impl Verdict {
-    /// Whether the bound holds, or is missed by no more than the run's noise.
-    pub fn holds(&self) -> bool {
-        // A value that is no number holds no bound.
-        self.bound.miss(self.measured) <= self.noise
+/// What a run shows about a bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BoundFinding {
+    /// The figure is within the bound by at least the noise.
+    Holds,
+    /// The noise could decide, or stuck client processes have left no figure.
+    Inconclusive,
+    /// The figure is beyond the bound by more than the noise, or could not be measured.
+    Missed,
+    /// The bound compares with another binary, and the run had none.
+    NeedsOther,
+}
+
+impl BoundFinding {
+    fn of(bound: Bound, measured: f64, noise: f64) -> BoundFinding {
+        match bound.miss(measured) {
+            miss if miss <= -noise => BoundFinding::Holds,
+            miss if miss <= noise => BoundFinding::Inconclusive,
+            _ => BoundFinding::Missed,
+        }
+    }
+
+    /// Returns its words in a report.
+    pub fn text(self) -> &'static str {
+        match self {
+            BoundFinding::Holds => "holds",
+            BoundFinding::Inconclusive => "inconclusive",
+            BoundFinding::Missed => "**missed**",
+            BoundFinding::NeedsOther => "needs `--other`",
+        }
     }
 }
 
-/// RustBalance with two instances and two stacks.
-pub fn two_stacks() -> Kind {
-    Kind::RustBalance { instances: 2, stacks: 2, vanguards: "lite", io: "auto" }
-}
-
-/// Ratio of RustBalance to both C tors.
-fn to_c_tor(samples: &[Sample], suite: &str, case: &str, kind: &Kind, figure: &str) -> Option<f64> {
-    paired_ratio(samples, (suite, case), (&kind.name(), &C_TORS), figure)
-}
-
-/// Ratio of the medians of our listener and of the best HAProxy.
-fn to_haproxy(samples: &[Sample], case: &str, figure: &str) -> Option<f64> {
-    let of = |subjects: &[&str]| summary(samples, plane::NAME, case, subjects, figure);
-    let theirs = plane::HAPROXIES.iter().filter_map(|names| of(names)).map(|one| one.median);
-    Some(of(&[plane::OURS])?.median / theirs.reduce(f64::min)?)
-}
-
-/// What stands between a listener and a backend.
-fn rules_of_plane() -> [Rule; 5] {
-    let suite = plane::NAME;
-    [
-        Rule {
-            name: "plane.bytes",
-            suite,
-            measure: |samples| to_haproxy(samples, plane::BULK, "cpu_ms_per_gigabyte"),
-        },
-        Rule {
-            name: "plane.connections",
-            suite,
-            measure: |samples| to_haproxy(samples, plane::CONNECTIONS, "cpu_us_per_connection"),
-        },
-        Rule {
-            name: "plane.p999",
-            suite,
-            measure: |samples| to_haproxy(samples, plane::OPEN_LOOP, "ms_p999"),
-        },
-        Rule {
-            name: "plane.killed",
-            suite,
-            measure: |samples| {
-                let (case, figure) = (plane::KILLED, "new_connections_lost");
-                Some(summary(samples, plane::NAME, case, &[plane::OURS], figure)?.median)
-            },
-        },
-        Rule {
-            name: "plane.idle",
-            suite,
-            measure: |samples| {
-                let figure = "memory_kb_per_pair";
-                let ours = summary(samples, plane::NAME, plane::IDLE, &[plane::OURS], figure)?;
-                Some(ours.median)
-            },
-        },
-    ]
-}
-
-/// The bounds beside the binary of `--other`.
-fn rules_of_other() -> [Rule; 7] {
-    fn ratio(samples: &[Sample], suite: &str, case: &str, figure: &str) -> Option<f64> {
-        builds::ratio(samples, (suite, case), figure)
-    }
-    fn byte(samples: &[Sample], case: &str) -> Option<f64> {
-        ratio(samples, builds::NAME, case, wire::BYTE)
-    }
-    fn memory(samples: &[Sample], case: &str) -> Option<f64> {
-        ratio(samples, users::NAME, case, users::MEMORY)
-    }
-    let rule = |name, suite, measure| Rule { name, suite, measure };
-    [
-        rule("builds.down", builds::NAME, |all| byte(all, builds::DOWN)),
-        rule("builds.up", builds::NAME, |all| byte(all, builds::UP)),
-        rule("builds.slow", builds::NAME, |all| byte(all, builds::SLOW)),
-        rule("builds.tor1", builds::NAME, |all| byte(all, builds::TOR1[0])),
-        rule("builds.client", builds::NAME, |all| {
-            ratio(all, builds::NAME, builds::SATURATED, wire::CLIENT)
-        }),
-        rule("users.default", users::NAME, |all| memory(all, users::DEFAULT)),
-        rule("users.single-onion", users::NAME, |all| memory(all, users::SINGLE_ONION)),
-    ]
-}
-
-/// RustBalance's default beside C tor's.
-fn rules_of_default() -> [Rule; 2] {
-    [
-        Rule {
-            name: "bytes.default",
-            suite: bytes::NAME,
-            measure: |samples| {
-                let case = bytes::case_name(true, 4);
-                to_c_tor(samples, bytes::NAME, &case, &Kind::DEFAULT, "cpu_ns_per_byte")
-            },
-        },
-        Rule {
-            name: "rendezvous.default",
-            suite: rendezvous::NAME,
-            measure: |samples| {
-                let case = rendezvous::SATURATED;
-                to_c_tor(samples, rendezvous::NAME, case, &Kind::DEFAULT, "cpu_ms_per_client")
-            },
-        },
-    ]
-}
-
-/// How long clients may find the old introduction points, in the worst round.
-fn rules_of_moves() -> [Rule; 4] {
-    fn worst(samples: &[Sample], case: &str, kind: &Kind) -> Option<f64> {
-        Some(summary(samples, moves::NAME, case, &[&kind.name()], moves::SECONDS)?.most)
-    }
-    fn after(samples: &[Sample], death: moves::Death) -> Option<f64> {
-        worst(samples, death.case, &Kind::Nodes(death.nodes))
-    }
-    let suite = moves::NAME;
-    [
-        Rule {
-            name: "moves.swap",
-            suite,
-            measure: |samples| worst(samples, moves::SWAP, &Kind::Standby),
-        },
-        Rule {
-            name: "moves.publisher",
-            suite,
-            measure: |samples| after(samples, moves::PUBLISHER),
-        },
-        Rule { name: "moves.both", suite, measure: |samples| after(samples, moves::BOTH) },
-        Rule { name: "moves.of-two", suite, measure: |samples| after(samples, moves::OF_TWO) },
-    ]
-}
-
-/// Single onion mode.
-fn rules_of_wire() -> [Rule; 4] {
-    fn median(samples: &[Sample], case: &str, figure: &str) -> Option<f64> {
-        Some(summary(samples, wire::NAME, case, &wire::INSTANCES[1..], figure)?.median)
-    }
-    let suite = wire::NAME;
-    [
-        Rule {
-            name: "wire.lab",
-            suite,
-            measure: |all| to_c_tor(all, wire::NAME, wire::LAB, &Kind::SingleOnion, wire::BYTE),
-        },
-        Rule { name: "wire.floor", suite, measure: |all| median(all, wire::RATE, "times_floor") },
-        Rule { name: "wire.users", suite, measure: |all| median(all, wire::USERS, "memory_mb") },
-        Rule {
-            name: "wire.idle-link",
-            suite,
-            measure: |all| median(all, wire::LINKS, "memory_kb_per_link"),
-        },
-    ]
-}
-
-/// What is bounded, from the medians of the first subject and of the others together.
-type Compare = fn(f64, f64) -> f64;
-
-/// What one subject may cost beside others, which are equal.
-struct Beside {
-    /// Its name in the file of bounds.
-    name: &'static str,
-    /// The suite that measures it, and its subjects: the one that is meant first.
-    of: (&'static str, &'static [&'static str]),
-    /// The case, and the figure.
-    what: (&'static str, &'static str),
-    /// How both are compared.
-    compare: Compare,
-}
-
-impl Beside {
-    /// What is bounded, `None` when the suite did not measure it.
-    fn measure(&self, samples: &[Sample]) -> Option<f64> {
-        let ((suite, subjects), (case, figure)) = (self.of, self.what);
-        let median = |subjects| Some(summary(samples, suite, case, subjects, figure)?.median);
-        let (first, others) = subjects.split_at_checked(1)?;
-        Some((self.compare)(median(first)?, median(others)?))
-    }
-}
-
-/// What dashboards may take from clients, what it may cost to be a node of a cluster, what to
-/// look for floods, and what to have many instances or circuits.
-fn rules_beside() -> [Beside; 13] {
-    let dashboards: (_, &[_]) = (dashboards::NAME, &dashboards::SUBJECTS);
-    let nodes: (_, &[_]) = (nodes::NAME, &nodes::SUBJECTS);
-    let hydra: (_, &[_]) = (hydra::NAME, &hydra::SUBJECTS);
-    let instances: (_, &[_]) = (wire::NAME, &wire::INSTANCES);
-    let open: (_, &[_]) = (wire::NAME, &wire::OPEN);
-    let (byte, client) = ("data_core_ns_per_byte", "data_core_ms_per_client");
-    let (cpu, memory) = ("cpu_percent_per_process", "memory_mb_per_process");
-    let ratio: Compare = |first, others| first / others;
-    let more: Compare = |first, others| first - others;
-    [
-        ("dashboards.bytes", dashboards, (dashboards::BYTES, byte), ratio),
-        ("dashboards.clients", dashboards, (dashboards::CLIENTS, client), ratio),
-        ("dashboards.memory", dashboards, (dashboards::BYTES, "memory_mb"), more),
-        ("nodes.rest", nodes, (nodes::REST, cpu), more),
-        ("nodes.memory", nodes, (nodes::REST, memory), more),
-        ("nodes.bytes", nodes, (nodes::BYTES, byte), ratio),
-        ("nodes.clients", nodes, (nodes::CLIENTS, client), ratio),
-        ("hydra.rest", hydra, (nodes::REST, cpu), more),
-        ("hydra.bytes", hydra, (nodes::BYTES, byte), ratio),
-        ("hydra.clients", hydra, (nodes::CLIENTS, client), ratio),
-        ("wire.instances", instances, (wire::RATE, wire::BYTE), ratio),
-        ("wire.open-clients", open, (wire::OPEN_CLIENTS, wire::CLIENT), ratio),
-        ("wire.open-bytes", open, (wire::OPEN_BYTES, wire::BYTE), ratio),
-    ]
-    .map(|(name, of, what, compare)| Beside { name, of, what, compare })
-}
-
-/// Each bound's name and suite, and what was measured of it, if something was.
-fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)> {
-    let rules = rules_of_default().into_iter().chain(rules_of_circuits()).chain(rules_of_tor());
-    let rules = rules.chain(rules_of_other());
-    let rules = rules.chain(rules_of_plane()).chain(rules_of_moves()).chain(rules_of_wire());
-    let rules = rules.map(|rule| (rule.name, rule.suite, (rule.measure)(samples)));
-    let beside = rules_beside().into_iter();
-    let beside = beside.map(|rule| (rule.name, rule.of.0, rule.measure(samples)));
-    let steady = steady::figures::bounded(samples).map(|(name, value)| (name, steady::NAME, value));
-    let flood = flood::far::bounded(samples).into_iter().chain([flood::small::bounded(samples)]);
-    let flood = flood.map(|(name, value)| (name, flood::NAME, value));
-    let rough = rough::figures::bounded(samples).map(|(name, value)| (name, rough::NAME, value));
-    let far = far::figures::bounded(samples).map(|(name, value)| (name, far::NAME, value));
-    let scale = scale::figures::bounded(samples).map(|(name, value)| (name, scale::NAME, value));
-    let turbo = turbo::figures::bounded(samples).map(|(name, value)| (name, turbo::NAME, value));
-    let of_suites =
-        steady.into_iter().chain(rough).chain(flood).chain(far).chain(scale).chain(turbo);
-    rules.chain(beside).chain(of_suites).collect()
-}
-
-/// The A/A difference of each figure of [`measured`]: the figure with only the first of two equal
-/// peers, less that with only the second.
-fn noise(samples: &[Sample]) -> Vec<f64> {
-    let second = |one: &Sample| one.subject.strip_suffix(AGAIN).map(str::to_owned);
-    let doubled: BTreeSet<_> =
-        samples.iter().filter_map(|one| Some((one.suite, second(one)?))).collect();
-    let is_first = |one: &Sample| doubled.contains(&(one.suite, one.subject.clone()));
-    let without = |left_out: &dyn Fn(&Sample) -> bool| {
-        measured(&samples.iter().filter(|one| !left_out(one)).cloned().collect::<Vec<_>>())
-    };
-    let both = without(&|one| second(one).is_some()).into_iter().zip(without(&is_first));
-    both.map(|((.., one), (.., other))| one.zip(other).map_or(0.0, |(a, b)| (a - b).abs()))
-        .collect()
-}
-
-/// CPU for a byte with one stack, and the memory of a client's circuit.
-fn rules_of_circuits() -> [Rule; 6] {
-    fn byte(samples: &[Sample], down: bool, streams: usize) -> Option<f64> {
-        let case = bytes::case_name(down, streams);
-        to_c_tor(samples, bytes::NAME, &case, &Kind::rustbalance(2), "cpu_ns_per_byte")
-    }
-    fn circuit(samples: &[Sample], figure: &str) -> Option<f64> {
-        let (case, subject) =
-            (samples.iter().find(|one| one.suite == clients::NAME)?, Kind::rustbalance(1));
-        Some(summary(samples, clients::NAME, &case.case, &[&subject.name()], figure)?.median)
-    }
-    let suite = bytes::NAME;
-    [
-        Rule { name: "bytes.shared", suite, measure: |samples| byte(samples, true, 4) },
-        Rule { name: "bytes.many", suite, measure: |samples| byte(samples, true, 16) },
-        Rule { name: "bytes.one", suite, measure: |samples| byte(samples, true, 1) },
-        Rule { name: "bytes.up", suite, measure: |samples| byte(samples, false, 4) },
-        Rule {
-            name: "clients.memory",
-            suite: clients::NAME,
-            measure: |samples| circuit(samples, "memory_kb_per_circuit"),
-        },
-        Rule {
-            name: "clients.memory-open",
-            suite: clients::NAME,
-            measure: |samples| circuit(samples, "memory_kb_per_open_circuit"),
-        },
-    ]
-}
-
-fn of_added_services(samples: &[Sample], figure: &str) -> Option<f64> {
-    Some(summary(samples, memory::NAME, memory::ADDED, &["RustBalance"], figure)?.median)
-}
-
-/// The others beside C tor.
-fn rules_of_tor() -> Vec<Rule> {
-    vec![
-        Rule {
-            name: "bytes.per-instance",
-            suite: bytes::NAME,
-            measure: |samples| {
-                let case = bytes::case_name(true, 4);
-                to_c_tor(samples, bytes::NAME, &case, &two_stacks(), "cpu_ns_per_byte")
-            },
-        },
-        Rule {
-            name: "bytes.system-calls",
-            suite: bytes::NAME,
-            measure: |samples| {
-                let (case, kind) = (bytes::calls_case_name(16), Kind::rustbalance(2));
-                to_c_tor(samples, bytes::NAME, &case, &kind, "syscalls_per_megabyte")
-            },
-        },
-        Rule {
-            name: "rendezvous.shared",
-            suite: rendezvous::NAME,
-            measure: |samples| {
-                let (suite, case) = (rendezvous::NAME, rendezvous::SATURATED);
-                to_c_tor(samples, suite, case, &Kind::rustbalance(2), "cpu_ms_per_client")
-            },
-        },
-        Rule {
-            name: "rendezvous.per-instance",
-            suite: rendezvous::NAME,
-            measure: |samples| {
-                let (suite, case) = (rendezvous::NAME, rendezvous::SATURATED);
-                to_c_tor(samples, suite, case, &two_stacks(), "cpu_ms_per_client")
-            },
-        },
-        Rule {
-            name: "memory.two-to-one",
-            suite: memory::NAME,
-            measure: |samples| {
-                let of = |case: &str, subject: &str| {
-                    let figure = "memory_mb_after_work";
-                    summary(samples, memory::NAME, case, &[subject], figure)
-                };
-                let two = of(&memory::case_name(2), "RustBalance")?;
-                let one = of(&memory::case_name(1), C_TOR)?;
-                Some(two.median / one.median)
-            },
-        },
-        Rule {
-            name: "memory.added",
-            suite: memory::NAME,
-            measure: |samples| of_added_services(samples, memory::ADDED_MEMORY),
-        },
-        Rule {
-            name: "memory.added-cpu",
-            suite: memory::NAME,
-            measure: |samples| of_added_services(samples, memory::ADDED_CPU),
-        },
-        Rule {
-            name: "start.ready",
-            suite: start::NAME,
-            measure: |samples| {
-                let name = Kind::rustbalance(2).name();
-                let (suite, case) = (start::NAME, start::START);
-                Some(summary(samples, suite, case, &[&name], "seconds_to_ready")?.median)
-            },
-        },
-    ]
-}
-
-/// Compare a run with the bounds of the suites that it ran.
+/// Compare a run with the bounds of the `suites` that it ran.
 ///
 /// # Errors
-/// When the file of bounds cannot be read, or lacks a bound.
-pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Verdict>> {
-    let bounds = file::read(path)?;
+/// When a bound is lacking.
+pub fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Result<Vec<Verdict>> {
     let has_other = samples.iter().any(|sample| sample.subject.contains(OTHER));
+    let noises = noises(samples);
+    let unvoided = measured(&Vec::from_iter(samples.iter().cloned().map(as_if_not_stuck)));
     let mut verdicts = Vec::new();
-    let all = measured(samples).into_iter().zip(noise(samples));
-    for ((name, suite, measured), noise) in all {
+    for ((name, figure), (_, unvoided)) in measured(samples).into_iter().zip(unvoided) {
+        let suite = suite_of(name);
+        let has_samples = samples.iter().any(|sample| sample.suite == suite);
         // A run of these two suites may have only some of their cases.
         let is_left_out = match suite {
-            steady::NAME => measured.is_none(),
-            scale::NAME => scale::figures::is_left_out(samples, name),
+            steady::NAME => has_samples && unvoided.is_none(),
+            scale::NAME => scale::figures::is_left_out(samples),
             _ => false,
         };
         if !suites.contains(&suite) || is_left_out {
             continue;
         }
-        let (bound, goal) = *bounds
-            .get(name)
-            .with_context(|| format!("{} has no bound `{name}`", path.display()))?;
-        // What could not be measured, since every round was void, does not hold.
-        let measured = measured.unwrap_or(f64::NAN);
-        let needs_other =
-            name.contains(".other") || rules_of_other().iter().any(|rule| rule.name == name);
-        let lacks_other = needs_other && !has_other;
-        verdicts.push(Verdict { name: name.to_owned(), bound, goal, measured, noise, lacks_other });
+        let (bound, goal) = *bounds.get(name).with_context(|| format!("{FILE} lacks `{name}`"))?;
+        let noise = noises.get(name).copied().unwrap_or_default();
+        let finding = match figure {
+            Some(figure) => BoundFinding::of(bound, figure, noise),
+            None if name == turbo::figures::BESIDE_OTHER && !has_other => BoundFinding::NeedsOther,
+            None if unvoided.is_some() => BoundFinding::Inconclusive,
+            None => BoundFinding::Missed,
+        };
+        let measured = figure.unwrap_or(f64::NAN);
+        verdicts.push(Verdict { name, bound, goal, measured, noise, finding });
     }
     Ok(verdicts)
 }
 
+/// Lets a sample count although a client process was stuck. That shows which figures are missing
+/// for this reason alone.
+fn as_if_not_stuck(mut sample: Sample) -> Sample {
+    if sample.had_stuck_clients() {
+        sample.values.remove(STUCK);
+        sample.void = None;
+    }
+    sample
+}
+
+fn suite_of(bound: &str) -> &str {
+    bound.split('.').next().unwrap_or_default()
+}
+
+/// Returns each bound's name, and its figure if that was measured.
+fn measured(samples: &[Sample]) -> Vec<(&'static str, Option<f64>)> {
+    [
+        &bytes::bounded(samples)[..],
+        &rendezvous::bounded(samples),
+        &wire::bounded(samples),
+        &memory::bounded(samples),
+        &users::bounded(samples),
+        &far::figures::bounded(samples),
+        &scale::figures::bounded(samples),
+        &flood::bounded(samples),
+        &plane::bounded(samples),
+        &moves::bounded(samples),
+        &turbo::figures::bounded(samples),
+        &steady::figures::bounded(samples),
+        &rough::figures::bounded(samples),
+    ]
+    .concat()
+}
+
+/// Returns the noise of each figure that has one: the larger of two estimates. One is the A/A
+/// difference, between the figure with the first of each two equal subjects and that with the
+/// second. The other is half the range of the figure in single rounds.
+fn noises(samples: &[Sample]) -> BTreeMap<&'static str, f64> {
+    let among = |counts: &dyn Fn(&Sample) -> bool| {
+        measured(&Vec::from_iter(samples.iter().filter(|sample| counts(sample)).cloned()))
+    };
+    let doubled = samples.iter().filter_map(|sample| {
+        Some((sample.suite, &*sample.case, sample.subject.strip_suffix(AGAIN)?))
+    });
+    let doubled = BTreeSet::from_iter(doubled);
+    let halves = [
+        among(&|sample| !sample.subject.ends_with(AGAIN)),
+        among(&|sample| !doubled.contains(&(sample.suite, &sample.case, &sample.subject))),
+    ];
+    // The rounds of `turbo` are different networks on purpose, and no repetitions.
+    let of_round = |round| among(&|sample| sample.round == round && sample.suite != turbo::NAME);
+    let rounds = BTreeSet::from_iter(samples.iter().map(|sample| sample.round));
+    let rounds = Vec::from_iter(rounds.into_iter().map(of_round));
+    let range = |parts: &[Vec<(&str, Option<f64>)>], at: usize| {
+        let figures = Vec::from_iter(parts.iter().filter_map(|part| part[at].1));
+        Summary::of(&figures).map_or(0.0, |figures| figures.most - figures.least)
+    };
+    let names = halves[0].iter().map(|(name, _)| *name).enumerate();
+    let noisy =
+        names.filter(|(_, name)| !WITHOUT_NOISE.iter().any(|start| name.starts_with(start)));
+    noisy.map(|(at, name)| (name, range(&halves, at).max(range(&rounds, at) / 2.0))).collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
+    use super::BoundFinding::{self, Holds, Inconclusive, Missed, NeedsOther};
+    use super::{Bound, Sample, check, far, measured, plane, rough, scale, steady, suite_of};
+    use crate::bench::C_TORS;
+    use crate::sample::STUCK;
+    use crate::subject::Kind;
 
-    use super::{Bound, C_TORS, FILE, Kind, Sample, Verdict, builds, check, far, scale, wire};
+    fn sample(
+        (suite, case): (&'static str, &str),
+        subject: &str,
+        round: usize,
+        values: &[(&'static str, f64)],
+    ) -> Sample {
+        let void = values.iter().any(|(name, _)| *name == STUCK).then(String::new);
+        let values = values.iter().copied().collect();
+        Sample { suite, case: case.to_owned(), subject: subject.to_owned(), round, values, void }
+    }
 
-    #[test]
-    fn a_bound_is_missed_only_by_more_than_the_difference_of_equal_peers() {
-        let holds = |ours: f64, peers: [f64; 2]| {
-            let sample = |(subject, ms): (&str, f64)| Sample {
-                suite: far::NAME,
-                case: far::VISITS.to_owned(),
-                subject: subject.to_owned(),
-                round: 0,
-                values: [(far::FIRST_PAGE, ms)].into(),
-                void: None,
-            };
-            let name = Kind::rustbalance(2).name();
-            let samples =
-                [(&*name, ours), (C_TORS[0], peers[0]), (C_TORS[1], peers[1])].map(sample);
-            let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
-            check(&samples, &[far::NAME], &file).expect("the file is right")[0].holds()
-        };
-        assert!(holds(100.0, [100.0, 100.0]) && !holds(105.0, [100.0, 100.0]));
-        assert!(holds(105.0, [95.0, 105.0]) && !holds(115.0, [95.0, 105.0]));
+    /// Returns the finding on a bound, if each bound is 1.1.
+    fn finding(name: &str, samples: &[Sample]) -> Option<BoundFinding> {
+        let bound = |(name, _): (&str, _)| (name.to_owned(), (Bound::AtMost(1.1), None));
+        let bounds = measured(&[]).into_iter().map(bound).collect();
+        let verdicts = check(samples, &[suite_of(name)], &bounds).expect("no bound is lacking");
+        Some(verdicts.iter().find(|verdict| verdict.name == name)?.finding)
+    }
+
+    /// Returns the finding on rounds with these times of RustBalance and of both C tors.
+    fn first_pages(rounds: &[[f64; 3]]) -> BoundFinding {
+        let mut samples = Vec::new();
+        for (round, times) in rounds.iter().enumerate() {
+            for (subject, ms) in [&Kind::DEFAULT.name(), C_TORS[0], C_TORS[1]].iter().zip(times) {
+                let values = [(far::FIRST_PAGE, *ms)];
+                samples.push(sample((far::NAME, far::AT_REST), subject, round, &values));
+            }
+        }
+        finding("far.first-at-rest", &samples).expect("the suite has run")
     }
 
     #[test]
-    fn a_bound_beside_another_binary_is_left_out_only_in_a_run_without_one() {
-        let verdicts = |costs: &[f64]| {
-            let sample = |(subject, ns): (&str, &f64)| Sample {
-                suite: builds::NAME,
-                case: builds::DOWN.to_owned(),
-                subject: subject.to_owned(),
-                round: 0,
-                values: [(wire::BYTE, *ns)].into(),
-                void: None,
-            };
-            let samples: Vec<_> = builds::SUBJECTS.into_iter().zip(costs).map(sample).collect();
-            let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
-            check(&samples, &[builds::NAME], &file).expect("the file is right")
+    fn a_bound_that_the_difference_of_equal_peers_could_decide_is_inconclusive() {
+        let beside = |[first, second]: [f64; 2]| {
+            [60.0, 105.0, 130.0, 200.0].map(|ours| first_pages(&[[ours, first, second]]))
         };
-        assert!(verdicts(&[2.0])[0].lacks_other);
-        let [down, up, ..] = &verdicts(&[2.0, 2.0, 8.0])[..] else { panic!("too few bounds") };
-        assert_eq!((down.measured, down.noise, down.lacks_other), (0.4, 0.75, false));
-        assert!(!up.lacks_other && !up.holds());
+        assert_eq!(beside([100.0, 100.0]), [Holds, Holds, Missed, Missed]);
+        assert_eq!(beside([90.0, 110.0]), [Holds, Inconclusive, Inconclusive, Missed]);
     }
 
     #[test]
-    fn a_void_case_of_scale_fails_its_bound_and_a_case_that_did_not_run_has_none() {
-        let void = Sample {
-            suite: scale::NAME,
-            case: "default, slow circuits".to_owned(),
-            subject: "1 instance".to_owned(),
-            round: 0,
-            values: [].into(),
-            void: Some("a download failed".to_owned()),
-        };
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
-        let verdicts = check(&[void], &[scale::NAME], &file).expect("the file is right");
-        let holds = |name| verdicts.iter().find(|verdict| verdict.name == name).map(Verdict::holds);
-        assert_eq!(["scale.slow", "scale.stacks"].map(holds), [Some(false), None]);
+    fn rounds_that_differ_are_noise_but_not_for_lost_clients() {
+        let of = |ours: [f64; 3]| first_pages(&ours.map(|ours| [ours, 100.0, 100.0]));
+        assert_eq!([of([98.0, 100.0, 102.0]), of([80.0, 100.0, 120.0])], [Holds, Inconclusive]);
+        let lost = [(0, 0.0), (1, 2.0), (2, 9.0)].map(|(round, lost)| {
+            let values = [("new_connections_lost", lost)];
+            sample((plane::NAME, plane::KILLED), plane::OURS, round, &values)
+        });
+        assert_eq!(finding("plane.killed", &lost), Some(Missed));
+    }
+
+    #[test]
+    fn a_suite_that_has_measured_nothing_misses_its_bounds() {
+        for (name, _) in measured(&[]) {
+            let expected = if name == "turbo.other" { NeedsOther } else { Missed };
+            assert_eq!(finding(name, &[]), Some(expected), "{name}");
+        }
+        let other_instances = sample((scale::NAME, "default, downloads"), "1 instance", 0, &[]);
+        assert_eq!(finding("scale.clients", &[other_instances]), None);
+    }
+
+    #[test]
+    fn a_stuck_client_process_excuses_lost_visitors_and_no_wrong_byte() {
+        use steady::figures::{LATE, LOST, SERVED, WRONG};
+        let period = |values| sample((steady::NAME, "one-node: reload"), "RustBalance", 0, values);
+        let periods = [
+            period(&[(SERVED, 53.0), (LATE, 0.0), (LOST, 27.0), (WRONG, 2.0), (STUCK, 1.0)]),
+            period(&[(SERVED, 80.0), (LATE, 0.0), (LOST, 0.0), (WRONG, 0.0)]),
+        ];
+        assert_eq!(finding("steady.lost", &periods), Some(Holds));
+        assert_eq!(finding("steady.lost", &periods[..1]), Some(Inconclusive));
+        assert_eq!(finding("steady.wrong", &periods), Some(Missed));
+        assert_eq!(finding("steady.crash", &periods), None);
+        // The peer's stuck process is no gain for RustBalance.
+        let case = (rough::NAME, rough::figures::SLICE);
+        let slices = [
+            sample(case, "RustBalance", 0, &[(LOST, 9.0)]),
+            sample(case, "RustBalance", 1, &[(LOST, 0.0)]),
+            sample(case, C_TORS[0], 0, &[(LOST, 1.0)]),
+            sample(case, C_TORS[0], 1, &[(LOST, 27.0), (STUCK, 1.0)]),
+        ];
+        assert_eq!(finding("rough.lost", &slices), Some(Missed));
     }
 
     #[test]
     fn no_number_holds_no_bound() {
-        let holds = |bound, measured| {
-            let (name, goal) = (String::new(), None);
-            Verdict { name, bound, goal, measured, noise: 0.0, lacks_other: false }.holds()
-        };
-        let figures = [0.99, 1.0, 1.01, f64::NAN];
-        assert_eq!(
-            figures.map(|figure| holds(Bound::AtMost(1.0), figure)),
-            [true, true, false, false]
-        );
-        assert_eq!(
-            figures.map(|figure| holds(Bound::AtLeast(1.0), figure)),
-            [false, true, true, false]
-        );
+        let of =
+            |bound| [0.99, 1.0, 1.01, f64::NAN].map(|figure| BoundFinding::of(bound, figure, 0.0));
+        assert_eq!(of(Bound::AtMost(1.0)), [Holds, Holds, Missed, Missed]);
+        assert_eq!(of(Bound::AtLeast(1.0)), [Missed, Holds, Holds, Missed]);
     }
 }

@@ -31,9 +31,19 @@ impl Tree {
 
     /// The part of that memory which no file holds, and which the kernel therefore cannot drop.
     pub fn anonymous_bytes(&self) -> u64 {
+        self.sum_of_field("smaps_rollup", "Anonymous:")
+    }
+
+    /// The sum of the most resident memory that each process has had.
+    pub fn peak_bytes(&self) -> u64 {
+        self.sum_of_field("status", "VmHWM:")
+    }
+
+    /// Adds a field in kB of each process's `file` in `/proc`, and returns bytes.
+    fn sum_of_field(&self, file: &str, field: &str) -> u64 {
         let of_process = |pid| {
-            let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-            let line = text.lines().find_map(|line| line.strip_prefix("Anonymous:"))?;
+            let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
+            let line = text.lines().find_map(|line| line.strip_prefix(field))?;
             Some(1024 * line.split_whitespace().next()?.parse::<u64>().ok()?)
         };
         self.pids().into_iter().filter_map(of_process).sum()
@@ -117,13 +127,19 @@ fn private_bytes(pid: u32, shared: &mut BTreeMap<Region, u64>) -> u64 {
 
 /// CPU time of the whole machine: all but idle and waiting for a disk, over all CPUs.
 pub fn machine_busy() -> Duration {
+    machine_time(&[0, 1, 2, 5, 6, 7])
+}
+
+/// The time in which the host has withheld a CPU from this virtual machine, over all CPUs.
+pub fn machine_stolen() -> Duration {
+    machine_time(&[7])
+}
+
+/// Adds columns of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq and steal, from 0.
+fn machine_time(columns: &[usize]) -> Duration {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let Some(line) = stat.lines().next() else { return Duration::ZERO };
-    let ticks: Vec<u64> =
-        line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect();
-    // user nice system idle iowait irq softirq steal; guest time is in user already.
-    let busy = ticks.iter().take(8).enumerate().filter(|(at, _)| !matches!(at, 3 | 4));
-    Duration::from_millis(10 * busy.map(|(_, ticks)| ticks).sum::<u64>())
+    let ticks = |column: &usize| stat.split_whitespace().nth(column + 1)?.parse::<u64>().ok();
+    Duration::from_millis(10 * columns.iter().filter_map(ticks).sum::<u64>())
 }
 
 #[cfg(test)]

@@ -48,8 +48,6 @@ pub struct Setup {
 pub enum Mode {
     /// Full vanguards, the default.
     Full,
-    /// Vanguards lite.
-    Lite,
     /// Single onion mode.
     SingleOnion,
 }
@@ -88,7 +86,6 @@ impl Setup {
     pub fn check_paths(&self, answer: &Value) -> Result<()> {
         let length = match self.mode {
             Mode::Full => 5,
-            Mode::Lite => 4,
             Mode::SingleOnion => 1,
         };
         let hops = length * answer["users"].as_u64().context("the far end counts no users")?;
@@ -136,7 +133,6 @@ impl FarEnd {
             setup.stacks,
             match setup.mode {
                 Mode::Full => "",
-                Mode::Lite => "[arti.vanguards]\nmode = \"lite\"\n",
                 Mode::SingleOnion => SINGLE_ONION,
             },
             network["arti"].as_str().context("the far end names no network")?,

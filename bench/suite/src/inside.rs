@@ -43,11 +43,6 @@ impl Inside {
         inside
     }
 
-    /// CPU time of all data cores' threads.
-    pub fn data_cores(&self) -> Duration {
-        self.data
-    }
-
     /// Returns the control core's part of the CPU since an earlier look.
     pub fn since(&self, earlier: &Inside) -> Values {
         let control = self.control.saturating_sub(earlier.control).as_secs_f64();

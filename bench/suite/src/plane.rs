@@ -2,5 +2,4 @@
 //! that they carry, on plain loopback.
 
 pub mod load;
-pub mod space;
 pub mod subject;

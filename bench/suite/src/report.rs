@@ -7,15 +7,13 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::bench::{C_TOR, C_TORS, Level};
+use crate::bench::{AGAIN, C_TOR, C_TORS, HOST, Level, STEAL};
 use crate::binaries;
-use crate::bounds::Verdict;
+use crate::bounds::{BoundFinding, Verdict};
 use crate::plot::{self, Bar};
 use crate::sample::{Sample, Summary, paired_ratio, summary};
 use crate::subject::Kind;
-use crate::suites::{
-    builds, bytes, far, flood, memory, rendezvous, rough, scale, steady, turbo, wire,
-};
+use crate::suites::{builds, bytes, far, memory, rendezvous, rough, scale, steady, turbo, wire};
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
@@ -34,14 +32,14 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     let samples = run.samples;
     let mut text = format!("# {}\n\n`{command}`\n\n", title(dir));
     text.push_str(&machine());
+    text.push_str(&steal(samples));
     text.push_str(&binaries::report(dir));
     if run.level == Level::Smoke {
         text.push_str("\n**A smoke run: it shows that the suites work and measures nothing.**\n");
     }
     text.push_str(&first_page(run));
-    text.push_str(&better_and_worse(samples));
     if !verdicts.is_empty() {
-        text.push_str("\n## Bounds\n\n");
+        text.push_str("\n## Bounds\n");
         text.push_str(&bounds(verdicts));
     }
     text.push_str(&builds::report(samples));
@@ -57,6 +55,12 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     pictures(dir, run, &mut text)?;
     std::fs::write(dir.join("README.md"), &text)?;
     Ok(text)
+}
+
+/// Returns the command that the report in `dir` names, if there is one.
+pub fn command_of(dir: &Path) -> Option<String> {
+    let text = std::fs::read_to_string(dir.join("README.md")).ok()?;
+    Some(text.split('`').nth(1)?.to_owned())
 }
 
 /// The run's name.
@@ -90,18 +94,13 @@ fn machine() -> String {
     )
 }
 
-/// The main figures beside C tor's; empty if the run has none of their suites.
-fn first_page(run: Run<'_>) -> String {
-    let tables =
-        [answers(run, &Kind::DEFAULT), answers(run, &Kind::rustbalance(2)), memory_answer(run)];
-    let tables = tables.concat();
-    if tables.is_empty() {
-        return tables;
-    }
-    format!(
-        "\n## In one page\n{tables}\nFull vanguards are RustBalance's default, and vanguards lite \
-         are C tor's. A subject has lite unless its name or its case says otherwise.\n"
-    )
+/// Names the suite from which the host has withheld most; empty if that was not recorded.
+fn steal(samples: &[Sample]) -> String {
+    let suites = samples.iter().filter(|sample| sample.suite == HOST.0);
+    let suites = suites.filter_map(|sample| Some((sample.values.get(STEAL)?, &sample.subject)));
+    suites.max_by(|a, b| a.0.total_cmp(b.0)).map_or_else(String::new, |(percent, suite)| {
+        format!("The host's steal time was at most {percent:.1} % of all CPUs, in `{suite}`.\n")
+    })
 }
 
 /// Returns a table after an empty line, or an empty text if there are no rows.
@@ -113,127 +112,35 @@ fn table(head: &str, rows: &str) -> String {
     format!("\n| {head} |\n|{rule}\n{rows}")
 }
 
-/// Is it cheaper, and by what ratio? Has a row for each figure that was measured.
-fn answers(run: Run<'_>, kind: &Kind) -> String {
+/// The main figures beside C tor's; empty if the run has none of their suites.
+fn first_page(run: Run<'_>) -> String {
     let samples = run.samples;
-    let ours = kind.name();
+    let ours = Kind::DEFAULT.name();
+    let again = format!("{ours}{AGAIN}");
     let classic = Kind::Classic { daemons: 2 }.name();
-    let streams = run.level.pick(2, 4, 4);
-    let down = bytes::case_name(true, streams);
-    let up = bytes::case_name(false, streams);
-    let rows: [(&str, &str, &str, &str); 4] = [
-        ("CPU for a byte, down", bytes::NAME, &down, "cpu_ns_per_byte"),
-        ("CPU for a byte, up", bytes::NAME, &up, "cpu_ns_per_byte"),
-        ("CPU for a new client", rendezvous::NAME, rendezvous::SATURATED, "cpu_ms_per_client"),
-        ("time until served, p50", rendezvous::NAME, rendezvous::OPEN_LOOP, "served_ms_p50"),
+    let directories =
+        [&rendezvous::CASES.map(|(case, _)| case)[..], &[rendezvous::IN_TURNS]].concat();
+    let figures = [
+        ("CPU for a byte, ns", bytes::NAME, &[bytes::DOWN, bytes::UP][..], wire::BYTE),
+        ("CPU for a new client, ms", rendezvous::NAME, &directories, wire::CLIENT),
+        ("memory, MB", memory::NAME, &directories, memory::RESIDENT),
+        ("anonymous memory, MB", memory::NAME, &directories, memory::ANONYMOUS),
     ];
-    let mut text = String::new();
-    for (what, suite, case, figure) in rows {
-        let of = |subjects: &[&str]| summary(samples, suite, case, subjects, figure);
-        let (own, tor, all) = (of(&[&ours]), of(&C_TORS), of(&[&classic]));
-        if own.is_none() {
-            continue;
-        }
-        let ratio = |subjects| paired_ratio(samples, (suite, case), subjects, figure);
-        let noise = ratio((C_TORS[1], &[C_TOR])).map_or("-".to_owned(), |one| format!("{one:.2}"));
-        let _ = writeln!(
-            text,
-            "| {what} | {} | {} | {} | {} | {} | {noise} |",
-            value(own),
-            value(tor),
-            value(all),
-            cheaper(ratio((&ours, &C_TORS))),
-            cheaper(ratio((&ours, &[&classic])))
-        );
-    }
-    let head =
-        format!("what | {ours} | C tor | {classic} | to C tor | to all three programs | A/A");
-    table(&head, &text)
-}
-
-/// The table on memory.
-fn memory_answer(run: Run<'_>) -> String {
-    let mut text = String::new();
-    for count in memory::counts(run.level) {
-        let case = memory::case_name(*count);
-        let of = |subject: &str| {
-            let figure = "memory_mb_after_work";
-            summary(run.samples, memory::NAME, &case, &[subject], figure)
-        };
-        let (own, tor) = (of("RustBalance"), of(C_TOR));
-        if own.is_some() {
-            let _ = writeln!(
-                text,
-                "| MB for {case}, beside as many daemons | {} | {} | {} |",
-                value(own),
-                value(tor),
-                cheaper(own.zip(tor).map(|(own, tor)| own.median / tor.median))
-            );
-        }
-    }
-    table("what | RustBalance, vanguards full | C tor | to C tor", &text)
-}
-
-/// Figures that are compared, whether less of them is better, and what they are called.
-const COMPARED: [(&str, bool, &str); 14] = [
-    ("cpu_ns_per_byte", true, "CPU for a byte"),
-    ("mbps", false, "throughput while the machine is shared"),
-    ("syscalls_per_megabyte", true, "system calls for a megabyte"),
-    ("cpu_ms_per_client", true, "CPU for a new client"),
-    ("clients_per_second", false, "new clients a second"),
-    ("served_ms_p50", true, "time until served, median"),
-    ("served_ms_p99", true, "time until served, 99th percentile"),
-    ("memory_kb_per_circuit", true, "memory for a circuit"),
-    ("memory_kb_per_open_circuit", true, "memory for a circuit with a stream"),
-    ("cpu_ms_per_request", true, "CPU for a request on a held circuit"),
-    ("memory_mb_after_work", true, "memory after work"),
-    ("seconds_to_served", true, "start to first served request"),
-    ("seconds_without_service", true, "longest time without service"),
-    (flood::small::COST, true, "CPU for an unpaid introduction"),
-];
-/// A difference up to this counts as none.
-const SAME: f64 = 0.05;
-
-/// What is better and what is worse than C tor, each case by itself.
-fn better_and_worse(samples: &[Sample]) -> String {
-    let ours = [
-        Kind::DEFAULT.name(),
-        Kind::rustbalance(2).name(),
-        "RustBalance".to_owned(),
-        Kind::rustbalance(1).name(),
-    ];
-    let (mut better, mut worse, mut same) = (String::new(), String::new(), String::new());
-    let mut seen = BTreeSet::new();
-    for sample in samples {
-        for (figure, less, name) in COMPARED {
-            let (suite, case) = (sample.suite, &sample.case);
-            let of = |subjects: &[&str]| summary(samples, suite, case, subjects, figure);
-            let own = ours.iter().find_map(|subject| Some((subject, of(&[subject])?)));
-            let (Some((subject, own)), Some(tor)) = (own, of(&C_TORS)) else { continue };
-            if !seen.insert((suite, case.clone(), figure)) {
+    let mut rows = String::new();
+    for (what, suite, cases, figure) in figures {
+        for &case in cases {
+            let Some(ratio) = Kind::DEFAULT.times_c_tor(samples, (suite, case), figure) else {
                 continue;
-            }
-            let paired = paired_ratio(samples, (suite, case), (subject, &C_TORS), figure);
-            let ratio = paired.unwrap_or(own.median / tor.median);
-            let gain = if less { 1.0 - ratio } else { ratio - 1.0 };
-            let place = match gain {
-                gain if gain > SAME => &mut better,
-                gain if gain < -SAME => &mut worse,
-                _ => &mut same,
             };
-            let _ = writeln!(
-                place,
-                "* {suite}, {case} ({subject}): {name} {:.2} against {:.2}, {ratio:.2} x",
-                own.median, tor.median
-            );
+            let medians = [&[&*ours, &again][..], &C_TORS, &[&classic]]
+                .map(|subjects| value(summary(samples, suite, case, subjects, figure)));
+            let noise = paired_ratio(samples, (suite, case), (C_TORS[1], &[C_TOR]), figure);
+            let noise = noise.map_or("-".to_owned(), |noise| format!("{noise:.2}"));
+            let medians = medians.join(" | ");
+            let _ = writeln!(rows, "| {what} | {case} | {medians} | {ratio:.2} | {noise} |");
         }
     }
-    let part = |title: &str, list: String| {
-        if list.is_empty() { String::new() } else { format!("\n## {title}\n\n{list}") }
-    };
-    part("Worse than C tor", worse)
-        + &part("Better than C tor", better)
-        + &part("The same, within 5 %", same)
+    table(&format!("what | case | {ours} | C tor | {classic} | times C tor's | A/A"), &rows)
 }
 
 /// A median, or a dash.
@@ -241,37 +148,24 @@ fn value(summary: Option<Summary>) -> String {
     summary.map_or("-".to_owned(), |summary| format!("{:.2}", summary.median))
 }
 
-/// A ratio, with a word that says what it means.
-fn cheaper(ratio: Option<f64>) -> String {
-    let Some(ratio) = ratio else { return "-".to_owned() };
-    format!("{ratio:.2} {}", if ratio < 1.0 { "cheaper" } else { "**dearer**" })
-}
-
-/// The bounds.
+/// The table of bounds, and the names of those that do not hold.
 fn bounds(verdicts: &[Verdict]) -> String {
-    let mut text =
-        "| name | measured | bound | holds | A/A | goal |\n|---|---|---|---|---|---|\n".to_owned();
-    for verdict in verdicts {
-        let Verdict { name, measured, bound, goal, noise, lacks_other } = verdict;
+    let mut rows = String::new();
+    for Verdict { name, measured, bound, goal, noise, finding } in verdicts {
         let goal = goal.map_or("-".to_owned(), |goal| format!("{goal:.2}"));
-        if *lacks_other {
-            let _ = writeln!(
-                text,
-                "| `{name}` | not measured | {bound} | needs `--other` | - | {goal} |"
-            );
-            continue;
-        }
-        let holds = if !verdict.holds() {
-            "**NO**"
-        } else if bound.miss(*measured) <= 0.0 {
-            "yes"
-        } else {
-            "within the noise"
-        };
+        let finding = finding.text();
         let _ = writeln!(
-            text,
-            "| `{name}` | {measured:.2} | {bound} | {holds} | {noise:.2} | {goal} |"
+            rows,
+            "| `{name}` | {measured:.2} | {bound} | {finding} | {noise:.2} | {goal} |"
         );
+    }
+    let mut text = table("name | measured | bound | verdict | noise | goal", &rows);
+    for (title, finding) in
+        [("Inconclusive", BoundFinding::Inconclusive), ("Missed", BoundFinding::Missed)]
+    {
+        let those = verdicts.iter().filter(|verdict| verdict.finding == finding);
+        let names = Vec::from_iter(those.map(|verdict| format!("`{}`", verdict.name))).join(", ");
+        let _ = writeln!(text, "\n{title}: {}.", if names.is_empty() { "none" } else { &names });
     }
     text
 }
@@ -341,26 +235,11 @@ fn void(samples: &[Sample]) -> String {
 /// The pictures, and their names at the end of the text.
 fn pictures(dir: &Path, run: Run<'_>, text: &mut String) -> Result<()> {
     let samples = run.samples;
-    let streams = run.level.pick(2, 4, 4);
-    let down = bytes::case_name(true, streams);
-    let cases: [(&str, &str, &str, &str, &str); 3] = [
-        ("bytes", bytes::NAME, &down, "cpu_ns_per_byte", "CPU-ns for a payload byte"),
-        (
-            "rendezvous",
-            rendezvous::NAME,
-            rendezvous::SATURATED,
-            "cpu_ms_per_client",
-            "CPU-ms for a new client",
-        ),
-        (
-            "served",
-            rendezvous::NAME,
-            rendezvous::OPEN_LOOP,
-            "served_ms_p50",
-            "ms until a new client is served, median",
-        ),
+    let cases = [
+        (bytes::NAME, bytes::DOWN, wire::BYTE, "CPU-ns for a payload byte"),
+        (rendezvous::NAME, rendezvous::LARGE, wire::CLIENT, "CPU-ms for a new client"),
     ];
-    for (name, suite, case, figure, unit) in cases {
+    for (suite, case, figure, unit) in cases {
         let mut names: Vec<String> = Vec::new();
         for one in samples.iter().filter(|one| one.suite == suite && one.case == case) {
             if !names.contains(&one.subject) {
@@ -379,9 +258,9 @@ fn pictures(dir: &Path, run: Run<'_>, text: &mut String) -> Result<()> {
         if bars.is_empty() {
             continue;
         }
-        let path = dir.join(format!("{name}.svg"));
+        let path = dir.join(format!("{suite}.svg"));
         plot::bars(&path, &format!("{suite}: {case}"), unit, &names, &bars)?;
-        let _ = write!(text, "\n![{unit}]({name}.svg)\n");
+        let _ = write!(text, "\n![{unit}]({suite}.svg)\n");
     }
     Ok(())
 }

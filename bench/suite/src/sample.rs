@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// Named figures, each with its unit in the name.
 pub type Values = BTreeMap<&'static str, f64>;
 
+/// The figure that counts the client processes which `ClientCheck` has found stuck.
+pub const STUCK: &str = "stuck_client_processes";
+
 /// One measurement of one subject.
 #[derive(Clone, Debug, Serialize)]
 pub struct Sample {
@@ -30,6 +33,11 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// Whether a client process was stuck, so that lost visitors say nothing about the subject.
+    pub fn had_stuck_clients(&self) -> bool {
+        self.values.get(STUCK).is_some_and(|processes| *processes > 0.0)
+    }
+
     /// Append it to the raw data, as one line.
     ///
     /// # Errors

@@ -3,13 +3,15 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustbalance_lab::client::{fresh_user, random_file};
 use rustbalance_lab::{Client, Lab, Nginx};
 use sha2::{Digest as _, Sha256};
+
+use crate::bench::Level;
 
 /// The port of nginx on every subject's address.
 pub const WEB: u16 = 80;
@@ -21,6 +23,9 @@ pub const PAGE_BYTES: usize = 1000;
 /// How long a client waits for an answer. A C tor client whose introduction is lost makes another
 /// one after half a minute, in which all processes go on to take CPU: such a round is void.
 const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The same in a smoke run, in which no time decides anything.
+pub const SMOKE_PATIENCE: Duration = Duration::from_secs(120);
 
 /// Everything around the subjects.
 pub struct Site {
@@ -41,19 +46,12 @@ pub struct Site {
 }
 
 impl Site {
-    /// Bring everything up, in this lab.
+    /// Bring everything up in this lab, with further lines in the clients' torrc.
     ///
     /// # Errors
     /// When a part does not start, or there is no binary.
-    pub fn start(lab: Lab, rustbalance: &std::path::Path) -> Result<Site> {
-        Site::start_with(lab, rustbalance, "")
-    }
-
-    /// The same, with further lines in the clients' torrc.
-    ///
-    /// # Errors
-    /// As [`Site::start`].
-    pub fn start_with(lab: Lab, rustbalance: &std::path::Path, torrc: &str) -> Result<Site> {
+    pub fn start(lab: Lab, level: Level, rustbalance: &Path, torrc: &str) -> Result<Site> {
+        let patience = level.pick(SMOKE_PATIENCE, PATIENCE, PATIENCE);
         let rustbalance = std::fs::canonicalize(rustbalance)
             .with_context(|| format!("there is no {}", rustbalance.display()))?;
         let root = lab.dir().join("www");
@@ -61,7 +59,7 @@ impl Site {
         let page = random_file(&root, "page", PAGE_BYTES)?;
         let nginx = lab.nginx(&root)?;
         let client =
-            |name| lab.client_with(name, torrc).map(|client| client.with_timeout(PATIENCE));
+            |name| lab.client_with(name, torrc).map(|client| client.with_timeout(patience));
         let clients = vec![client("one")?, client("two")?];
         Ok(Site { lab, clients, nginx, sink: start_sink()?, root, page, rustbalance })
     }

@@ -4,13 +4,15 @@ use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use rustbalance_lab::{Frontend, OnionService, OnionServiceSpec, free_port};
+use rustbalance_lab::directory::{LargeCache, LargeDirectory};
+use rustbalance_lab::{Frontend, OnionServiceSpec, free_port};
 
+use crate::bench::{AGAIN, C_TORS};
 use crate::cost::Tree;
 use crate::inside::{self, Inside};
+use crate::sample::{Sample, Summary, paired_ratios};
 use crate::site::Site;
 
 /// The table that switches single onion mode on.
@@ -22,15 +24,13 @@ pub const SINGLE_ONION_TORRC: &str =
 /// A part of the name of each subject that runs the binary of `--other`.
 pub const OTHER: &str = "other binary";
 
-/// What can be compared. All with vanguards lite unless said otherwise.
+/// What can be compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// RustBalance.
     RustBalance {
         /// Tor instances in the process.
         instances: usize,
-        /// Tor stacks, each with guards of its own.
-        stacks: usize,
         /// `lite` or `full`.
         vanguards: &'static str,
         /// What drives the sockets: `auto`, which is io_uring where it is to be had, or `epoll`.
@@ -38,13 +38,6 @@ pub enum Kind {
     },
     /// Another build of RustBalance, configured as [`Kind::DEFAULT`].
     OtherBinary(PathBuf),
-    /// RustBalance with one instance and a dashboard.
-    Dashboard,
-    /// RustBalance with two instances, of which none stands by, and this mode of Hydra.
-    Hydra {
-        /// `auto` or `off`.
-        mode: &'static str,
-    },
     /// RustBalance with three instances, of which one stands by.
     Standby,
     /// So many nodes of a cluster, with one instance each.
@@ -65,25 +58,23 @@ pub enum Kind {
 
 impl Kind {
     /// RustBalance with two instances and its default, full vanguards: the first subject.
-    pub const DEFAULT: Kind =
-        Kind::RustBalance { instances: 2, stacks: 1, vanguards: "full", io: "auto" };
+    pub const DEFAULT: Kind = Kind::RustBalance { instances: 2, vanguards: "full", io: "auto" };
+
+    /// Both programs with their defaults, and C tor again for the noise.
+    pub const DEFAULTS: [Kind; 3] = [Kind::DEFAULT, Kind::CTor, Kind::CTor];
 
     /// RustBalance with vanguards lite, which is C tor's default.
     pub fn rustbalance(instances: usize) -> Kind {
-        Kind::RustBalance { instances, stacks: 1, vanguards: "lite", io: "auto" }
+        Kind::RustBalance { instances, vanguards: "lite", io: "auto" }
     }
 
     /// What tables call it.
     pub fn name(&self) -> String {
         match self {
-            Kind::RustBalance { instances, stacks, vanguards, io } => {
+            Kind::RustBalance { instances, vanguards, io } => {
                 let instances = match instances {
                     1 => "1 instance".to_owned(),
                     many => format!("{many} instances"),
-                };
-                let stacks = match stacks {
-                    1 => String::new(),
-                    many => format!(", {many} stacks"),
                 };
                 let vanguards = match *vanguards {
                     "lite" => String::new(),
@@ -93,11 +84,9 @@ impl Kind {
                     "auto" => String::new(),
                     other => format!(", {other}"),
                 };
-                format!("RustBalance, {instances}{stacks}{vanguards}{io}")
+                format!("RustBalance, {instances}{vanguards}{io}")
             }
             Kind::OtherBinary(_) => format!("{}, {OTHER}", Kind::DEFAULT.name()),
-            Kind::Dashboard => "RustBalance with a dashboard".to_owned(),
-            Kind::Hydra { mode } => format!("RustBalance, Hydra {mode}"),
             Kind::Standby => "RustBalance with a standby".to_owned(),
             Kind::Nodes(count) => format!("{count} nodes of a cluster"),
             Kind::SingleOnion => Kind::rustbalance(2).name(),
@@ -106,38 +95,45 @@ impl Kind {
         }
     }
 
-    /// Start it. It may need half a minute more until it can be reached.
+    /// Returns the median ratio of its figure to that of C tor, with the A/A control of either.
+    pub fn times_c_tor(&self, samples: &[Sample], case: (&str, &str), figure: &str) -> Option<f64> {
+        let ratios = [self.name(), self.name() + AGAIN]
+            .map(|name| paired_ratios(samples, case, (&name, &C_TORS), figure));
+        Some(Summary::of(&ratios.concat())?.median)
+    }
+
+    /// Start it, with the `large` directory if given. It may need half a minute more until it
+    /// can be reached.
     ///
     /// # Errors
     /// When a part does not start; with the end of its log.
-    pub fn start(&self, site: &Site) -> Result<Subject> {
+    pub fn start(&self, site: &Site, large: Option<&LargeDirectory>) -> Result<Subject> {
+        let ours = |program: &Path, config: PathBuf, io| {
+            let run = || run_rustbalance(self.name(), site, program, &config, io);
+            let Some(large) = large else { return run() };
+            // A first process makes the cache. Its key, guards and points must not stay.
+            drop(run()?);
+            let state = config.with_file_name("state");
+            keep_only(&state, &["arti", "format"])?;
+            keep_only(&state.join("arti"), &["cache"])?;
+            let cache = large.replace_arti_cache(&state)?;
+            Ok(run()?.with_caches([cache]))
+        };
+        let own = &site.rustbalance;
         match self {
-            Kind::RustBalance { instances, stacks, vanguards, io } => {
-                start_rustbalance(self.name(), site, (*instances, *stacks), vanguards, (io, ""))
+            Kind::RustBalance { instances, vanguards, io } => {
+                ours(own, configure(site, *instances, vanguards, "")?, io)
             }
-            Kind::OtherBinary(program) => {
-                let config = configure(site, (2, 1), "full", "")?;
-                run_rustbalance(self.name(), site, program, &config, "auto")
-            }
-            Kind::Dashboard => {
-                let lines = format!("[admin]\nlisten = \"127.0.0.1:{}\"\n", free_port()?);
-                start_rustbalance(self.name(), site, (1, 1), "lite", ("auto", &lines))
-            }
-            Kind::Hydra { mode } => {
-                let lines = format!("[hydra]\nmode = \"{mode}\"\n");
-                start_rustbalance(self.name(), site, (2, 1), "lite", ("auto", &lines))
-            }
+            Kind::OtherBinary(program) => ours(program, configure(site, 2, "full", "")?, "auto"),
             Kind::Standby => {
                 let lines = "[hydra]\nstandby = 1\nswaps_per_hour = 48\n";
-                start_rustbalance(self.name(), site, (3, 1), "lite", ("auto", lines))
+                ours(own, configure(site, 3, "full", lines)?, "auto")
             }
             Kind::Nodes(count) => start_nodes(self.name(), site, *count),
-            Kind::SingleOnion => {
-                start_rustbalance(self.name(), site, (2, 1), "disabled", ("auto", SINGLE_ONION))
-            }
-            Kind::CTor => start_c_tor(self.name(), site, false),
-            Kind::SingleOnionCTor => start_c_tor(self.name(), site, true),
-            Kind::Classic { daemons } => start_classic(self.name(), site, *daemons),
+            Kind::SingleOnion => ours(own, configure(site, 2, "disabled", SINGLE_ONION)?, "auto"),
+            Kind::CTor => start_c_tor(self.name(), site, false, large),
+            Kind::SingleOnionCTor => start_c_tor(self.name(), site, true, large),
+            Kind::Classic { daemons } => start_classic(self.name(), site, *daemons, large),
         }
     }
 }
@@ -151,25 +147,12 @@ pub struct Subject {
     pub onion: String,
     /// Its processes.
     pub tree: Tree,
-    /// From its start to its own word that it is ready, where it has one.
-    pub ready: Option<Duration>,
     /// Ends with this.
     child: Option<Child>,
-    /// How to start it again.
-    again: Again,
-}
-
-/// How a subject is started again with the same key.
-#[derive(Clone, Debug)]
-enum Again {
-    /// RustBalance, with this configuration and driver.
-    RustBalance(PathBuf, &'static str),
-    /// A C tor onion service.
-    CTor(OnionService),
-    /// Not at all: these are the configurations of several processes.
-    Nodes(Vec<PathBuf>),
-    /// It is more than one program.
-    No,
+    /// The configuration of each of its RustBalance processes.
+    configs: Vec<PathBuf>,
+    /// The caches in which its processes have got the large directory.
+    caches: Vec<LargeCache>,
 }
 
 impl Subject {
@@ -201,36 +184,32 @@ impl Subject {
 
     /// Processes that the lab has started, and that end with the result.
     pub fn of_processes(name: String, onion: String, roots: Vec<u32>) -> Subject {
-        Subject { name, onion, tree: Tree { roots }, ready: None, child: None, again: Again::No }
+        Subject {
+            name,
+            onion,
+            tree: Tree { roots },
+            child: None,
+            configs: Vec::new(),
+            caches: Vec::new(),
+        }
     }
 
-    /// End it at once, as a crash would, and start it again.
+    fn with_caches(mut self, caches: impl IntoIterator<Item = LargeCache>) -> Subject {
+        self.caches.extend(caches);
+        self
+    }
+
+    /// Proves that it still has the large directory, if it was given that.
     ///
     /// # Errors
-    /// When it does not start, or consists of several programs.
-    pub fn restart(&mut self, site: &Site) -> Result<()> {
-        match self.again.clone() {
-            Again::RustBalance(config, io) => {
-                self.stop();
-                *self = run_rustbalance(self.name.clone(), site, &site.rustbalance, &config, io)?;
-            }
-            Again::CTor(service) => {
-                let service = site.lab.restart_onion_service(&service)?;
-                self.tree.roots = vec![service.pid];
-                self.again = Again::CTor(service);
-            }
-            Again::Nodes(_) | Again::No => bail!("{} cannot be restarted as one", self.name),
-        }
-        Ok(())
+    /// When one of its processes has fetched the lab's own.
+    pub fn verify_directory(&self) -> Result<()> {
+        self.caches.iter().try_for_each(LargeCache::verify)
     }
 
     /// The configuration of one of its processes, where that is RustBalance.
     pub fn config(&self, at: usize) -> Option<&Path> {
-        match &self.again {
-            Again::RustBalance(config, _) => Some(config).filter(|_| at == 0).map(PathBuf::as_path),
-            Again::Nodes(configs) => configs.get(at).map(PathBuf::as_path),
-            Again::CTor(_) | Again::No => None,
-        }
+        self.configs.get(at).map(PathBuf::as_path)
     }
 
     /// The status of one of its processes.
@@ -244,24 +223,7 @@ impl Subject {
 
     /// The CPU time of its threads, if it is one RustBalance process.
     pub fn inside(&self) -> Option<Inside> {
-        match (&self.again, &self.child) {
-            (Again::RustBalance(..), Some(child)) => Some(Inside::look(child.id())),
-            _ => None,
-        }
-    }
-
-    /// Where its dashboard is, and the token that opens it.
-    ///
-    /// # Errors
-    /// When it has none.
-    pub fn dashboard(&self, site: &Site) -> Result<(String, String)> {
-        let Again::RustBalance(config, _) = &self.again else { bail!("only RustBalance has one") };
-        let text = std::fs::read_to_string(config)?;
-        let address = text.lines().find_map(|line| line.strip_prefix("listen = "));
-        let address = address.context("it was started without")?.trim_matches('"').to_owned();
-        let mut ask = std::process::Command::new(&site.rustbalance);
-        let answer = ask.args(["admin", "token", "--config"]).arg(config).output()?;
-        Ok((address, String::from_utf8(answer.stdout)?.trim().to_owned()))
+        self.child.as_ref().map(|child| Inside::look(child.id()))
     }
 
     /// End its processes now.
@@ -289,28 +251,23 @@ impl Drop for Subject {
     }
 }
 
-/// Start RustBalance with a new key in a new directory, and wait until it says that it is ready.
-fn start_rustbalance(
-    name: String,
-    site: &Site,
-    size: (usize, usize),
-    vanguards: &str,
-    (io, lines): (&'static str, &str),
-) -> Result<Subject> {
-    run_rustbalance(name, site, &site.rustbalance, &configure(site, size, vanguards, lines)?, io)
+/// Removes everything from `dir` but these `names`.
+fn keep_only(dir: &Path, names: &[&str]) -> Result<()> {
+    for entry in std::fs::read_dir(dir)? {
+        let path = entry?.path();
+        if !names.iter().any(|name| path.ends_with(name)) {
+            if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) }?;
+        }
+    }
+    Ok(())
 }
 
 /// Write the configuration of one process into a new directory.
-fn configure(
-    site: &Site,
-    (instances, stacks): (usize, usize),
-    vanguards: &str,
-    lines: &str,
-) -> Result<PathBuf> {
+fn configure(site: &Site, instances: usize, vanguards: &str, lines: &str) -> Result<PathBuf> {
     let dir = new_directory(site, "rustbalance")?;
     let config = dir.join("rustbalance.toml");
     let text = format!(
-        "state_dir = \"{}\"\n{}[turbo]\ninstances = {instances}\nstacks = {stacks}\n\
+        "state_dir = \"{}\"\n{}[turbo]\ninstances = {instances}\n\
          [arti.vanguards]\nmode = \"{vanguards}\"\n{lines}{}",
         dir.join("state").display(),
         service(site),
@@ -338,8 +295,8 @@ fn start_nodes(name: String, site: &Site, count: usize) -> Result<Subject> {
         // Machines have addresses of their own: relays bound the circuits for each.
         let text = format!(
             "state_dir = \"{}\"\n[[service]]\nname = \"main\"\nkey = {key:?}\n{}[turbo]\n\
-             instances = 1\nsource_addresses = [\"127.0.2.{number}\"]\n[arti.vanguards]\n\
-             mode = \"lite\"\n[cluster]\nenabled = true\nname = \"node-{number}\"\n\
+             instances = 1\nsource_addresses = [\"127.0.2.{number}\"]\n\
+             [cluster]\nenabled = true\nname = \"node-{number}\"\n\
              listen = \"127.0.0.1:{port}\"\n{}",
             dir.join(format!("state-{number}")).display(),
             ports(site),
@@ -365,8 +322,7 @@ fn start_nodes(name: String, site: &Site, count: usize) -> Result<Subject> {
         roots.push(child.id());
         onion = address;
     }
-    let (tree, again) = (Tree { roots }, Again::Nodes(configs));
-    Ok(Subject { name, onion, tree, ready: None, child: None, again })
+    Ok(Subject { name, onion, tree: Tree { roots }, child: None, configs, caches: Vec::new() })
 }
 
 /// A process that is not ready yet.
@@ -427,28 +383,40 @@ fn run_rustbalance(
     config: &Path,
     io: &'static str,
 ) -> Result<Subject> {
-    let started = Instant::now();
     let (child, onion) = Starting::new(site, program, config, io)?.ready()?;
-    let ready = Some(started.elapsed());
     let tree = Tree { roots: vec![child.id()] };
-    let again = Again::RustBalance(config.to_owned(), io);
-    Ok(Subject { name, onion, tree, ready, child: Some(child), again })
+    let configs = vec![config.to_owned()];
+    Ok(Subject { name, onion, tree, child: Some(child), configs, caches: Vec::new() })
 }
 
 /// Start a C tor daemon with an onion service.
-fn start_c_tor(name: String, site: &Site, is_single_onion: bool) -> Result<Subject> {
+fn start_c_tor(
+    name: String,
+    site: &Site,
+    is_single_onion: bool,
+    large: Option<&LargeDirectory>,
+) -> Result<Subject> {
+    let cache = large.map(|large| large.c_tor_cache(&site.lab)).transpose()?;
+    let mode = if is_single_onion { SINGLE_ONION_TORRC } else { "" };
     let service = site.lab.onion_service(&OnionServiceSpec {
         ports: site.targets().to_vec(),
         vanguards_lite: !is_single_onion,
-        extra: if is_single_onion { SINGLE_ONION_TORRC } else { "" }.to_owned(),
+        extra: cache.as_ref().map(LargeCache::torrc).unwrap_or_default() + mode,
     })?;
-    let tree = Tree { roots: vec![service.pid] };
-    let onion = service.hostname.clone();
-    Ok(Subject { name, onion, tree, ready: None, child: None, again: Again::CTor(service) })
+    Ok(Subject::of_processes(name, service.hostname, vec![service.pid]).with_caches(cache))
 }
 
 /// Start what people run today, as `rustbalance ctor generate` writes it.
-fn start_classic(name: String, site: &Site, daemons: usize) -> Result<Subject> {
+fn start_classic(
+    name: String,
+    site: &Site,
+    daemons: usize,
+    large: Option<&LargeDirectory>,
+) -> Result<Subject> {
+    // The last cache is that of OnionBalance's own tor.
+    let caches = (0..=daemons).filter_map(|_| Some(large?.c_tor_cache(&site.lab)));
+    let caches = caches.collect::<Result<Vec<_>>>()?;
+    let cache_line = |at: usize| caches.get(at).map(LargeCache::torrc).unwrap_or_default();
     let dir = new_directory(site, "classic")?;
     let (config, extra, stack) = (dir.join("service.toml"), dir.join("extra"), dir.join("stack"));
     let state_dir = dir.join("state");
@@ -471,11 +439,10 @@ fn start_classic(name: String, site: &Site, daemons: usize) -> Result<Subject> {
     let cpus = std::thread::available_parallelism()?.get();
     for daemon in 0..daemons {
         let torrc = stack.join(format!("torrc.{}", daemon + 1));
+        std::fs::write(&torrc, cache_line(daemon) + &std::fs::read_to_string(&torrc)?)?;
         roots.push(site.lab.tor(&torrc, daemon % cpus)?);
     }
-    // Its tor is a client of the lab's, and it is told that this is a test network: its own pace
-    // is that of periods of a day, and the lab's are minutes.
-    let tor = site.lab.client_with("onionbalance", "")?;
+    let tor = site.lab.client_with("onionbalance", &cache_line(daemons))?;
     let frontend = Frontend {
         hostname,
         config: stack.join("onionbalance/config.yaml"),
@@ -483,7 +450,7 @@ fn start_classic(name: String, site: &Site, daemons: usize) -> Result<Subject> {
     };
     let balance = site.lab.start_onionbalance(&frontend, &tor, "warning")?;
     roots.extend([balance.pid, balance.tor.pid()]);
-    Ok(Subject::of_processes(name, balance.hostname, roots))
+    Ok(Subject::of_processes(name, balance.hostname, roots).with_caches(caches))
 }
 
 /// A directory for a subject's files, for us alone.
@@ -517,8 +484,8 @@ mod tests {
     #[test]
     fn names_say_what_differs() {
         assert_eq!(Kind::rustbalance(1).name(), "RustBalance, 1 instance");
-        let full = Kind::RustBalance { instances: 2, stacks: 2, vanguards: "full", io: "auto" };
-        assert_eq!(full.name(), "RustBalance, 2 instances, 2 stacks, vanguards full");
+        let full = Kind::RustBalance { instances: 2, vanguards: "full", io: "auto" };
+        assert_eq!(full.name(), "RustBalance, 2 instances, vanguards full");
         assert_eq!(Kind::Classic { daemons: 2 }.name(), "2 C tor + OnionBalance + HAProxy");
     }
 }

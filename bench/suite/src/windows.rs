@@ -51,6 +51,8 @@ impl Bench {
         let seconds = windows.seconds * windows.rounds.len() as f64;
         let results = repeat(subjects.len(), seconds, |at| unit(&self.site, at));
         drop(pinned);
+        let verified = |(subject, units): (&Subject, _)| subject.verify_directory().and(units);
+        let results = Vec::from_iter(subjects.iter().zip(results).map(verified));
         let void = subjects.iter().zip(&results).find_map(|(subject, units)| {
             Some(self.say_void(case, windows.rounds.start, &subject.name, units.as_ref().err()?))
         });

@@ -3,7 +3,7 @@
 //!
 //! The suites mostly wait, so three tests run a third of them each, side by side.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 const SUITE: &str = env!("CARGO_BIN_EXE_suite");
@@ -25,15 +25,10 @@ fn run_a_third(first: usize) {
     let rustbalance = Path::new(SUITE).with_file_name("rustbalance");
     assert!(rustbalance.exists(), "{}: build the workspace first", rustbalance.display());
     let out = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let is_good = |run: &PathBuf| {
-        let mut command = Command::new(SUITE);
-        command.args(["--smoke", "--out"]).arg(run).arg("--rustbalance").arg(&rustbalance);
-        command.args(&names).status().expect("the suite starts").success()
-    };
-    // A request that is lost, or a machine that stands still for a second, makes a round void: that
-    // happens once. What has rotted fails again.
-    let mut runs = ["run", "again"].map(|name| out.path().join(name)).into_iter();
-    let run = runs.find(is_good).expect("one of two runs has no void round");
+    let run = out.path().join("run");
+    let mut command = Command::new(SUITE);
+    command.args(["--smoke", "--out"]).arg(&run).arg("--rustbalance").arg(&rustbalance);
+    assert!(command.args(&names).status().expect("the suite starts").success(), "{names:?}");
     for file in ["README.md", "raw.jsonl", "binaries.txt"] {
         assert!(run.join(file).exists(), "no {file} in the run's directory");
     }

@@ -1,7 +1,6 @@
 //! A flood of introductions at a set rate, which follows the service's descriptor, with paying
 //! clients or a download beside it.
 
-use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 use super::Network;
 use crate::directory::Point;
 use crate::flood::{FloodKind, FloodMessage};
-use crate::user::{Introduction, Request, SlowPath};
+use crate::user::{Introduction, Request};
 
 const SECONDS_MAX: f64 = 120.0;
 const PER_SECOND_MAX: u32 = 200_000;
@@ -30,8 +29,6 @@ pub struct FloodPlan {
     seconds: f64,
     #[serde(default)]
     kind: FloodKind,
-    /// The flood aims at no more than so many points.
-    points: Option<NonZeroUsize>,
     /// New users a second, each with one attempt at the suggested effort.
     #[serde(default)]
     paying_per_second: u32,
@@ -43,7 +40,6 @@ pub struct FloodPlan {
 #[serde(deny_unknown_fields)]
 struct Download {
     bytes: u64,
-    path: Option<SlowPath>,
 }
 
 /// The points of the latest descriptor, each with its message.
@@ -86,14 +82,12 @@ impl Network {
                 targets = self.targets(&plan.onion, forged.as_deref())?;
             }
             for number in std::mem::replace(&mut due_total, due(plan.per_second))..due_total {
-                let points =
-                    targets.points.len().min(plan.points.map_or(usize::MAX, NonZeroUsize::get));
-                let message = &mut targets.messages[number % points];
+                let message = &mut targets.messages[number % targets.points.len()];
                 let auth_key = message.auth_key;
                 // A relay's queue is bounded too.
                 let has_room = |key: usize| self.links[key].is_flushed();
                 if self.points.get(&auth_key).is_some_and(|(key, _)| has_room(*key)) {
-                    sent += u64::from(self.send_introduction(&auth_key, &message.next(plan.kind)));
+                    sent += u64::from(self.send_introduction(&auth_key, &message.next()));
                 }
             }
             while introduced < due(plan.paying_per_second).min(solutions.len()) {
@@ -102,11 +96,8 @@ impl Network {
                 self.introduce(Introduction::new(point, relay, Some(&solutions[introduced]))?, now);
                 introduced += 1;
             }
-            if let Some(Download { bytes, path }) =
-                download.take_if(|_| now > started + DOWNLOAD_AFTER)
-            {
-                let slow = path.map(|path| Request::SlowDownload(bytes, path));
-                self.users.begin(0, slow.unwrap_or(Request::Download(bytes)), now)?;
+            if let Some(Download { bytes }) = download.take_if(|_| now > started + DOWNLOAD_AFTER) {
+                self.users.begin(0, Request::Download(bytes), now)?;
             } else if plan.download.is_some() && download.is_none() && self.users.waiting().1 == 0 {
                 break;
             }

@@ -7,9 +7,9 @@
 //! no weight, and none is an HSDir.
 
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use rsa::pkcs1::DecodeRsaPrivateKey as _;
@@ -43,6 +43,10 @@ pub struct LargeDirectory {
     consensus: String,
     microdescs: Vec<String>,
 }
+
+/// The folder in which one process has got the enlarged consensus.
+#[derive(Debug)]
+pub struct LargeCache(PathBuf);
 
 impl LargeOptions {
     /// The public network's size and families.
@@ -86,11 +90,11 @@ impl LargeDirectory {
         Ok(LargeDirectory { consensus, microdescs })
     }
 
-    /// Makes a cache for one C tor, and returns the line of a torrc that names it.
+    /// Makes a cache for one C tor.
     ///
     /// # Errors
     /// When the files cannot be written.
-    pub fn c_tor_cache(&self, lab: &Lab) -> Result<String> {
+    pub fn c_tor_cache(&self, lab: &Lab) -> Result<LargeCache> {
         let dir = lab.new_directory("cache")?;
         let certificates = lab.relays().iter().filter(|relay| relay.v3ident.is_some());
         let certificates = certificates
@@ -101,18 +105,41 @@ impl LargeDirectory {
         let annotation = format!("@last-listed {}\n", listed.context("the consensus has no date")?);
         let microdescs = self.microdescs.iter().flat_map(|text| [&*annotation, text]);
         std::fs::write(dir.join("cached-microdescs"), String::from_iter(microdescs))?;
-        Ok(format!("CacheDirectory {}\n", dir.display()))
+        Ok(LargeCache(dir))
     }
 
     /// Replaces the directory in the cache of a RustBalance that has run on the lab, and has ended.
     ///
     /// # Errors
     /// When there is no such cache below `state_dir`.
-    pub fn replace_arti_cache(&self, state_dir: &Path) -> Result<()> {
-        for file in std::fs::read_dir(state_dir.join("arti/cache/dir_blobs"))? {
+    pub fn replace_arti_cache(&self, state_dir: &Path) -> Result<LargeCache> {
+        let consensuses = state_dir.join("arti/cache/dir_blobs");
+        for file in std::fs::read_dir(&consensuses)? {
             std::fs::write(file?.path(), &self.consensus)?;
         }
-        add_to_arti_cache(state_dir, &self.microdescs)
+        add_to_arti_cache(state_dir, &self.microdescs)?;
+        Ok(LargeCache(consensuses))
+    }
+}
+
+impl LargeCache {
+    /// Returns the line of a torrc that gives C tor this cache.
+    pub fn torrc(&self) -> String {
+        format!("CacheDirectory {}\n", self.0.display())
+    }
+
+    /// Proves that the process has fetched no consensus, and so works with the enlarged one.
+    ///
+    /// # Errors
+    /// When it has refused that one, or has replaced it since.
+    pub fn verify(&self) -> Result<()> {
+        for file in std::fs::read_dir(&self.0)? {
+            let text = std::fs::read_to_string(file?.path()).unwrap_or_default();
+            let is_consensus = text.starts_with("network-status-version");
+            // Only generated relays have this nickname.
+            ensure!(!is_consensus || text.contains("\nr relay "), "it has the small directory");
+        }
+        Ok(())
     }
 }
 

@@ -67,7 +67,7 @@ fn parse(text: &str) -> Result<Bounds> {
             _ => ("", None),
         };
         let Some(bound) = bound else {
-            bail!("line {number}: write a name and a number from 0 up, as in `bytes.shared 1.6`");
+            bail!("line {number}: write a name and a number from 0 up, as in `bytes.up 0.6`");
         };
         if goal.is_some_and(|goal| goal.is_none_or(|goal| bound.miss(goal) >= 0.0)) {
             bail!("line {number}: write a goal that is better than the bound");
@@ -85,7 +85,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::{Bound, Bounds, parse};
-    use crate::bounds::{FILE, measured};
+    use crate::bounds::{FILE, measured, suite_of};
 
     /// The page with the bounds and the runs.
     const PAGE: &str = "bench/README.md";
@@ -163,8 +163,7 @@ mod tests {
             if figure == NOT_MEASURED {
                 continue;
             }
-            let rule = measured(&[]).into_iter().find(|rule| rule.0 == name.trim_matches('`'));
-            let suite = format!("`{}`", rule.expect("each bound has a rule").1);
+            let suite = format!("`{}`", suite_of(name.trim_matches('`')));
             let reports = runs.iter().filter(|run| run[0].contains(&suite)).map(|run| {
                 let link = run[0].split_once("](../").expect("the suite links to its report").1;
                 text(link.split_once(')').expect("a link ends with a parenthesis").0)
@@ -176,8 +175,8 @@ mod tests {
             let line = reports.lines().find(|line| line.starts_with(&reported));
             let line = line.unwrap_or_else(|| panic!("no run of {suite} says {reported}"));
             let is_missed = bound.miss(figure.parse().expect(PAGE)) > 0.0;
-            let expected = if line.contains(&format!("| {bound} | within the noise")) {
-                "within the noise"
+            let expected = if line.contains(&format!("| {bound} | inconclusive")) {
+                "inconclusive"
             } else if is_missed {
                 "**missed**"
             } else {

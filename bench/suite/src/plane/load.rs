@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use hdrhistogram::Histogram;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -16,8 +16,6 @@ use rand::{Rng as _, SeedableRng as _};
 
 /// The CPU of load and backend; the subject has the next one.
 pub const LOAD_CPU: usize = 0;
-/// Bytes of a question, and of its answer: those of a relay cell.
-pub const CELL_BYTES: usize = 498;
 /// The longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -37,19 +35,12 @@ pub fn pin() {
     }
 }
 
-/// Idle pairs that are asked for.
-const PAIRS_MAX: usize = 10_000;
-
-/// Descriptors that a subject, or this process, has for other things.
-const DESCRIPTORS_BESIDE: u64 = 200;
-
-/// Let this process and its children have all the descriptors that they may; pairs of connections
-/// that a subject can hold then, and whose other ends are both here.
-pub fn allow_pairs() -> usize {
-    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 0 };
-    let granted = if setrlimit(Resource::RLIMIT_NOFILE, hard, hard).is_ok() { hard } else { soft };
-    let pairs = granted.saturating_sub(DESCRIPTORS_BESIDE) / 2;
-    usize::try_from(pairs).unwrap_or(PAIRS_MAX).min(PAIRS_MAX)
+/// Let this process and its children have all the descriptors that they may.
+pub fn raise_file_limit() {
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        // A load that lacks descriptors fails with an error of its own.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
+    }
 }
 
 /// A backend in this process, for as long as the process runs or until it is killed.
@@ -104,16 +95,6 @@ impl Backend {
         }
     }
 
-    /// A backend that holds connections and sends nothing.
-    ///
-    /// # Errors
-    /// When it cannot listen.
-    pub fn start_silent() -> Result<Backend> {
-        Backend::with(|connection, held| {
-            held.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
-        })
-    }
-
     /// A backend that calls `each` with each connection.
     fn with(each: impl Fn(TcpStream, &Mutex<Vec<TcpStream>>) + Send + 'static) -> Result<Backend> {
         let listener = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
@@ -132,16 +113,6 @@ impl Backend {
             }
         });
         Ok(Backend { address, listener, held })
-    }
-
-    /// Connections that it holds.
-    pub fn held(&self) -> usize {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).len()
-    }
-
-    /// Let all of them go.
-    pub fn let_go(&self) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 
@@ -235,28 +206,6 @@ fn ask(to: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-/// Let a connection rest, then have so many bytes go there and back; how long that took.
-///
-/// # Errors
-/// When others come back.
-pub fn after_pause(to: SocketAddr, rest: Duration, bytes: usize) -> Result<Duration> {
-    let mut connection = connect(to)?;
-    let mut question = NOISE[..bytes].to_vec();
-    question[0] = WANTS_ECHO;
-    let mut exchange = || -> Result<Duration> {
-        let begun = Instant::now();
-        connection.write_all(&question)?;
-        let mut back = vec![0; bytes];
-        connection.read_exact(&mut back)?;
-        ensure!(back == question, "the answer arrived damaged");
-        Ok(begun.elapsed())
-    };
-    // The first exchange is there to find out what the path can carry.
-    exchange()?;
-    std::thread::sleep(rest);
-    exchange()
-}
-
 /// Make so many connections, some at a time, and ask once over each.
 ///
 /// # Errors
@@ -266,31 +215,9 @@ pub fn connections(to: SocketAddr, count: usize) -> Result<()> {
     on_threads(THREADS, |_| (0..count / THREADS).try_for_each(|_| ask(to)))
 }
 
-/// Keep so many connections, and send so many questions over each, one after the other.
-///
-/// # Errors
-/// When an answer differs.
-pub fn questions(to: SocketAddr, connections: usize, each: usize) -> Result<()> {
-    on_threads(connections, |at| {
-        let mut connection = connect(to)?;
-        let mut question = [u8::try_from(at).unwrap_or_default(); CELL_BYTES];
-        question[0] = WANTS_ECHO;
-        let mut back = [0; CELL_BYTES];
-        for _ in 0..each {
-            connection.write_all(&question)?;
-            connection.read_exact(&mut back)?;
-            ensure!(back == question, "an answer arrived damaged");
-        }
-        Ok(())
-    })
-}
-
 /// Ask over new connections at a fixed rate, whatever the answers do (open loop); times from when
 /// each should have begun until its answer, in microseconds, and how many failed.
-///
-/// # Errors
-/// When the offered rate was not held.
-pub fn open_loop(to: SocketAddr, rate: f64, span: Duration) -> Result<(Histogram<u64>, usize)> {
+fn open_loop(to: SocketAddr, rate: f64, span: Duration) -> Result<(Histogram<u64>, usize)> {
     const THREADS: usize = 16;
     let times = Mutex::new(Histogram::new_with_bounds(1, 60_000_000, 3)?);
     let (failed, next) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -312,8 +239,6 @@ pub fn open_loop(to: SocketAddr, rate: f64, span: Duration) -> Result<(Histogram
             times.lock().unwrap_or_else(PoisonError::into_inner).saturating_record(micros);
         }
     })?;
-    let late = begun.elapsed().saturating_sub(span);
-    ensure!(late < span / 4 + Duration::from_secs(1), "the rate was not held: {late:?} late");
     let times = times.into_inner().unwrap_or_else(PoisonError::into_inner);
     Ok((times, failed.into_inner()))
 }
@@ -329,13 +254,15 @@ pub struct Killed {
     pub total: usize,
     /// How long the answer to a new one took, 99th percentile, in milliseconds.
     pub ms_p99: f64,
+    /// How much longer the new connections have taken than their rate allows.
+    pub late: Duration,
 }
 
 /// Keep streams open and make new connections at a fixed rate; in the midst of it, kill one of two
 /// backends.
 ///
 /// # Errors
-/// When streams could not be opened, or the offered rate was not held.
+/// When streams could not be opened.
 pub fn killed(to: SocketAddr, victim: &Backend, rate: f64, span: Duration) -> Result<Killed> {
     const KEPT: usize = 64;
     let echo = |connection: &mut TcpStream| -> Result<()> {
@@ -347,6 +274,7 @@ pub fn killed(to: SocketAddr, victim: &Backend, rate: f64, span: Duration) -> Re
     };
     let mut kept = (0..KEPT).map(|_| connect(to)).collect::<Result<Vec<_>>>()?;
     kept.iter_mut().try_for_each(echo)?;
+    let begun = Instant::now();
     let (times, lost) = std::thread::scope(|scope| {
         let killer = scope.spawn(|| {
             std::thread::sleep(span / 2);
@@ -356,28 +284,15 @@ pub fn killed(to: SocketAddr, victim: &Backend, rate: f64, span: Duration) -> Re
         let _ = killer.join();
         answered
     })?;
+    let late = begun.elapsed().saturating_sub(span);
     let ended = kept.iter_mut().filter_map(|connection| echo(connection).err()).count();
     Ok(Killed {
         ended,
         lost,
+        late,
         total: (rate * span.as_secs_f64()) as usize,
         ms_p99: times.value_at_percentile(99.0) as f64 / 1e3,
     })
-}
-
-/// Connect so many clients that then say nothing, and wait until a silent backend holds them all.
-///
-/// # Errors
-/// When they do not all get there.
-pub fn idle(to: SocketAddr, backend: &Backend, count: usize) -> Result<Vec<TcpStream>> {
-    let clients = (0..count).map(|_| connect(to)).collect::<Result<Vec<_>>>();
-    let clients = clients.context("clients could not connect")?;
-    let begun = Instant::now();
-    while backend.held() < count {
-        ensure!(begun.elapsed() < PATIENCE, "{} of {count} got through", backend.held());
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(clients)
 }
 
 /// Wait until a process listens there.

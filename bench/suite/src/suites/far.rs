@@ -8,19 +8,24 @@ mod stage;
 mod visits;
 
 use std::path::Path;
+use std::time::Instant;
 
 use anyhow::Result;
 
-use self::stage::{Program, Stage};
+use self::stage::{Program, Service, Stage};
 use crate::bench::{AGAIN, C_TOR, C_TOR_AGAIN, Level};
-use crate::sample::{Sample, Values};
+use crate::sample::{STUCK, Sample, Values};
 use crate::subject::{Kind, OTHER};
 
 /// The suite's name.
 pub const NAME: &str = "far";
-/// New clients at a low, fixed rate.
-pub const VISITS: &str = "visits";
-/// New clients that come together.
+/// New clients that each find the service at rest.
+pub const AT_REST: &str = "visits at rest";
+/// New clients at a fixed rate that uses up the circuits which C tor keeps ready.
+const BUSY: &str = "visits to a busy service";
+/// One long download on an open circuit.
+const DOWNLOAD: &str = "a download of 20 MiB";
+/// New clients that come together, after a quiet time.
 const TOGETHER: &str = "24 new clients at once";
 /// Pages on open circuits, while downloads fill the service's uplink.
 const FULL_LINK: &str = "a page on a full link";
@@ -29,6 +34,9 @@ pub const FIRST_PAGE: &str = "first_page_ms_p50";
 
 /// The name of RustBalance in [`FULL_LINK`].
 const SIXTEEN: &str = "RustBalance, 16 instances, vanguards full";
+
+/// Measures a case, and returns the figures of each service.
+type Measure = fn(&Stage, &[Service]) -> Vec<Values>;
 
 /// Measures so many draws, and gives each sample to `record`.
 ///
@@ -50,6 +58,7 @@ pub fn run(
     let mut on_full_link = vec![(SIXTEEN.to_owned(), ours(binary, level.pick(2, 16, 16)))];
     if level != Level::Smoke {
         let peers = [C_TOR, C_TOR_AGAIN].map(|name| (name.to_owned(), Program::CTor));
+        programs.push((Kind::DEFAULT.name() + AGAIN, ours(binary, 2)));
         programs.extend(peers.clone());
         on_full_link.extend(peers);
         programs.extend(other.map(|other| (OTHER.to_owned(), ours(other, 2))));
@@ -60,29 +69,35 @@ pub fn run(
         );
         on_full_link.extend(other.map(|other| (OTHER.to_owned(), ours(other, 16))));
     }
-    let draws = draws.unwrap_or(level.pick(1, 3, 6));
+    let draws = draws.unwrap_or(level.pick(1, 2, 4));
     for round in 0..draws {
-        let mut keep = |case: &str, subject: &str, values: Values| {
-            let (case, subject) = (case.to_owned(), subject.to_owned());
-            record(Sample { suite: NAME, case, subject, round, values, void: None })
+        let mut keep = |case: &str, services: &[Service], measure: Measure| {
+            let begun = Instant::now();
+            let measured = measure(&stage, services);
+            let stuck = stage.check.stuck_during(&(begun..Instant::now()));
+            services.iter().zip(measured).try_for_each(|(service, mut values)| {
+                values.insert(STUCK, stuck as f64);
+                let (case, subject) = (case.to_owned(), service.name.clone());
+                record(Sample { suite: NAME, case, subject, round, values, void: None })
+            })
         };
         eprintln!("{NAME}: draw {} of {draws}", round + 1);
         stage.rough.draw_regions();
         let (lite, second_layer) = stage.start_lite(&Kind::rustbalance(2).name(), binary)?;
         let mut services = stage.start_all(&programs, &second_layer)?;
         services.push(lite);
-        for (service, values) in services.iter().zip(visits::steady(&stage, &services)) {
-            keep(VISITS, &service.name, values)?;
-        }
-        for (service, values) in services.iter().zip(visits::together(&stage, &services)) {
-            keep(TOGETHER, &service.name, values)?;
-        }
+        keep(BUSY, &services, visits::busy)?;
+        keep(DOWNLOAD, &services, visits::download)?;
+        keep(AT_REST, &services, visits::at_rest)?;
+        keep(TOGETHER, &services, visits::together)?;
         drop(services);
-        // A quick run has the time for one draw of this case.
-        if level == Level::Full || round == 0 {
-            for service in stage.start_all(&on_full_link, &second_layer)? {
-                keep(FULL_LINK, &service.name, visits::on_full_link(&stage, &service)?)?;
-            }
+        // This case starts further services, so only every second draw has it.
+        if round % 2 == 0 {
+            keep(
+                FULL_LINK,
+                &stage.start_all(&on_full_link, &second_layer)?,
+                visits::on_full_links,
+            )?;
         }
     }
     Ok(())

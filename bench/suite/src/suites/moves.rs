@@ -11,7 +11,7 @@ use rustbalance_lab::wait_until;
 use serde_json::Value;
 
 use crate::bench::{Bench, Level};
-use crate::sample::Values;
+use crate::sample::{Sample, Values, summary};
 use crate::site::Site;
 use crate::subject::{Kind, Subject};
 
@@ -57,12 +57,12 @@ pub fn steps(level: Level, rounds: usize) -> usize {
 /// # Errors
 /// When a subject does not start, or results cannot be written.
 pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
-    let subjects = bench.start(&[Kind::Standby])?;
+    let subjects = bench.start(&[Kind::Standby], None)?;
     bench.interleave(NAME, SWAP, rounds, &subjects, swap)?;
     drop(subjects);
     for death in deaths(bench.level) {
         for round in 0..rounds {
-            let subjects = bench.start(&[Kind::Nodes(death.nodes)])?;
+            let subjects = bench.start(&[Kind::Nodes(death.nodes)], None)?;
             let seconds = kill_nodes(&bench.site, &subjects[0], *death);
             let measured = seconds.map(|seconds| Values::from([(SECONDS, seconds)]));
             bench.record_result(NAME, death.case, &subjects[0].name, round, measured)?;
@@ -70,6 +70,19 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns each bound's name and value: the seconds of the worst round.
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
+    let worst =
+        |case, kind: Kind| Some(summary(samples, NAME, case, &[&kind.name()], SECONDS)?.most);
+    let after = |death: Death| worst(death.case, Kind::Nodes(death.nodes));
+    [
+        ("moves.swap", worst(SWAP, Kind::Standby)),
+        ("moves.publisher", after(PUBLISHER)),
+        ("moves.both", after(BOTH)),
+        ("moves.of-two", after(OF_TWO)),
+    ]
 }
 
 /// The descriptors of a service, in its process's status.

@@ -1,5 +1,4 @@
-//! `scale`: what 1, 4 and 16 instances carry at the far end, in each mode, and one instance beside
-//! C tor in the lab.
+//! `scale`: how the work at the far end spreads over sixteen instances, in each mode.
 //!
 //! By default this is an *emulation*: each data thread has a quota of a few percent of one CPU, so
 //! that sixteen fit on it. That shows how work is spread, and which parts are serial. It hides the
@@ -8,11 +7,8 @@
 //! The figure is the *cores in use*: the CPU time of all data threads over that of the busiest. It
 //! comes from one span of time, so a moment in which the machine is slow does not change it.
 
-mod beside_c_tor;
 pub mod figures;
 mod loads;
-
-use std::path::Path;
 
 use anyhow::Result;
 use rustbalance_lab::quota;
@@ -21,12 +17,9 @@ use self::loads::Loads;
 use super::builds;
 use crate::bench::{Bench, Level};
 use crate::far_end::{FarEnd, Mode, Setup};
-use crate::turns;
 
 /// The suite's name.
 pub const NAME: &str = "scale";
-/// The case in which `--other` takes part.
-const BESIDE_OTHER: &str = "16 instances in four stacks, downloads, beside the other binary";
 /// The CPU time of all data threads over that of the busiest.
 const CORES_IN_USE: &str = "cores_in_use";
 
@@ -39,7 +32,7 @@ pub struct Options {
     #[arg(long, value_name = "PERCENT", default_value_t = 4.0, value_parser = parse_quota)]
     quota: f64,
     /// The numbers of instances
-    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,4,16")]
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "16")]
     instances: Vec<usize>,
 }
 
@@ -50,8 +43,6 @@ enum Layout {
     Default,
     /// Four stacks, as `bandwidth_mbit = 1000` takes.
     FourStacks,
-    /// A stack for each instance.
-    Stacks,
     /// Single onion mode.
     SingleOnion,
 }
@@ -63,33 +54,26 @@ enum Load {
     Clients,
     /// Downloads without a limit, of users who came one by one.
     Bytes,
-    /// More slow circuits than the instances can fill.
-    SlowBytes,
-    /// Introductions with a wrong MAC, at one point and without proof of work.
-    Refusals,
 }
 
 impl Layout {
-    const ALL: [Layout; 4] =
-        [Layout::Default, Layout::FourStacks, Layout::Stacks, Layout::SingleOnion];
+    const ALL: [Layout; 3] = [Layout::Default, Layout::FourStacks, Layout::SingleOnion];
 
     fn name(self) -> &'static str {
         match self {
             Layout::Default => "default",
             Layout::FourStacks => "four stacks",
-            Layout::Stacks => "a stack for each",
             Layout::SingleOnion => "single onion",
         }
     }
 
-    /// Returns the setup of so many instances. Each of 16 stacks has about 19 possible guards.
+    /// Returns the setup of so many instances.
     fn setup(self, instances: usize, quota: Option<f64>) -> Setup {
         Setup {
             relays: 300,
             instances,
             stacks: match self {
                 Layout::FourStacks => 4,
-                Layout::Stacks => instances,
                 Layout::Default | Layout::SingleOnion => 1,
             },
             mode: if self == Layout::SingleOnion { Mode::SingleOnion } else { Mode::Full },
@@ -100,14 +84,12 @@ impl Layout {
 }
 
 impl Load {
-    const ALL: [Load; 4] = [Load::Bytes, Load::SlowBytes, Load::Clients, Load::Refusals];
+    const ALL: [Load; 2] = [Load::Clients, Load::Bytes];
 
     fn name(self) -> &'static str {
         match self {
             Load::Clients => "new clients",
             Load::Bytes => "downloads",
-            Load::SlowBytes => "slow circuits",
-            Load::Refusals => "refusals at one point",
         }
     }
 
@@ -115,8 +97,7 @@ impl Load {
     fn rate(self) -> &'static str {
         match self {
             Load::Clients => "clients_per_second",
-            Load::Bytes | Load::SlowBytes => "mbps",
-            Load::Refusals => "refusals_per_second",
+            Load::Bytes => "mbps",
         }
     }
 
@@ -124,8 +105,7 @@ impl Load {
     fn cost(self) -> &'static str {
         match self {
             Load::Clients => "cpu_ms_per_client",
-            Load::Bytes | Load::SlowBytes => "cpu_ns_per_byte",
-            Load::Refusals => "cpu_us_per_refusal",
+            Load::Bytes => "cpu_ns_per_byte",
         }
     }
 }
@@ -134,8 +114,9 @@ fn case_name(layout: Layout, load: Load) -> String {
     format!("{}, {}", layout.name(), load.name())
 }
 
-fn subject_name(instances: usize) -> String {
-    super::memory::case_name(instances)
+/// Returns what tables call so many instances.
+pub fn subject_name(instances: usize) -> String {
+    format!("{instances} instance{}", if instances == 1 { "" } else { "s" })
 }
 
 fn parse_quota(text: &str) -> Result<f64, &'static str> {
@@ -148,13 +129,12 @@ fn parse_quota(text: &str) -> Result<f64, &'static str> {
 /// instances is left out.
 fn starts(level: Level, options: &Options) -> Vec<(Layout, usize, String)> {
     if level == Level::Smoke {
-        return vec![(Layout::Stacks, 2, subject_name(2))];
+        return vec![(Layout::Default, 2, subject_name(2))];
     }
     let mut starts = Vec::new();
     for &instances in &options.instances {
         let is_distinct = |layout: &Layout| match layout {
             Layout::FourStacks => instances > 4,
-            Layout::Stacks => instances > 1,
             Layout::Default | Layout::SingleOnion => true,
         };
         let layouts = Layout::ALL.into_iter().filter(is_distinct);
@@ -165,19 +145,14 @@ fn starts(level: Level, options: &Options) -> Vec<(Layout, usize, String)> {
 
 /// Steps that it takes.
 pub fn steps(level: Level, options: &Options, rounds: Option<usize>) -> usize {
-    starts(level, options).len() * rounds.unwrap_or(level.pick(1, 1, 3)) + 2
+    starts(level, options).len() * rounds.unwrap_or(level.pick(1, 1, 3))
 }
 
 /// Measure.
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(
-    bench: &mut Bench,
-    options: &Options,
-    rounds: Option<usize>,
-    other: Option<&Path>,
-) -> Result<()> {
+pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
     let level = bench.level;
     // A smoke run works without root too.
     let is_wanted = options.quota > 0.0 && (level != Level::Smoke || quota::is_available());
@@ -186,41 +161,14 @@ pub fn run(
     for round in 0..rounds {
         for (layout, instances, name) in starts(level, options) {
             let setup = layout.setup(instances, quota);
-            let slow = Setup { parameters: builds::STEADY_WINDOW, ..setup };
-            let fast_loads = [Load::Clients, Load::Bytes, Load::Refusals];
-            for (setup, loads) in [(setup, &fast_loads[..]), (slow, &[Load::SlowBytes])] {
-                let (far, subject) =
-                    FarEnd::start(&bench.site, &name, &bench.site.rustbalance, setup)?;
-                for &load in loads {
-                    let site = &bench.site;
-                    let measured =
-                        Loads { site, level, far: &far, subject: &subject, setup, quota }
-                            .measure(load);
-                    bench.record_result(NAME, &case_name(layout, load), &name, round, measured)?;
-                }
+            let (far, subject) = FarEnd::start(&bench.site, &name, &bench.site.rustbalance, setup)?;
+            for load in Load::ALL {
+                let site = &bench.site;
+                let measured =
+                    Loads { site, level, far: &far, subject: &subject, setup, quota }.measure(load);
+                bench.record_result(NAME, &case_name(layout, load), &name, round, measured)?;
             }
             bench.step(&format!("{NAME}, {}, {name}", layout.name()));
-        }
-    }
-    if let Some(other) = other.filter(|_| level != Level::Smoke) {
-        beside_other(bench, other, quota, rounds)?;
-    }
-    quota.map_or(Ok(()), |percent| beside_c_tor::run(bench, percent))
-}
-
-/// Measures the downloads of sixteen instances in four stacks, in turns with the `other` binary.
-fn beside_other(bench: &mut Bench, other: &Path, quota: Option<f64>, rounds: usize) -> Result<()> {
-    let subjects = builds::binaries(&bench.site, Some(other));
-    let setup = Layout::FourStacks.setup(16, quota);
-    let seed = rand::random();
-    for round in 0..rounds.max(subjects.len()) {
-        for turn in turns::order(subjects.len(), round, seed) {
-            let (name, binary) = &subjects[turn];
-            let (far, subject) = FarEnd::start(&bench.site, name, binary, setup)?;
-            let (site, level) = (&bench.site, bench.level);
-            let loads = Loads { site, level, far: &far, subject: &subject, setup, quota };
-            let measured = loads.measure(Load::Bytes);
-            bench.record_result(NAME, BESIDE_OTHER, name, round, measured)?;
         }
     }
     Ok(())

@@ -2,7 +2,8 @@
 //! that is 75 ms from its guards is upgraded, restarted, killed and disturbed. The relays have the
 //! public network's DoS defence. It needs root, for network namespaces.
 //!
-//! A lost client is a result here and makes no round void; an event that fails does.
+//! A lost client is a result here and makes no round void; an event that fails does, and so does a
+//! client process that is stuck.
 
 mod c_tor;
 pub mod case;
@@ -80,14 +81,6 @@ pub fn steps(level: Level, options: &Options) -> usize {
     options.trials(level).len()
 }
 
-/// Starts a lab with the DoS defence, and with enough relays for full vanguards.
-///
-/// # Errors
-/// When the lab does not start, or the caller is not root.
-pub fn lab() -> Result<Lab> {
-    Lab::start(LabOptions { size: Size::Full, netns: true, ..LabOptions::default() })
-}
-
 /// Measures one program at a time, except in `production`. `rounds` is the number of events in a
 /// case with one event.
 ///
@@ -99,8 +92,8 @@ pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Resul
         return Ok(());
     }
     let is_smoke = bench.level == Level::Smoke;
-    let shared = &bench.site.lab;
-    let lab = if is_smoke || shared.has_dos_defence() { shared.handle()? } else { lab()? };
+    let with_defence = LabOptions { size: Size::Full, netns: true, ..LabOptions::default() };
+    let lab = if is_smoke { bench.site.lab.handle()? } else { Lab::start(with_defence)? };
     let binary = bench.site.rustbalance.clone();
     for (case, program) in options.trials(bench.level) {
         let plan = Plan { case, program, options, rounds, is_smoke, binary: &binary };

@@ -70,7 +70,7 @@ const ROWS: [Row; 3] = [
 
 impl Row {
     fn case(self) -> String {
-        super::memory::case_name(self.cores)
+        super::scale::subject_name(self.cores)
     }
 }
 
@@ -92,7 +92,7 @@ pub fn run(
     let is_smoke = level == Level::Smoke;
     let population = if is_smoke { Population::smallest() } else { Population::whole() };
     let network = LimitedNetwork::start(&population.bandwidths_kb(), draw::MEDIAN_KB)?;
-    let site = Site::start_with(network.lab.handle()?, binary, &network.client_torrc())?;
+    let site = Site::start(network.lab.handle()?, level, binary, &network.client_torrc())?;
     let mut turns = Vec::new();
     for row in if is_smoke { &ROWS[..1] } else { &options.cores[..] } {
         let contenders = if is_smoke { &[Contender::Ours] } else { &options.subjects[..] };

@@ -1,4 +1,4 @@
-//! `users`: memory for 32,000 users at the far end, beside another build of RustBalance.
+//! `users`: memory for 32,000 users at the far end, also beside another build.
 //!
 //! Each subject runs alone and once: memory differs little from run to run.
 
@@ -6,9 +6,13 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use super::{builds, wire};
-use crate::bench::{Bench, Level};
+use super::builds;
+use super::wire::CLIENT;
+use crate::bench::{Bench, cost_of};
 use crate::far_end::{FarEnd, Mode, Setup};
+use crate::sample::{Sample, Values, summary};
+use crate::site::PAGE_BYTES;
+use crate::subject::Subject;
 
 /// The suite's name.
 pub const NAME: &str = "users";
@@ -22,10 +26,8 @@ const RELAYS: usize = 7000;
 /// The figure of both.
 pub const MEMORY: &str = "memory_mb";
 
-/// Steps that it takes: one for each case. A smoke run has single onion mode in `wire`.
-pub fn steps(level: Level) -> usize {
-    level.pick(1, 2, 2)
-}
+/// Steps that it takes: one for each case.
+pub const STEPS: usize = 2;
 
 /// Measure.
 ///
@@ -36,10 +38,10 @@ pub fn run(bench: &mut Bench, other: Option<&Path>) -> Result<()> {
     let relays = bench.level.pick(builds::DEFAULT.relays, RELAYS, RELAYS);
     let default = Setup { relays, ..builds::DEFAULT };
     let cases = [(DEFAULT, default), (SINGLE_ONION, Setup::new(Mode::SingleOnion, relays))];
-    for (case, setup) in cases.into_iter().take(steps(bench.level)) {
+    for (case, setup) in cases {
         for (name, binary) in builds::binaries(&bench.site, other) {
             let (far, subject) = FarEnd::start(&bench.site, name, &binary, setup)?;
-            let measured = wire::many_users(&far, &subject, users, None).and_then(|values| {
+            let measured = many_users(&far, &subject, users).and_then(|values| {
                 // An earlier release gives some users of single onion mode three hops.
                 let is_checked = setup.mode == Mode::SingleOnion && name == builds::SUBJECTS[0];
                 let direct = values["users_of_one_hop"];
@@ -51,4 +53,27 @@ pub fn run(bench: &mut Bench, other: Option<&Path>) -> Result<()> {
         bench.step(&format!("{NAME}, {case}"));
     }
     Ok(())
+}
+
+/// Returns each bound's name and value.
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
+    let mb = |case| Some(summary(samples, NAME, case, &builds::SUBJECTS[..1], MEMORY)?.median);
+    [("users.default", mb(DEFAULT)), ("users.single-onion", mb(SINGLE_ONION))]
+}
+
+/// Users join at relays that they choose by weight, and stay. Then each fetches one more page.
+fn many_users(far: &FarEnd, subject: &Subject, users: usize) -> Result<Values> {
+    let join = serde_json::json!({ "join": { "onion": subject.onion, "users": users } });
+    let (_, joining) = cost_of(&subject.tree, || far.ask(&join))?;
+    let joined_bytes = subject.tree.memory_bytes();
+    let (answer, pages) = cost_of(&subject.tree, || far.fetch(0, users, PAGE_BYTES))?;
+    let count = |name: &'static str| (name, answer[name].as_f64().unwrap_or(f64::NAN));
+    Ok(Values::from([
+        count("users"),
+        count("users_of_one_hop"),
+        count("links"),
+        (MEMORY, subject.tree.memory_bytes().max(joined_bytes) as f64 / 1e6),
+        (CLIENT, joining.cpu_seconds * 1e3 / users as f64),
+        ("cpu_ms_per_page", pages.cpu_seconds * 1e3 / users as f64),
+    ]))
 }

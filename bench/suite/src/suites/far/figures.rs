@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{FIRST_PAGE, FULL_LINK, NAME, SIXTEEN, TOGETHER, VISITS};
+use super::{AT_REST, BUSY, DOWNLOAD, FIRST_PAGE, FULL_LINK, NAME, SIXTEEN, TOGETHER};
 use crate::bench::{AGAIN, C_TORS};
 use crate::sample::{Sample, summary};
 use crate::subject::{Kind, OTHER};
@@ -15,33 +15,36 @@ pub(super) const SECOND_PAGE: &str = "second_page_ms_p50";
 pub(super) const FILE_TIME: &str = "300_kb_ms_p50";
 /// The median time of a page beside downloads.
 pub(super) const PAGE_TIME: &str = "page_ms_p50";
+/// The time of 20 MiB on a circuit that is open.
+pub(super) const DOWNLOAD_TIME: &str = "20_mib_ms";
+/// That time for a download which has failed.
+pub(super) const DOWNLOAD_LOST_MS: f64 = 300_000.0;
 
 /// Each row's title, case and figure.
-const ROWS: [(&str, &str, &str); 6] = [
-    ("first page", VISITS, FIRST_PAGE),
-    ("first page, 90th percentile", VISITS, FIRST_PAGE_P90),
-    ("second page", VISITS, SECOND_PAGE),
-    ("300 kB", VISITS, FILE_TIME),
+const ROWS: [(&str, &str, &str); 8] = [
+    ("first page, at rest", AT_REST, FIRST_PAGE),
+    ("first page, busy", BUSY, FIRST_PAGE),
+    ("first page, busy, 90th percentile", BUSY, FIRST_PAGE_P90),
     ("first page, 24 clients at once", TOGETHER, FIRST_PAGE),
+    ("second page, busy", BUSY, SECOND_PAGE),
+    ("300 kB, busy", BUSY, FILE_TIME),
+    ("20 MiB", DOWNLOAD, DOWNLOAD_TIME),
     ("a page on a full link, 16 instances", FULL_LINK, PAGE_TIME),
 ];
 
 /// Returns each bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 9] {
-    let [first, p90, second, file, together, full_link] = ROWS.map(|row| seconds(samples, row));
-    let ratio = |ours: Option<f64>, theirs: Option<f64>| Some(ours? / theirs?);
-    let lite = |[_, lite, c_tor, _]: [Option<f64>; 4]| ratio(lite, c_tor);
-    let default = |[default, _, c_tor, _]: [Option<f64>; 4]| ratio(default, c_tor);
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
+    let [at_rest, busy, _, together, second, _, download, full_link] = ROWS.map(|row| {
+        let [default, _, c_tor, _] = seconds(samples, row);
+        Some(default? / c_tor?)
+    });
     [
-        ("far.lite-first", lite(first)),
-        ("far.lite-second", lite(second)),
-        ("far.lite-download", lite(file)),
-        ("far.first", default(first)),
-        ("far.second", default(second)),
-        ("far.download", default(file)),
-        ("far.first-p90", default(p90)),
-        ("far.together", default(together)),
-        ("far.full-link", default(full_link)),
+        ("far.first-at-rest", at_rest),
+        ("far.first", busy),
+        ("far.together", together),
+        ("far.second", second),
+        ("far.20-mib", download),
+        ("far.full-link", full_link),
     ]
 }
 
@@ -62,11 +65,19 @@ pub fn report(samples: &[Sample]) -> String {
     text
 }
 
-/// Returns a row's median over the draws for the default, for lite, for C tor and for `--other`.
+/// Returns a row's median over all services for the default, for lite, for C tor and for `--other`.
 fn seconds(samples: &[Sample], (_, case, figure): (&str, &str, &str)) -> [Option<f64>; 4] {
+    // A download that C tor has lost must not make ours look fast.
+    let is_lost_by_peer = |sample: &Sample| {
+        C_TORS.contains(&&*sample.subject)
+            && sample.values.get(DOWNLOAD_TIME) == Some(&DOWNLOAD_LOST_MS)
+    };
+    let counted = samples.iter().filter(|sample| sample.case == case && !is_lost_by_peer(sample));
+    let samples = &Vec::from_iter(counted.cloned());
     let default = Kind::DEFAULT.name();
+    let default_again = format!("{default}{AGAIN}");
     let lite = Kind::rustbalance(2).name();
     let other_again = format!("{OTHER}{AGAIN}");
-    [&[&default, SIXTEEN][..], &[&lite], &C_TORS, &[OTHER, &other_again]]
+    [&[&default, &default_again, SIXTEEN][..], &[&lite], &C_TORS, &[OTHER, &other_again]]
         .map(|subjects| Some(summary(samples, NAME, case, subjects, figure)?.median / 1e3))
 }

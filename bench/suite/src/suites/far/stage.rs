@@ -1,12 +1,13 @@
 //! The network of `far` with its clients and its web server, and the start of a service there.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use rustbalance_lab::client::{fresh_user, random_file};
 use rustbalance_lab::open_loop::PORT;
 use rustbalance_lab::rough::{Machine, Rough, RoughOptions, RoughRelay};
-use rustbalance_lab::{Client, wait_until};
+use rustbalance_lab::{Client, ClientCheck, wait_until};
 
 use crate::bench::Level;
 use crate::site::PAGE_BYTES;
@@ -16,6 +17,8 @@ use crate::suites::rough::subject::start_ours;
 pub(super) const PAGE: &str = "/page";
 /// The path of a file of 300 kB.
 pub(super) const FILE: &str = "/file";
+/// The path of a file of 20 MiB.
+pub(super) const LARGE_FILE: &str = "/large";
 /// The path of a file that no download finishes.
 pub(super) const ENDLESS: &str = "/endless";
 
@@ -46,8 +49,10 @@ pub(super) struct Stage {
     _machine: Machine,
     /// The web server, as `unix:PATH`.
     backend: String,
-    /// The hashes of [`PAGE`] and [`FILE`].
-    hashes: [String; 2],
+    /// The hashes of the files, by their paths.
+    hashes: BTreeMap<&'static str, String>,
+    /// The control of the clients' processes.
+    pub(super) check: ClientCheck,
     /// The network.
     pub(super) rough: Rough,
 }
@@ -73,11 +78,15 @@ impl Stage {
         let (machine, clients) = rough.clients(level.pick(1, 3, 3))?;
         let root = machine.lab.dir().join("www");
         std::fs::create_dir_all(&root)?;
-        let hashes =
-            [random_file(&root, &PAGE[1..], PAGE_BYTES)?, random_file(&root, &FILE[1..], 300_000)?];
+        let large_bytes = level.pick(300_000, 20 << 20, 20 << 20);
+        let mut hashes = BTreeMap::new();
+        for (path, bytes) in [(PAGE, PAGE_BYTES), (FILE, 300_000), (LARGE_FILE, large_bytes)] {
+            hashes.insert(path, random_file(&root, &path[1..], bytes)?);
+        }
+        let check = ClientCheck::start(&machine.lab, &clients)?;
         std::fs::File::create(root.join(&ENDLESS[1..]))?.set_len(1 << 30)?;
         let backend = format!("unix:{}", machine.lab.nginx(&root)?.socket.display());
-        Ok(Stage { level, clients, _machine: machine, backend, hashes, rough })
+        Ok(Stage { level, clients, _machine: machine, backend, hashes, check, rough })
     }
 
     /// Starts RustBalance with vanguards lite, and returns the vanguards that it has drawn. It
@@ -92,9 +101,11 @@ impl Stage {
         self.rough.forget_second_hops();
         let service = self.start_rustbalance(name, binary, tables, &[])?;
         self.wait_until_served(&service)?;
-        let mut second_layer = self.rough.second_hops();
-        second_layer.truncate(self.rough.vanguards(2).len());
-        ensure!(second_layer.len() == self.rough.vanguards(2).len(), "a vanguard was not used");
+        // Each circuit draws one of the vanguards, so the first few may not show them all.
+        let second_layer = wait_until("every vanguard is used", 240, || {
+            self.fetch(&service, 0, &fresh_user(), PAGE).ok()?;
+            Some(self.rough.second_hops().get(..self.rough.vanguards(2).len())?.to_vec())
+        })?;
         Ok((service, second_layer))
     }
 
@@ -127,7 +138,7 @@ impl Stage {
         &self.clients[visitor % self.clients.len()]
     }
 
-    /// Fetches [`PAGE`] or [`FILE`] on the circuit of `user`. Returns the milliseconds.
+    /// Fetches a file on the circuit of `user`. Returns the milliseconds.
     pub(super) fn fetch(
         &self,
         service: &Service,
@@ -136,10 +147,7 @@ impl Stage {
         path: &str,
     ) -> Result<f64> {
         let answer = self.client(visitor).fetch(&service.onion, PORT, path, user)?;
-        ensure!(
-            answer.sha256() == self.hashes[usize::from(path == FILE)],
-            "{path} arrived damaged"
-        );
+        ensure!(answer.sha256() == self.hashes[path], "{path} arrived damaged");
         Ok(1e3 * answer.elapsed.as_secs_f64())
     }
 

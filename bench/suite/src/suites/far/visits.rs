@@ -12,13 +12,17 @@ use rustbalance_lab::open_loop::PORT;
 use rustbalance_lab::rough::PATIENCE;
 
 use super::FIRST_PAGE;
-use super::figures::{FILE_TIME, FIRST_PAGE_P90, PAGE_TIME, SECOND_PAGE};
-use super::stage::{ENDLESS, FILE, PAGE, Service, Stage, side_by_side};
+use super::figures::{
+    DOWNLOAD_LOST_MS, DOWNLOAD_TIME, FILE_TIME, FIRST_PAGE_P90, PAGE_TIME, SECOND_PAGE,
+};
+use super::stage::{ENDLESS, FILE, LARGE_FILE, PAGE, Service, Stage, side_by_side};
 use crate::sample::Values;
 use crate::turns;
 
 /// The time between two visits, to whichever service. At this rate the machine has CPU to spare.
 const VISIT_INTERVAL: Duration = Duration::from_millis(240);
+/// The time between two visits to services at rest. Each of five services has a visitor every 8 s.
+const REST_INTERVAL: Duration = Duration::from_millis(1600);
 /// The time between two visits that only fetch a page.
 const WARM_UP_INTERVAL: Duration = Duration::from_millis(160);
 /// The service's uplink while downloads fill it: 12 Mbit/s.
@@ -41,24 +45,54 @@ impl Times {
     }
 }
 
-/// Visitors come to all services in turn. Each fetches a page, a second one, and 300 kB. Some come
-/// before them, from whose circuits the services learn their build times.
-pub(super) fn steady(stage: &Stage, services: &[Service]) -> Vec<Values> {
+/// Visitors come at a fixed rate. Some come before them, from whose circuits the services learn
+/// their build times.
+pub(super) fn busy(stage: &Stage, services: &[Service]) -> Vec<Values> {
+    visit_all(stage, services, stage.level.pick(1, 30, 30), WARM_UP_INTERVAL, &[PAGE]);
+    visit_times(stage, services, stage.level.pick(1, 30, 30), VISIT_INTERVAL)
+}
+
+/// Visitors come so seldom that each service has built its ready circuits again.
+pub(super) fn at_rest(stage: &Stage, services: &[Service]) -> Vec<Values> {
+    visit_times(stage, services, stage.level.pick(1, 10, 10), REST_INTERVAL)
+}
+
+/// One visitor of each service fetches a page, and then 20 MiB.
+pub(super) fn download(stage: &Stage, services: &[Service]) -> Vec<Values> {
+    let visits = visit_all(stage, services, 1, VISIT_INTERVAL, &[PAGE, LARGE_FILE]);
+    let figures = |ms: Option<f64>| Values::from([(DOWNLOAD_TIME, ms.unwrap_or(DOWNLOAD_LOST_MS))]);
+    visits.iter().map(|visit| figures(visit[1])).collect()
+}
+
+/// So many visitors come to all services in turn for `paths`. Returns the times of the visits
+/// by visitor, and those of a visitor in the order of `services`.
+fn visit_all(
+    stage: &Stage,
+    services: &[Service],
+    count: usize,
+    interval: Duration,
+    paths: &[&str],
+) -> Vec<Vec<Option<f64>>> {
     let seed = rand::random();
-    // Returns the visits by visitor, and those of a visitor in the order of `services`.
-    let visit_all = |count: usize, interval: Duration, paths: &[&str]| {
-        side_by_side(&Vec::from_iter(0..count * services.len()), |number| {
-            let (visitor, index) = (number / services.len(), number % services.len());
-            // A client's first visit gets its ready circuits, so the order has to change.
-            let place = turns::order(services.len(), visitor, seed)[index];
-            sleep(interval * (visitor * services.len() + place) as u32);
-            let user = fresh_user();
-            let fetch = |path: &&str| stage.fetch(&services[index], visitor, &user, path).ok();
-            Vec::from_iter(paths.iter().map(fetch))
-        })
-    };
-    visit_all(stage.level.pick(1, 30, 30), WARM_UP_INTERVAL, &[PAGE]);
-    let visits = visit_all(stage.level.pick(2, 45, 45), VISIT_INTERVAL, &[PAGE, PAGE, FILE]);
+    side_by_side(&Vec::from_iter(0..count * services.len()), |number| {
+        let (visitor, index) = (number / services.len(), number % services.len());
+        // A client's first visit gets its ready circuits, so the order has to change.
+        let place = turns::order(services.len(), visitor, seed)[index];
+        sleep(interval * (visitor * services.len() + place) as u32);
+        let user = fresh_user();
+        let fetch = |path: &&str| stage.fetch(&services[index], visitor, &user, path).ok();
+        Vec::from_iter(paths.iter().map(fetch))
+    })
+}
+
+/// Each visitor fetches a page, a second one, and 300 kB.
+fn visit_times(
+    stage: &Stage,
+    services: &[Service],
+    count: usize,
+    interval: Duration,
+) -> Vec<Values> {
+    let visits = visit_all(stage, services, count, interval, &[PAGE, PAGE, FILE]);
     let of_service = |index: usize| {
         let visits = visits.iter().skip(index).step_by(services.len());
         let [first, second, file] =
@@ -74,25 +108,27 @@ pub(super) fn steady(stage: &Stage, services: &[Service]) -> Vec<Values> {
     (0..services.len()).map(of_service).collect()
 }
 
-/// New clients come at once to one service after another, in two turns.
+/// New clients come at once to one service after another.
 pub(super) fn together(stage: &Stage, services: &[Service]) -> Vec<Values> {
     let visitors = Vec::from_iter(0..stage.level.pick(2, 24, 24));
     let mut results = vec![Vec::new(); services.len()];
-    let seed = rand::random();
-    for round in 0..stage.level.pick(1, 2, 2) {
-        for index in turns::order(services.len(), round, seed) {
-            let service = &services[index];
-            let fetch = |visitor: &usize| stage.fetch(service, *visitor, &fresh_user(), PAGE).ok();
-            results[index].extend(side_by_side(&visitors, fetch));
-        }
+    for index in turns::order(services.len(), 0, rand::random()) {
+        let service = &services[index];
+        let fetch = |visitor: &usize| stage.fetch(service, *visitor, &fresh_user(), PAGE).ok();
+        results[index] = side_by_side(&visitors, fetch);
     }
     let figures = |results| Values::from([(FIRST_PAGE, Times::of(results).percentile(50))]);
     results.into_iter().map(figures).collect()
 }
 
+/// Fills the uplink of one service after another.
+pub(super) fn on_full_links(stage: &Stage, services: &[Service]) -> Vec<Values> {
+    services.iter().map(|service| on_full_link(stage, service)).collect()
+}
+
 /// Visitors whose circuits are open fetch pages: alone, and then beside 24 downloads.
-pub(super) fn on_full_link(stage: &Stage, service: &Service) -> Result<Values> {
-    let (downloads, visitors, pages) = stage.level.pick((2, 1, 1), (24, 16, 4), (24, 16, 8));
+fn on_full_link(stage: &Stage, service: &Service) -> Values {
+    let (downloads, visitors, pages) = stage.level.pick((2, 1, 1), (24, 16, 4), (24, 16, 4));
     let users = Vec::from_iter((0..downloads + visitors).map(|visitor| (visitor, fresh_user())));
     let fetch = |(visitor, user): &(usize, String)| stage.fetch(service, *visitor, user, PAGE).ok();
     side_by_side(&users, fetch);
@@ -126,11 +162,14 @@ pub(super) fn on_full_link(stage: &Stage, service: &Service) -> Result<Values> {
         let full_ms = read_pages(pages);
         let mbps = bytes.load(Relaxed) as f64 * 8e-6 / begun.elapsed().as_secs_f64();
         is_over.store(true, Relaxed);
-        downloading.join().expect("no download panics").into_iter().collect::<Result<()>>()?;
-        Ok(Values::from([
-            (PAGE_TIME, full_ms),
+        let ended = downloading.join().expect("no download panics");
+        let failed = ended.iter().filter(|ended| ended.is_err()).count();
+        Values::from([
+            // A service that drops downloads must not look faster for it.
+            (PAGE_TIME, if failed == 0 { full_ms } else { f64::NAN }),
             ("calm_page_ms_p50", calm_ms),
             ("downloads_mbps", mbps),
-        ]))
+            ("failed_downloads", failed as f64),
+        ])
     })
 }

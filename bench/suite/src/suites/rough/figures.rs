@@ -57,11 +57,16 @@ const PROGRAMS: [Program; 2] = [Program::RustBalance, Program::CTor];
 pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
     let of = |program, figure| select(samples, program, WHOLE).next()?.values.get(figure).copied();
     let ours = |figure| of(Program::RustBalance, figure);
+    // A slice in which a client process of either subject was stuck counts for neither.
+    let [own, theirs] = PROGRAMS.map(|program| select(samples, program, SLICE));
+    let valid = own.zip(theirs).filter(|(own, theirs)| own.void.is_none() && theirs.void.is_none());
+    let lost = valid.map(|(own, theirs)| (own.values[LOST], theirs.values[LOST]));
+    let lost = lost.reduce(|sums, slice| (sums.0 + slice.0, sums.1 + slice.1));
     // Beside a C tor that has lost none, one lost client has to miss the bound.
-    let ratio = |figure| Some(ours(figure)? / of(Program::CTor, figure)?.max(0.5));
+    let ratio = |(own, theirs): (f64, f64)| own / theirs.max(0.5);
     [
-        ("rough.lost", ratio(LOST)),
-        ("rough.dialled", ratio(DIALLED)),
+        ("rough.lost", lost.map(ratio)),
+        ("rough.dialled", ours(DIALLED).zip(of(Program::CTor, DIALLED)).map(ratio)),
         ("rough.marked", ours(MARKED)),
         ("rough.wrong", ours(WRONG)),
     ]

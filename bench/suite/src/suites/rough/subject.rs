@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use rustbalance_lab::open_loop::{PORT, fetch_page};
 use rustbalance_lab::rough::{Machine, Rough};
-use rustbalance_lab::{Client, OnionService, wait_until};
+use rustbalance_lab::{Client, ClientCheck, OnionService, wait_until};
 
 use crate::inside;
 use crate::suites::steady::case::Program;
@@ -33,6 +33,8 @@ pub struct Subject {
     pub onion: String,
     /// Its clients.
     pub clients: Vec<Client>,
+    /// Their control.
+    pub check: ClientCheck,
     /// Their machine.
     _clients_machine: Machine,
     /// How it is asked.
@@ -80,8 +82,9 @@ impl Subject {
         if is_smoke {
             clients = clients.into_iter().map(|one| one.with_timeout(SMOKE_PATIENCE)).collect();
         }
+        let check = ClientCheck::start(&machine.lab, &clients)?;
         let answers = Mutex::default();
-        Ok(Subject { program, machine, onion, clients, _clients_machine, process, answers })
+        Ok(Subject { program, machine, onion, clients, check, _clients_machine, process, answers })
     }
 
     /// Waits until each client has had a page.

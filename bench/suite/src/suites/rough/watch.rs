@@ -14,7 +14,7 @@ use super::figures::{
 use super::schedule::Schedule;
 use super::subject::Subject;
 use super::{Clock, NAME};
-use crate::sample::{Sample, Summary, Values};
+use crate::sample::{STUCK, Sample, Summary, Values};
 use crate::suites::steady::figures::{DOWNLOADS_CUT, LOST};
 use crate::suites::steady::tally::{self, NO_EVENT, PATIENCE, Period, Traffic};
 
@@ -127,6 +127,7 @@ impl<'a> Watch<'a> {
             let lost = self.begun_in(&span).filter(|client| is_lost(client)).count();
             let has_fault =
                 steps.iter().any(|step| step.at < from + SLICE_SECONDS && from < step.end());
+            values.insert(STUCK, self.subject.check.stuck_during(&span) as f64);
             values.extend([(LOST, lost as f64), (FAULT, f64::from(has_fault))]);
             samples.push(self.sample(SLICE.to_owned(), self.slices_done as usize, values));
             self.slices_done += 1;

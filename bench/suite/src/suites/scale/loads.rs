@@ -15,11 +15,10 @@ use crate::far_end::{FarEnd, Setup};
 use crate::sample::Values;
 use crate::site::Site;
 use crate::subject::Subject;
-use crate::suites::builds;
 
 /// The fewest downloads. A quota lengthens round trips, so fewer would wait for their SENDMEs.
 const DOWNLOADS_MIN: usize = 256;
-/// The most new clients or slow circuits of one measurement; the far end has one thread.
+/// The most new clients of one measurement; the far end has one thread.
 const USERS_MAX: usize = 12_000;
 
 /// A measurement is void if a thread seems to have used more of its quota than this. The kernel
@@ -43,8 +42,6 @@ impl Loads<'_> {
         match load {
             Load::Clients => self.clients(),
             Load::Bytes => self.bytes(),
-            Load::SlowBytes => self.slow_bytes(),
-            Load::Refusals => self.refusals(),
         }
     }
 
@@ -75,37 +72,6 @@ impl Loads<'_> {
         drop(quotas);
         self.far.leave(self.site, self.subject, 0)?;
         with_bytes(values, number(&answer, "received_bytes")?, &answer, cpu_seconds)
-    }
-
-    /// Whole downloads of 100 kB, with the opening of their streams, as in the suite `builds`.
-    fn slow_bytes(&self) -> Result<Values> {
-        let users = self.users_for(12_800);
-        self.join(users, 32 * self.setup.instances)?;
-        let _quotas = self.quotas()?;
-        let fetch = builds::fetch_slowly(
-            users,
-            self.level.pick(16_000, 100_000, 100_000),
-            users.max(100) / 2,
-        );
-        let (answer, values, cpu_seconds) = self.watch(|| self.far.ask(&fetch))?;
-        with_bytes(values, number(&answer, "bytes")?, &answer, cpu_seconds)
-    }
-
-    /// Offers each CPU two introductions in the time of one key agreement.
-    fn refusals(&self) -> Result<Values> {
-        let rate = (2e6 * self.cpus() / self.far.agreement_us()?).min(200_000.0) as u32;
-        let plan = json!({
-            "kind": "invalid", "points": 1, "per_second": self.level.pick(100, rate, rate),
-            "seconds": self.span().as_secs_f64(),
-        });
-        let before = self.refused()?;
-        let _quotas = self.quotas()?;
-        let ((answer, refused), mut values, cpu_seconds) =
-            self.watch(|| Ok((self.far.flood(self.subject, plan)?, self.refused()? - before)))?;
-        values.insert(Load::Refusals.rate(), refused / values["seconds"]);
-        values.insert("offered_per_second", number(&answer, "offered_per_second")?);
-        values.insert("cpu_us_per_refusal", cpu_seconds * 1e6 / refused);
-        Ok(values)
     }
 
     /// Runs a command. Returns its result, the CPU that each thread and the far end have used of
@@ -153,13 +119,6 @@ impl Loads<'_> {
         Ok(answer)
     }
 
-    /// Returns the introductions that the service has decrypted and found wrong.
-    fn refused(&self) -> Result<f64> {
-        let status = self.subject.status(self.site, 0)?;
-        let instances = status["services"][0]["instances"].as_array().context("no instances")?;
-        instances.iter().map(|instance| number(instance, "introductions_invalid_total")).sum()
-    }
-
     /// Returns the CPUs that all data threads have together.
     fn cpus(&self) -> f64 {
         self.setup.instances as f64 * self.quota.unwrap_or(100.0) / 100.0
@@ -173,7 +132,7 @@ impl Loads<'_> {
 
     /// Returns the length of a measurement.
     fn span(&self) -> Duration {
-        Duration::from_millis(self.level.pick(400, 4000, 10_000))
+        Duration::from_millis(self.level.pick(400, 4000, 6000))
     }
 }
 

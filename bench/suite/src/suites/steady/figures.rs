@@ -45,7 +45,8 @@ pub const GREEDY_EVENT: &str = "greedy circuit";
 struct Selection<'a>(Vec<&'a Sample>);
 
 impl<'a> Selection<'a> {
-    /// Selects by case and event. A failure is selected with every event of its case.
+    /// Selects by case and event. A failure is selected with every event of its case, and a period
+    /// with a stuck client process never.
     fn of(
         samples: &'a [Sample],
         program: Program,
@@ -57,6 +58,7 @@ impl<'a> Selection<'a> {
             sample.suite == NAME
                 && sample.subject == program.name()
                 && own_case.parse().is_ok_and(&case)
+                && !sample.had_stuck_clients()
                 && (sample.void.is_some() || event(own_event))
         };
         Selection(samples.iter().filter(is_selected).collect())
@@ -64,7 +66,7 @@ impl<'a> Selection<'a> {
 
     /// Reduces a figure's values: `None` without any, and no number after a failure.
     fn reduce(&self, figure: &str, reduce: fn(&[f64]) -> Option<f64>) -> Option<f64> {
-        if self.0.iter().any(|sample| sample.void.is_some()) {
+        if self.0.iter().any(|sample| sample.void.is_some() && !sample.had_stuck_clients()) {
             return Some(f64::NAN);
         }
         let values = self.0.iter().filter_map(|sample| sample.values.get(figure).copied());
@@ -102,7 +104,9 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 10] {
         crash.median(NEXT_PAGE).zip(events(Program::CTor, Case::Crash).median(NEXT_PAGE));
     let counts = |event: &str| event != Event::Kill.name() && event != Event::Stall.name();
     let scheduled = Selection::of(samples, ours, |case| matches!(case, Case::Scheduled(_)), counts);
-    let all = Selection::of(samples, ours, |_| true, |_| true);
+    // A stuck client process excuses no wrong byte and no added guard.
+    let is_ours = |sample: &&Sample| sample.suite == NAME && sample.subject == ours.name();
+    let all = Selection(samples.iter().filter(is_ours).collect());
     [
         ("steady.upgrade", upgrade.share(&[LATE, LOST], 100.0)),
         ("steady.upgrade-time", upgrade.most(SECONDS)),

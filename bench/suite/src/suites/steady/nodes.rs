@@ -30,8 +30,6 @@ const RELOADED_SETTING: &str = "streams_per_circuit_max = 1000\n";
 const RELOADED: &str = "as the configuration says now";
 /// The line of a process that has published.
 const READY: &str = "\nready\n";
-/// The small lab of a smoke run has too few relays for full vanguards.
-pub(super) const SMOKE_VANGUARDS: &str = "[arti.vanguards]\nmode = \"lite\"\n";
 /// The cluster's port on the first node.
 const CLUSTER_PORT: u16 = 7400;
 
@@ -264,7 +262,6 @@ fn configuration(plan: &Plan<'_>, key: &Path, backend: &str) -> String {
         (is_single_onion, SINGLE_ONION),
         (plan.case == Case::Crash, "[turbo]\ninstances = 8\n"),
         (plan.events().contains(&Event::Swap), "[turbo]\ninstances = 3\n[hydra]\nstandby = 1\n"),
-        (plan.is_smoke && !is_single_onion, SMOKE_VANGUARDS),
     ];
     tables.iter().filter(|(is_needed, _)| *is_needed).fold(service, |text, (_, table)| text + table)
 }

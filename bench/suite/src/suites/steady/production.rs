@@ -8,6 +8,7 @@
 mod site;
 mod visitors;
 
+use std::ops::Range;
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
@@ -21,11 +22,11 @@ use super::case::Program;
 use super::clients::Settings;
 use super::deployment::{Machine, signal};
 use super::figures::{GREEDY_EVENT, LATE, LOST, SERVED, VISITORS};
-use super::nodes::{Node, SMOKE_VANGUARDS};
+use super::nodes::Node;
 use super::plan::Plan;
 use super::tally::NO_EVENT;
 use super::trial::{PeriodFigures, log_directory};
-use crate::sample::Values;
+use crate::sample::{STUCK, Values};
 
 /// New visitors a second, unless `--rate` is given. A visit lasts three quarters of a slot, so 180
 /// browsers keep their connections.
@@ -93,7 +94,7 @@ struct Subject<'a> {
 /// Runs the schedule, and returns each program's figures.
 pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> {
     // Each connection of a browser is a descriptor here, in its tor, and in the subject.
-    crate::plane::load::allow_pairs();
+    crate::plane::load::raise_file_limit();
     let has_peer = !plan.options.no_peers;
     let programs =
         Vec::from_iter([Program::RustBalance].into_iter().chain(has_peer.then_some(Program::CTor)));
@@ -110,6 +111,13 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> 
         let threads = subjects.iter_mut().map(|subject| scope.spawn(move || subject.run(times)));
         Vec::from_iter(threads).into_iter().map(|thread| thread.join().expect("no panic")).collect()
     });
+    // An event compares the two subjects, so a stuck client of either voids it for both.
+    let with_control = |mut values: Values, span: &Range<Instant>| {
+        let stuck = subjects.iter().map(|subject| subject.visitors.check.stuck_during(span));
+        values.insert(STUCK, stuck.sum::<usize>() as f64);
+        Ok(values)
+    };
+    let last_span = times.at(SCHEDULE.len() as u32 + QUIET_SLOTS)..Instant::now();
     let mut figures = Vec::new();
     for (program, [busy, last]) in programs.into_iter().zip(pages?) {
         if let Some(logs) = log_directory(&Plan { program, ..*plan })? {
@@ -119,9 +127,12 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> 
         for (number, (name, _)) in (0..).zip(SCHEDULE) {
             let span = times.at(number)..times.at(number + 1);
             let pages = busy.iter().filter(|page| span.contains(&page.begun));
-            periods.push((name.to_owned(), Ok(times.count(pages))));
+            periods.push((name.to_owned(), with_control(times.count(pages), &span)));
         }
-        periods.push(("after the quiet".to_owned(), Ok(times.count(last.iter()))));
+        periods.push((
+            "after the quiet".to_owned(),
+            with_control(times.count(last.iter()), &last_span),
+        ));
         figures.push((program, periods));
     }
     Ok(figures)
@@ -144,9 +155,7 @@ impl<'a> Subject<'a> {
         let logs = log_directory(plan)?;
         let site = WebSite::start(&machine.lab, &recipe("nginx")?)?;
         let (onion, front) = if plan.program == Program::RustBalance {
-            let vanguards = if plan.is_smoke { SMOKE_VANGUARDS } else { "" };
-            let text =
-                format!("state_dir = \"state\"\n{}{vanguards}{}", recipe("toml")?, lab.arti_toml());
+            let text = format!("state_dir = \"state\"\n{}{}", recipe("toml")?, lab.arti_toml());
             let log = logs.as_deref().unwrap_or(lab.dir()).join("node.log");
             let mut node = Node::new(machine, plan, log)?;
             node.start_with(&text)?;

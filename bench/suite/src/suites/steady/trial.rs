@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
-use rustbalance_lab::{Client, Lab, Latency, Relay};
+use rustbalance_lab::{Client, ClientCheck, Lab, Latency, Relay};
 
 use super::c_tor::Daemons;
 use super::case::{Case, Program};
@@ -18,7 +18,7 @@ use super::plan::Plan;
 use super::schedule::{Event, Step};
 use super::streams::Streams;
 use super::tally::{NO_EVENT, Period, Traffic};
-use crate::sample::Values;
+use crate::sample::{STUCK, Values};
 
 /// New clients a second, unless `--rate` is given.
 const RATE: u32 = 6;
@@ -76,7 +76,9 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
     };
     let settings = Settings { logs: logs.as_deref() };
     let numbers = 0..if plan.is_smoke { 1 } else { CLIENT_PROCESSES };
-    let clients = numbers.map(|number| settings.start(lab, &number.to_string(), key.as_deref()));
+    let among_relays = lab.among_relays()?;
+    let clients =
+        numbers.map(|number| settings.start(&among_relays, &number.to_string(), key.as_deref()));
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let removed =
         removed_key.map(|key| settings.start(lab, REMOVED_CLIENT, Some(&key))).transpose()?;
@@ -86,6 +88,7 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
         clients::refresh(client, service.onion())?;
     }
 
+    let check = ClientCheck::start(lab, &clients)?;
     let streams = Streams::default();
     for (usage, client) in plan.streams().iter().zip(clients.iter().cycle()) {
         streams.add(*usage, client, service.onion());
@@ -109,6 +112,11 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
         removed: trial.removed_load.map(OpenLoop::finish).unwrap_or_default(),
     };
     traffic.count(&mut trial.periods);
+    let mut end = traffic.ended;
+    for period in trial.periods.iter_mut().rev() {
+        period.values.insert(STUCK, check.stuck_during(&(period.begun..end)) as f64);
+        end = period.begun;
+    }
     if let Some(logs) = logs {
         std::fs::write(logs.join("requests.log"), traffic.list(&trial.periods))?;
     }

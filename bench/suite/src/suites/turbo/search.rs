@@ -10,14 +10,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use rustbalance_lab::ClientCheck;
 use rustbalance_lab::client::{fresh_user, sha256};
 
 use super::SCALE;
 use super::draw::RelayLimits;
 use super::figures::{IS_MACHINE_FULL, MODEL, RATE};
 use crate::bench::{Level, cost_of};
-use crate::sample::Values;
-use crate::site::{Site, WEB};
+use crate::sample::{STUCK, Values};
+use crate::site::{SMOKE_PATIENCE, Site, WEB};
 use crate::subject::Subject;
 
 /// What each visitor fetches.
@@ -55,6 +56,8 @@ struct RateOutcome {
 impl Search<'_> {
     /// Returns the figures. The rate is 0 if the lowest step fails.
     pub(super) fn run(&self) -> Result<Values> {
+        let check = ClientCheck::start(&self.site.lab, &self.site.clients)?;
+        let begun = Instant::now();
         let visitors = |kb: f64| kb * 1e3 / FILE_BYTES as f64;
         let step_below = |rate: f64| (rate / LOWEST_RATE).log(STEP).floor().max(0.0) as i32;
         let rate = |step: i32| LOWEST_RATE * STEP.powi(step);
@@ -70,6 +73,9 @@ impl Search<'_> {
             Ok(outcome.has_passed)
         })?;
         ensure!(self.level != Level::Smoke || highest.is_some(), "the visitors were not served");
+        let span = begun..Instant::now();
+        // The control needs longer to find a stuck process than a visitor waits.
+        std::thread::sleep(self.level.pick(Duration::ZERO, PATIENCE, PATIENCE));
         let above = highest.map_or(0, |step| step + 1);
         let last = outcomes.iter().filter(|(step, _)| *step <= above).max_by_key(|(step, _)| *step);
         let (_, last) = last.expect("the search has tried the highest step, or the one above");
@@ -79,6 +85,7 @@ impl Search<'_> {
             (RATE, highest.map_or(0.0, |step| mbit(rate(step)))),
             (MODEL, mbit(visitors(self.limits.model_kb))),
             ("guards_mbit", mbit(visitors(self.limits.guards_kb))),
+            (STUCK, check.stuck_during(&span) as f64),
             ("machine_percent", last.machine_percent),
             ("subject_percent_of_a_cpu", last.subject_percent),
             (IS_MACHINE_FULL, f64::from(u8::from(is_machine_full))),
@@ -93,6 +100,7 @@ impl Search<'_> {
         let first = (rate * seconds / 4.0) as usize;
         let counted =
             first..first + ((rate * seconds * 0.75) as usize).max(self.level.pick(1, 10, 30));
+        let patience = self.level.pick(SMOKE_PATIENCE, PATIENCE, PATIENCE);
         let late_max = counted.len() / 10;
         let body = self.site.body(FILE_BYTES)?;
         let [served, late] = [0, 0].map(AtomicUsize::new);
@@ -100,7 +108,7 @@ impl Search<'_> {
         let is_decided =
             || late.load(Relaxed) > late_max || served.load(Relaxed) >= counted.len() - late_max;
         let visit = |number: usize, due: Instant| {
-            let file = self.fetch(number, &body.0, due + PATIENCE, &is_over);
+            let file = self.fetch(number, &body.0, due + patience, &is_over);
             is_damaged.fetch_or(file.as_ref().is_some_and(|file| sha256(file) != body.1), Relaxed);
             if counted.contains(&number) && !is_over.load(Relaxed) {
                 (if file.is_some() { &served } else { &late }).fetch_add(1, Relaxed);
@@ -126,10 +134,10 @@ impl Search<'_> {
             machine_percent: 100.0 * cost.machine_seconds / cost.seconds / cpus,
             subject_percent: 100.0 * cost.cpu_seconds / cost.seconds,
         };
+        // The counts end with the decision, so they do not say how many visitors a rate serves.
         eprintln!(
-            "  {rate:.2} visitors a second: {served:?} served and {late:?} late of {}; machine \
-             {:.0} %, subject {:.1} % of a CPU",
-            counted.len(),
+            "  {rate:.2} visitors a second: {}; machine {:.0} %, subject {:.1} % of a CPU",
+            if outcome.has_passed { "passed" } else { "failed" },
             outcome.machine_percent,
             outcome.subject_percent
         );

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use nix::sched::{CloneFlags, setns};
 use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::{Client, Lab, free_port, wait_until};
+use rustbalance_lab::{Client, ClientCheck, Lab, free_port, wait_until};
 use rustbalance_load::{Browser, Failure, Load, Observer, Plan, Sample, limits, run_browsers};
 
 use super::super::clients::Settings;
@@ -27,6 +27,10 @@ pub struct Visitors {
     /// Its SOCKS port, in its own network namespace.
     socks: SocketAddr,
     onion: String,
+    /// The client's control.
+    pub check: ClientCheck,
+    /// The client ends with this handle.
+    _lab: Lab,
 }
 
 /// One page of one visitor.
@@ -59,11 +63,13 @@ impl Visitors {
         onion: String,
     ) -> Result<Visitors> {
         let socks = SocketAddr::from(([127, 0, 0, 1], free_port()?));
-        let client = settings.start_with(lab, name, None, &format!("SocksPort {socks}\n"))?;
+        let lab = lab.among_relays()?;
+        let client = settings.start_with(&lab, name, None, &format!("SocksPort {socks}\n"))?;
         wait_until("the first page", WAIT_SECONDS_MAX, || {
             client.fetch_fresh(&onion, 80, "/").ok().filter(|page| page.status == 200)
         })?;
-        Ok(Visitors { client, socks, onion })
+        let check = ClientCheck::start(&lab, std::slice::from_ref(&client))?;
+        Ok(Visitors { client, socks, onion, check, _lab: lab })
     }
 
     /// Sends `rate` new visitors a second for `duration`, each of whom reads a page for `pause`.

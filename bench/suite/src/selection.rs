@@ -1,0 +1,103 @@
+//! The names of the suites, and which of them a run has.
+
+use clap::ValueEnum;
+
+/// A suite. They run in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Suite {
+    /// CPU for a payload byte, beside C tor
+    Bytes,
+    /// CPU for a new client beside C tor, with a large and with a small directory
+    Rendezvous,
+    /// Single onion mode: CPU for a byte beside C tor, and on a busy core
+    Wire,
+    /// Memory of the whole process, beside C tor
+    Memory,
+    /// Memory for 32,000 users at the far end
+    Users,
+    /// The cores in use of 16 at the far end, each with a CPU quota; as root
+    Scale,
+    /// More introductions than can be served: CPU for a refusal, and the clients beside a flood
+    Flood,
+    /// From listeners to backends without Tor, beside HAProxy and nginx
+    Plane,
+    /// Time until another instance or node has taken over
+    Moves,
+    /// A visitor's seconds, with a delay on every hop; as root
+    Far,
+    /// With --long: the bandwidth of 1, 4 and 16 cores behind limited relays; as root
+    Turbo,
+    /// With --long: clients at a fixed rate through upgrades, crashes and stalls; as root
+    Steady,
+    /// With --long: clients at a fixed rate while relays refuse, crawl and hang; as root
+    Rough,
+    /// Only by name: CPU for bytes and clients on a busy core, beside --other
+    Builds,
+    // Earlier releases had these. Each only says what has taken its place.
+    #[value(hide = true)]
+    Clients,
+    #[value(hide = true)]
+    Start,
+    #[value(hide = true)]
+    Dashboards,
+    #[value(hide = true)]
+    Nodes,
+    #[value(hide = true)]
+    Hydra,
+    #[value(hide = true)]
+    Tuning,
+}
+
+impl Suite {
+    /// Returns the suites of a run, in their order: the `named` ones, or else the usual ones.
+    pub fn chosen(named: &[Suite], is_long: bool) -> Vec<Suite> {
+        let is_implied = |suite: &Suite| match suite {
+            Suite::Turbo | Suite::Steady | Suite::Rough => is_long,
+            Suite::Builds => false,
+            _ => named.is_empty(),
+        };
+        let present = Suite::value_variants().iter().filter(|suite| suite.successor().is_none());
+        present.copied().filter(|suite| named.contains(suite) || is_implied(suite)).collect()
+    }
+
+    /// Returns its name in arguments and results.
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    /// Says what has taken its place, if it is a suite of an earlier release.
+    pub fn successor(self) -> Option<&'static str> {
+        Some(match self {
+            Suite::Clients => "`users` measures the memory of many clients",
+            Suite::Start => "`steady --cases restart,crash` measures a start under clients",
+            Suite::Dashboards => "`scripts/test --long=operation` tests open dashboards",
+            Suite::Nodes => "`moves` and `steady --cases three-nodes` measure a cluster",
+            Suite::Hydra => "`flood` measures a flood, and `moves` a swap",
+            Suite::Tuning => "tuning/network.toml has the measured effect of each setting",
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Suite, ValueEnum as _};
+
+    #[test]
+    fn each_released_name_runs_or_says_what_took_its_place() {
+        let released = "bytes rendezvous clients memory flood start scale far plane dashboards \
+            nodes hydra moves tuning wire builds users steady rough turbo";
+        for name in released.split(' ') {
+            let suite = Suite::from_str(name, false).expect(name);
+            assert_eq!(suite.name(), name);
+            assert_ne!(Suite::chosen(&[suite], false) == [suite], suite.successor().is_some());
+        }
+    }
+
+    #[test]
+    fn long_adds_three_suites_to_the_usual_ten() {
+        let usual = Suite::chosen(&[], false);
+        let long = [Suite::Turbo, Suite::Steady, Suite::Rough];
+        assert_eq!(Suite::chosen(&[], true).split_at(10), (&usual[..], &long[..]));
+    }
+}
