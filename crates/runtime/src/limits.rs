@@ -92,6 +92,10 @@ pub const RING_SHORT_BUFFERS: u16 = 256;
 /// The size of a short buffer: enough for a request, or some cells.
 pub const RING_SHORT_BUFFER_BYTES: usize = 4 * 1024;
 
+/// The kernel ends a multishot receive after this many bytes, from Linux 6.17 on. Without that,
+/// Linux 7.3 fills all short buffers for one socket before a cancellation takes effect.
+pub(crate) const RING_MULTISHOT_BYTES_MAX: usize = RING_MULTISHOT_RETRIES * RING_SHORT_BUFFER_BYTES;
+
 /// A socket that fills this many short buffers in a row changes to single receives into long
 /// buffers.
 pub const RING_FULL_IN_A_ROW: u8 = 2;

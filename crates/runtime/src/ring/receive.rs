@@ -11,10 +11,11 @@
 //! | once | a long buffer | several short buffers in a row were full, or unread bytes pile up |
 //! | into a piece | a new `Vec` for the queue, called a *piece* | a long buffer was full |
 //!
-//! **Bytes in flight are bounded.** A multishot receive fills up to
-//! [`limits::RING_MULTISHOT_RETRIES`] buffers in a row before a cancellation takes effect. So it
-//! gets short buffers, and serves sockets with small messages: requests, answers, cells. Bulk data
-//! uses *single* receives (the mode *once*), each of which fills at most one long buffer.
+//! **Bytes in flight are bounded.** A multishot receive fills many buffers in a row before a
+//! cancellation takes effect, so the kernel is told to end it after
+//! [`limits::RING_MULTISHOT_BYTES_MAX`], if it can. It gets short buffers, and serves sockets with
+//! small messages: requests, answers, cells. Bulk data uses *single* receives (the mode *once*),
+//! each of which fills at most one long buffer.
 //!
 //! **A full long buffer ends the read-ahead.** Bytes that wait in the socket's queue drop out of
 //! the CPU cache, and are copied once more. So after a full long buffer, further bytes stay in the
@@ -37,6 +38,7 @@
 //! ring has processed the pending completions and given their buffers back; no timer is involved.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use io_uring::{opcode, squeue, types};
@@ -52,10 +54,16 @@ use super::slots::OpKey;
 use super::tick::Tick;
 use crate::{limits, time};
 
+/// Whether the kernel accepts a limit for a multishot receive. The ring that sees the first refusal
+/// clears it, and every ring reads it.
+static HAS_MULTISHOT_LIMIT: AtomicBool = AtomicBool::new(true);
+
 #[derive(Debug)]
 pub(super) struct Receive {
     pub(super) socket: Arc<ConnectedSocket>,
     mode: ReceiveMode,
+    /// Whether this is a multishot receive with a limit of bytes.
+    is_limited: bool,
     /// The destination in [`ReceiveMode::IntoPiece`]. Not touched while the operation is in flight.
     piece: Vec<u8>,
 }
@@ -136,14 +144,18 @@ impl Receive {
         drop(state);
         #[cfg(test)]
         COUNTS.with(|counts| counts.update(|old| ReceiveCounts { begun: old.begun + 1, ..old }));
-        Some(Receive { socket, mode, piece })
+        let is_limited =
+            mode == ReceiveMode::Multishot && HAS_MULTISHOT_LIMIT.load(Ordering::Relaxed);
+        Some(Receive { socket, mode, is_limited, piece })
     }
 
     /// Returns the entry for io_uring's submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
         let fd = types::Fd(self.socket.fd());
         if self.mode == ReceiveMode::Multishot {
-            return opcode::RecvMulti::new(fd, buffers::SHORT_GROUP_ID).build();
+            let bytes_max = if self.is_limited { limits::RING_MULTISHOT_BYTES_MAX } else { 0 };
+            let receive = opcode::RecvMulti::new(fd, buffers::SHORT_GROUP_ID);
+            return receive.total_len(bytes_max as u32).build();
         }
         if self.mode == ReceiveMode::IntoPiece {
             let start = self.piece.as_ptr().cast_mut();
@@ -194,6 +206,10 @@ impl Receive {
             },
             // Cancelled, interrupted or out of buffers: the code below restarts the receive.
             Err(libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
+            // Linux before 6.17 refuses the limit, so the receive restarts without it.
+            Err(libc::EINVAL) if self.is_limited => {
+                HAS_MULTISHOT_LIMIT.store(false, Ordering::Relaxed);
+            }
             Err(errno) => state.receive_end = Some(ReceiveEnd::Failed(errno)),
         }
         tick.to_wake.extend(state.reader.take());
