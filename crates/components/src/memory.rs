@@ -11,7 +11,7 @@
 //!   hold the most memory are closed.
 //!
 //! arti's quota for queued data is the last resort. The percentages refer to the kernel's count of
-//! the process's memory, which includes unread data in sockets and an embedding program's memory.
+//! the process's memory plus the buffers of its sockets, those of an embedding program included.
 //!
 //! The same loop closes idle or stalled circuits on a core that nears its limit of circuits.
 
@@ -22,6 +22,7 @@ use rustbalance_admin::status::MemoryStatus;
 use rustbalance_onion::Service;
 use rustbalance_onion::service::eviction;
 use rustbalance_proxy::buffers;
+use rustbalance_runtime::socket_memory::SocketMemory;
 use rustbalance_runtime::{memory, sleep, sleep_aligned};
 use rustbalance_tor::QueueQuota;
 use rustbalance_types::clock;
@@ -141,6 +142,12 @@ impl BudgetState {
         }
     }
 
+    /// Returns the bytes in sockets from which on an estimate is not good enough: half of what
+    /// would make memory short, beside `resident` bytes. So no action rests on an estimate.
+    fn sockets_exact_from(&self, resident: u64) -> u64 {
+        (self.max / 100 * limits::SHORT_PERCENT).saturating_sub(resident) / 2
+    }
+
     /// The bytes by which `held` exceeds `percent` of the budget.
     fn bytes_above(&self, held: u64, percent: u64) -> u64 {
         held.saturating_sub(self.max / 100 * percent)
@@ -191,6 +198,7 @@ impl Memory {
         queues: &QueueQuota,
     ) {
         let mut state = self.budget.max.map(BudgetState::new);
+        let mut sockets = SocketMemory::default();
         loop {
             let services: Vec<_> =
                 registry.all().iter().map(|shared| Arc::clone(&shared.service)).collect();
@@ -202,8 +210,9 @@ impl Memory {
                 );
             }
             if let Some(state) = &mut state
-                && let Some(held) = memory::held_bytes()
+                && let Some(resident) = memory::held_bytes()
             {
+                let held = resident + sockets.measure(state.sockets_exact_from(resident));
                 let is_overrun = state.bytes_above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
                 // Adjust arti's quota to the number of circuits and streams. An overrun lowers the
                 // quota.
@@ -372,6 +381,17 @@ mod tests {
         let mut watch = BudgetState::new(MAX);
         let comes_back = |second| if second % 5 == 0 { 85 } else { 81 };
         assert_eq!(trims(&mut watch, 0, 20, comes_back), [0, 5, 10, 15]);
+    }
+
+    #[test]
+    fn an_estimate_of_the_sockets_causes_no_action() {
+        for resident in [0, MAX / 2, MAX / 100 * 74] {
+            let mut watch = BudgetState::new(MAX);
+            let held = resident + watch.sockets_exact_from(resident);
+            let action = watch.check(clock::now(), held, false);
+            assert_eq!((action.shortage, action.trim), (None, false));
+        }
+        assert_eq!(BudgetState::new(MAX).sockets_exact_from(MAX / 100 * 75), 0);
     }
 
     #[test]

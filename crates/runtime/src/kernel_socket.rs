@@ -21,7 +21,9 @@ use nix::fcntl::{FcntlArg, OFlag, SpliceFFlags, fcntl, splice};
 use nix::sys::socket::{self, MsgFlags};
 use socket2::{Domain, SockAddr, SockRef, Type};
 
+use crate::limits::SPLICED_UNSENT_BYTES_MAX;
 use crate::ring::{Interest, Watched};
+use crate::unsent::limit_unsent;
 
 /// The source ports that the kernel assigns (`ip_local_port_range`, ip(7)); all ports if that range
 /// cannot be read.
@@ -61,6 +63,7 @@ impl KernelSocket {
         if !peer.is_unix() {
             // The callers batch their writes, so Nagle's algorithm would only add delay.
             socket.set_tcp_nodelay(true)?;
+            limit_unsent(&SockRef::from(&socket), SPLICED_UNSENT_BYTES_MAX);
         }
         let is_in_progress = match socket.connect(&peer) {
             Ok(()) => false,

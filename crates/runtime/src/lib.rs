@@ -37,6 +37,7 @@ pub mod net;
 mod park;
 pub mod pinning;
 pub mod ring;
+pub mod socket_memory;
 pub mod socket_origin;
 pub mod spare;
 #[cfg(any(test, feature = "fault-injection"))]

@@ -72,6 +72,17 @@ pub const SOCKET_RECEIVED_BYTES_MAX: usize = 128 * 1024;
 /// a socket accepts a whole vector of any size, so the bound can be exceeded.
 pub const SOCKET_OUTGOING_BYTES_MAX: usize = 64 * 1024;
 
+/// Unsent bytes that the kernel may hold for a backend's TCP socket on a ring. Without a bound it
+/// takes 4 MB (`tcp_wmem`) for a backend that does not read. The kernel asks for more at half the
+/// bound, and then has room for all of the socket's outgoing bytes.
+pub(crate) const BACKEND_UNSENT_BYTES_MAX: u32 = 2 * SOCKET_OUTGOING_BYTES_MAX as u32;
+
+/// The same for a TCP socket that bytes are spliced to: half of it has room for a whole pipe.
+pub const SPLICED_UNSENT_BYTES_MAX: u32 = 512 * 1024;
+
+/// The most file descriptors that one estimate of the sockets' memory reads.
+pub(crate) const SOCKET_SAMPLE_MAX: u32 = 512;
+
 /// The maximum length of a message that passes file descriptors to another process.
 pub(crate) const FD_MESSAGE_BYTES_MAX: usize = 1 << 20;
 

@@ -76,6 +76,12 @@ pub fn held_bytes() -> Option<u64> {
     resident().map(|resident| resident.held())
 }
 
+/// Returns a number above every open file descriptor of this process.
+pub(crate) fn descriptor_table_size() -> Option<u32> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.lines().find_map(|line| line.strip_prefix("FDSize:"))?.trim().parse().ok()
+}
+
 impl Resident {
     /// Returns the resident bytes without the pages of files.
     pub fn held(&self) -> u64 {

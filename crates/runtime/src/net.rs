@@ -7,6 +7,7 @@ use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::pin::Pin;
@@ -21,9 +22,10 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{tcp, unix};
 
 use crate::kernel_socket::{KernelSocket, may_self_connect};
-use crate::limits::LISTEN_RETRY_MS;
+use crate::limits::{BACKEND_UNSENT_BYTES_MAX, LISTEN_RETRY_MS};
 use crate::look_up::{LOOK_UPS, LookUpCounts};
 use crate::ring;
+use crate::unsent::limit_unsent;
 
 /// A connection to a backend. It is polled on the core that opened it.
 #[derive(Debug)]
@@ -53,6 +55,7 @@ pub async fn connect_tcp(peer: SocketAddr) -> io::Result<Stream> {
         if may_self_connect(&peer.into()) && socket.local_addr()?.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
+        limit_unsent(&socket, BACKEND_UNSENT_BYTES_MAX);
         // The callers batch their writes, so Nagle's algorithm would only add delay.
         socket.set_tcp_nodelay(true)
     };
@@ -185,13 +188,21 @@ impl WriteHalf {
     /// Make the connection end with a TCP reset, which tells the peer that not all bytes were
     /// delivered. Has no effect on a pipe, a unix socket or a stream to an onion service.
     pub fn reset_on_close(&self) {
-        let socket = match self {
-            WriteHalf::Ring(socket) => SockRef::from(&**socket),
-            WriteHalf::Tcp(socket) => SockRef::from(socket.as_ref()),
-            WriteHalf::Kernel(socket) => SockRef::from(&**socket),
-            WriteHalf::Unix(_) | WriteHalf::Pipe(_) | WriteHalf::Onion(_) => return,
-        };
-        let _ = socket.set_linger(Some(Duration::ZERO));
+        if let Some(socket) = self.socket() {
+            let _ = SockRef::from(&socket).set_linger(Some(Duration::ZERO));
+        }
+    }
+
+    /// Returns the kernel's socket; `None` for a pipe or a stream to an onion service.
+    #[doc(hidden)]
+    pub fn socket(&self) -> Option<BorrowedFd<'_>> {
+        match self {
+            WriteHalf::Ring(socket) => Some(socket.as_fd()),
+            WriteHalf::Tcp(socket) => Some(socket.as_ref().as_fd()),
+            WriteHalf::Unix(socket) => Some(socket.as_ref().as_fd()),
+            WriteHalf::Kernel(socket) => Some(socket.as_fd()),
+            WriteHalf::Pipe(_) | WriteHalf::Onion(_) => None,
+        }
     }
 }
 

@@ -68,8 +68,8 @@ table! {
         /// Memory that the process may use: a percentage of the machine's or the cgroup's, or an
         /// amount of at least 32 MiB, as in `"2 GiB"` or `"500 MB"`. Near the limit, circuits
         /// without a stream are closed and spare memory is released; then new clients are refused,
-        /// and then the circuits that hold the most are closed. The rest is for the kernel's socket
-        /// buffers and for other programs.
+        /// and then the circuits that hold the most are closed. The kernel's buffers of the
+        /// process's sockets count too.
         ///
         /// [Memory](#memory) says what happens at each threshold.
         memory_max: Text = text("75 %"), Restart, |config| config.memory_max.to_string();
