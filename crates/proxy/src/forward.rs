@@ -18,12 +18,17 @@
 //! each direction that was still open is then reset, so that a truncated answer or upload does not
 //! look complete.
 //!
+//! **A client that closes** after its last byte, and then refuses the answer, has left. The backend
+//! is no longer read, and its connection closes when it has the whole request.
+//!
 //! **Idle timeout.** A stream is idle while neither socket accepts or delivers bytes. A whole
 //! answer may be in the kernel's send buffer while the client reads slowly, and a reset would
 //! discard it. So when the timeout expires, that buffer is checked ([`KernelSocket::unsent`]). At
 //! the first expiry, the timeout restarts if the buffer holds any bytes. At each further expiry, it
 //! restarts only if the buffer has shrunk.
 
+use std::io;
+use std::os::fd::AsFd as _;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -32,6 +37,7 @@ use socket2::SockRef;
 
 use crate::buffers::Buffer;
 use crate::circuit::Circuit;
+use crate::delivery::wait_for_delivery;
 use crate::gate::GateRefusal;
 use crate::idle::{IdleTimeouts, IdleTimer};
 use crate::limits;
@@ -44,6 +50,14 @@ use crate::stream::StreamOutcome;
 enum Side {
     Source,
     Sink,
+    /// The sink, whose peer had ended its own direction in good order (`EPIPE`).
+    ClosedSink,
+}
+
+impl Side {
+    fn of_send_error(error: io::Error) -> Side {
+        if error.kind() == io::ErrorKind::BrokenPipe { Side::ClosedSink } else { Side::Sink }
+    }
 }
 
 /// One direction of a stream.
@@ -80,7 +94,8 @@ impl ForwardDirection {
                 return Poll::Ready(Ok(()));
             }
             if let Some(held) = &mut self.held {
-                let sent = ready!(sink.poll_send(cx, held.unwritten())).map_err(|_| Side::Sink)?;
+                let sent =
+                    ready!(sink.poll_send(cx, held.unwritten())).map_err(Side::of_send_error)?;
                 let has_more = held.advance(sent);
                 if !has_more {
                     self.held = None;
@@ -93,7 +108,7 @@ impl ForwardDirection {
                 && lent.filled_bytes > 0
             {
                 let spliced = ready!(sink.poll_splice_out(cx, pipe, lent.filled_bytes));
-                let sent = spliced.map_err(|_| Side::Sink)?;
+                let sent = spliced.map_err(Side::of_send_error)?;
                 lent.filled_bytes = lent.filled_bytes.saturating_sub(sent);
                 let is_low_volume = self.full_in_a_row < limits::SPLICE_AFTER_FULL_BUFFERS;
                 if lent.filled_bytes == 0 && is_low_volume {
@@ -193,6 +208,8 @@ struct Forward {
     timeouts: IdleTimeouts,
     /// Whether one direction has ended.
     is_half_closed: bool,
+    /// Whether the client has closed after its last byte, and accepts no more.
+    has_client_left: bool,
     /// Runs the idle timeout, or the half-close timeout once one direction has ended. `None` while
     /// no timeout applies.
     idle: Option<IdleTimer>,
@@ -221,6 +238,7 @@ pub(crate) async fn forward(
         meter,
         timeouts,
         is_half_closed: false,
+        has_client_left: false,
         idle: timeouts.idle.map(IdleTimer::new),
         unsent: None,
         closes_circuit: false,
@@ -231,7 +249,12 @@ pub(crate) async fn forward(
         if !forward.outward.is_closed {
             reset(&forward.client);
         }
-        if !forward.inward.is_closed {
+        let is_cut = if forward.inward.is_closed && outcome == StreamOutcome::ClientGone {
+            !wait_for_delivery(forward.backend.as_fd(), timeouts.half_close).await
+        } else {
+            !forward.inward.is_closed
+        };
+        if is_cut {
             reset(&forward.backend);
         }
     }
@@ -250,7 +273,11 @@ impl Forward {
         let inward = self.inward.poll(cx, &self.client, &self.backend, &mut from_client, has_ended);
         // Even if the backend has closed its socket, its answer is read to the end.
         let has_ended = self.inward.is_closed;
-        let outward = self.outward.poll(cx, &self.backend, &self.client, &mut to_client, has_ended);
+        let outward = if self.has_client_left {
+            Poll::Pending
+        } else {
+            self.outward.poll(cx, &self.backend, &self.client, &mut to_client, has_ended)
+        };
         let metered_in = if from_client > 0 { self.meter.add_in(from_client) } else { Ok(()) };
         let metered_out = if to_client > 0 { self.meter.add_out(to_client) } else { Ok(()) };
         if let Err(GateRefusal { closes_circuit }) = metered_in.and(metered_out) {
@@ -266,10 +293,17 @@ impl Forward {
             }
             (Poll::Ready(_), Poll::Ready(Ok(()))) => return Poll::Ready(StreamOutcome::Done),
             // The backend accepts no more bytes, but may still answer.
-            (Poll::Ready(Err(Side::Sink)), Poll::Pending) => {
+            (Poll::Ready(Err(Side::Sink | Side::ClosedSink)), _) => {
                 self.inward = ForwardDirection { is_closed: true, ..ForwardDirection::default() };
             }
             _ => {}
+        }
+        if outward == Poll::Ready(Err(Side::ClosedSink)) {
+            self.has_client_left = true;
+            self.outward = ForwardDirection::default();
+        }
+        if self.has_client_left && self.inward.is_closed {
+            return Poll::Ready(StreamOutcome::ClientGone);
         }
         let has_sent_in = std::mem::take(&mut self.inward.has_sent);
         let has_sent_out = std::mem::take(&mut self.outward.has_sent);
@@ -278,7 +312,8 @@ impl Forward {
 
     /// Ready when the stream has been idle for too long.
     fn poll_timer(&mut self, cx: &mut Context<'_>, has_transferred: bool) -> Poll<StreamOutcome> {
-        let is_half_closed = self.inward.is_closed || self.outward.is_closed;
+        let is_half_closed =
+            self.inward.is_closed || self.outward.is_closed || self.has_client_left;
         if is_half_closed && !self.is_half_closed {
             // The half-close timeout starts here.
             self.is_half_closed = true;

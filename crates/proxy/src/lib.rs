@@ -47,6 +47,7 @@ mod check_record;
 mod circuit;
 mod compat;
 pub mod config;
+mod delivery;
 mod endpoint;
 mod forward;
 #[cfg(any(test, fuzzing))]

@@ -135,6 +135,18 @@ pub const GATES_MAX: usize = 65_536;
 /// The default time for which a stream may be idle after one side has ended it.
 pub const HALF_CLOSE_SECONDS_DEFAULT: u64 = 60;
 
+/// After a client has left, this many more bytes of its backend are read and dropped, and one for
+/// each further byte of the request that the backend takes. So a backend that finishes a short
+/// answer sees no error, and one that answers while it reads gets the whole request.
+pub(crate) const DISCARDED_BYTES_MAX: usize = 64 * 1024;
+
+/// The first pause between two checks whether a backend has the whole request of a client that has
+/// left. The pause doubles each time.
+pub(crate) const DELIVERY_POLL_MS_MIN: u64 = 5;
+
+/// The longest pause between those checks.
+pub(crate) const DELIVERY_POLL_MS_MAX: u64 = 1000;
+
 /// The most reads and writes that a stream makes in one direction before it yields to the other
 /// tasks of its core.
 pub const RELAY_TURNS_MAX: usize = 16;
@@ -174,6 +186,10 @@ pub const HELLO_HEAD_BYTES_MAX: usize = 8 * 1024;
 /// The timeout for reading a request to the built-in test page and writing the answer.
 pub const HELLO_SECONDS_MAX: u64 = 60;
 
+const _: () = assert!(DELIVERY_POLL_MS_MIN <= DELIVERY_POLL_MS_MAX);
+const _: () = assert!(
+    2 * SPLICE_PIPE_BYTES <= rustbalance_runtime::limits::SPLICED_UNSENT_BYTES_MAX as usize
+);
 const _: () = assert!(RELAY_BUFFER_BYTES <= SPLICE_PIPE_BYTES_MIN);
 const _: () = assert!(SPLICE_PIPE_BYTES_MIN <= SPLICE_PIPE_BYTES);
 

@@ -30,7 +30,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rustbalance_runtime::kernel_socket::KernelSocket;
+use rustbalance_runtime::limits::SPLICED_UNSENT_BYTES_MAX;
 use rustbalance_runtime::net::next_connection;
+use rustbalance_runtime::unsent::limit_unsent;
 use rustbalance_runtime::{self as runtime, ring};
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::repeats::Repeats;
@@ -288,6 +290,8 @@ impl ClientListener {
             }
             _ => self.reservation.try_clone()?,
         };
+        // Accepted connections inherit this bound, for clients that read slowly.
+        limit_unsent(&socket2::SockRef::from(&socket), SPLICED_UNSENT_BYTES_MAX);
         ring::Listener::of_watched(OwnedFd::from(socket))
     }
 

@@ -32,4 +32,10 @@ impl Meter {
         self.counters.add_bytes_out(bytes);
         self.permit.count_bytes(bytes)
     }
+
+    /// Count bytes that were dropped because the client has left; fails if the circuit exceeds a
+    /// limit. The statistics have only bytes that a client got.
+    pub(crate) fn add_discarded(&mut self, bytes: usize) -> Result<(), GateRefusal> {
+        self.permit.count_bytes(bytes)
+    }
 }

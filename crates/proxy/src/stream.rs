@@ -22,13 +22,13 @@
 //!
 //! **Half-close.** When the client ends the stream, the backend gets `shutdown(SHUT_WR)`, and the
 //! backend's further bytes are delivered for as long as the client accepts them. Tor has no
-//! half-close (an END ends both directions), so a Tor client accepts no more bytes. The relay then
-//! reads and drops the backend's bytes, so that the backend's writes do not fail.
+//! half-close (an END ends both directions), so a Tor client accepts no more bytes.
 //!
-//! The client's END may arrive while its earlier bytes are still unread. The first sign of the END
-//! is then a failed write to the client, and the client's bytes are still read to the end. After
-//! the END, a backend that neither transfers bytes nor closes within `half_close_timeout` is
-//! disconnected.
+//! **A client has left** once a read from it or a write to it fails. Its earlier bytes may still be
+//! unread then, and are delivered. The relay drops a little more of the backend's answer
+//! ([`limits::DISCARDED_BYTES_MAX`]), which counts against the circuit's limits, and then stops
+//! reading. The connection closes when the backend has the whole request. After the END, a backend
+//! that neither takes bytes nor closes within `half_close_timeout` is disconnected.
 //!
 //! When the backend ends first, all bytes are flushed to the client and the stream ends, even if
 //! the backend would still read.
@@ -51,6 +51,7 @@ use rustbalance_types::stream::{ClientStream, EndReason};
 use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 
 use crate::buffers::Buffer;
+use crate::delivery::wait_for_delivery;
 use crate::gate::GateRefusal;
 use crate::idle::{IdleTimeouts, IdleTimer};
 use crate::limits;
@@ -63,7 +64,7 @@ pub enum StreamOutcome {
     Refused(EndReason),
     /// Both sides are done.
     Done,
-    /// The client reset the stream, or its circuit closed.
+    /// The client reset the stream or left during a long answer, or its circuit closed.
     ClientGone,
     /// The backend broke the connection.
     BackendDied,
@@ -95,7 +96,6 @@ impl BackendRead for net::ReadHalf {
 
 /// Which side failed.
 enum FailedSide {
-    Client,
     Backend,
     /// Neither side: the circuit has exceeded a limit.
     Limit(GateRefusal),
@@ -118,8 +118,7 @@ struct Direction {
     phase: Phase,
     /// Bytes that were read and not written yet; never empty.
     held: Option<Buffer>,
-    /// Whether the sink accepts no more bytes. The source is still read to its end, and its bytes
-    /// are dropped.
+    /// Whether the sink accepts no more bytes. The source's further bytes are dropped.
     discards: bool,
 }
 
@@ -129,10 +128,10 @@ impl Direction {
         Direction { phase: Phase::Open, held: None, discards: false }
     }
 
-    /// Record that the sink accepts no more bytes, and drop the held bytes.
-    fn start_discarding(&mut self) {
+    /// Record that the sink accepts no more bytes. Drops the held bytes, and returns their number.
+    fn start_discarding(&mut self) -> usize {
         self.discards = true;
-        self.held = None;
+        self.held.take().map_or(0, |held| held.unwritten().len())
     }
 
     /// Record that `length` of the held bytes were written.
@@ -155,6 +154,10 @@ struct Relay<C, R, W> {
     outward: Direction,
     /// Whether the client's writer holds bytes that were not flushed.
     unflushed: bool,
+    /// Whether a read from the client has failed: it reset the stream, or its circuit is gone.
+    has_client_failed: bool,
+    /// How many more of the backend's bytes may be dropped after the client has left.
+    discard_bytes_left: usize,
     timeouts: IdleTimeouts,
     /// The half-close timer. It is `None` until the client has ended the stream or accepts no more
     /// bytes. It restarts whenever the backend transfers bytes.
@@ -174,7 +177,13 @@ pub(crate) async fn relay(
 ) -> StreamOutcome {
     let halves = connection.into_split();
     let (outcome, (_read, write)) = run(client, halves, preface, meter, timeouts).await;
-    if matches!(outcome, StreamOutcome::Idle | StreamOutcome::OverLimit) {
+    let is_cut = match (outcome, write.socket()) {
+        (StreamOutcome::ClientGone, Some(socket)) => {
+            !wait_for_delivery(socket, timeouts.half_close).await
+        }
+        _ => matches!(outcome, StreamOutcome::Idle | StreamOutcome::OverLimit),
+    };
+    if is_cut {
         write.reset_on_close();
     }
     outcome
@@ -201,11 +210,14 @@ where
         inward: Direction { held: preface, ..Direction::new() },
         outward: Direction::new(),
         unflushed: false,
+        has_client_failed: false,
+        discard_bytes_left: limits::DISCARDED_BYTES_MAX,
         timeouts,
         half_close_timer: None,
         idle: timeouts.idle.map(IdleTimer::new),
     };
     let ended = std::future::poll_fn(|cx| relay.poll(cx)).await;
+    let ended = ended.and_then(|outcome| relay.count_read_ahead().map(|()| outcome));
     let Relay { client, backend_read, backend_write, .. } = relay;
     let outcome = match ended {
         Ok(outcome @ (StreamOutcome::Idle | StreamOutcome::Left)) => {
@@ -213,7 +225,6 @@ where
             outcome
         }
         Ok(outcome) => outcome,
-        Err(FailedSide::Client) => StreamOutcome::ClientGone,
         Err(FailedSide::Backend) => {
             client.abort(EndReason::ConnReset);
             StreamOutcome::BackendDied
@@ -240,6 +251,10 @@ where
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, FailedSide>> {
         let is_inward_done = self.poll_inward(cx)?.is_ready();
         let is_outward_done = self.poll_outward(cx)?.is_ready();
+        let has_answer_stopped = self.is_discarding_over() && !is_outward_done;
+        if is_inward_done && (self.has_client_failed || has_answer_stopped) {
+            return Poll::Ready(Ok(StreamOutcome::ClientGone));
+        }
         // When the backend has ended, we have sent END and the stream is done. The exception is a
         // client whose own END came first (`discards`): the backend must still get the bytes that
         // preceded that END.
@@ -250,7 +265,7 @@ where
             ready!(Pin::new(timer).poll(cx));
             return Poll::Ready(Ok(match self.inward.phase {
                 // The backend has not accepted all of the client's bytes.
-                Phase::Open => StreamOutcome::Idle,
+                Phase::Open | Phase::Closing => StreamOutcome::Idle,
                 // The client accepts no more bytes, so it misses no part of the answer.
                 _ if self.outward.discards => StreamOutcome::Done,
                 _ => StreamOutcome::Left,
@@ -260,6 +275,35 @@ where
             Some(idle) => idle.poll(cx).map(|()| Ok(StreamOutcome::Idle)),
             None => Poll::Pending,
         }
+    }
+
+    /// Whether the client has left, and no more of the backend's bytes may be dropped.
+    fn is_discarding_over(&self) -> bool {
+        self.outward.discards && self.discard_bytes_left == 0
+    }
+
+    /// Count bytes of the backend that are dropped because the client has left.
+    fn count_discarded(&mut self, bytes: usize) -> Result<(), FailedSide> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        self.discard_bytes_left = self.discard_bytes_left.saturating_sub(bytes);
+        self.client.note_discarded(bytes);
+        self.meter.add_discarded(bytes).map_err(FailedSide::Limit)
+    }
+
+    /// At the stream's end, count the bytes that the ring has received for a client that has left.
+    fn count_read_ahead(&mut self) -> Result<(), FailedSide> {
+        let socket = self.backend_read.on_ring().filter(|_| self.outward.discards);
+        self.count_discarded(socket.map_or(0, ring::Socket::unread_bytes))
+    }
+
+    /// Record that the backend has taken `bytes` of the client's.
+    fn note_backend_took(&mut self, bytes: usize) {
+        if self.outward.discards {
+            self.discard_bytes_left += bytes;
+        }
+        self.restart_half_close_timer();
     }
 
     fn reset_idle_timer(&mut self) {
@@ -295,10 +339,10 @@ where
                         let write = Pin::new(&mut self.backend_write);
                         match ready!(write.poll_write(cx, held.unwritten())) {
                             // The backend has stopped reading. Its answer is still relayed.
-                            Ok(0) | Err(_) => self.inward.start_discarding(),
+                            Ok(0) | Err(_) => _ = self.inward.start_discarding(),
                             Ok(written) => {
                                 self.inward.advance(written);
-                                self.restart_half_close_timer();
+                                self.note_backend_took(written);
                             }
                         }
                     }
@@ -319,9 +363,9 @@ where
         let Some(unread) = self.client.take_unread() else { return Ok(false) };
         let whole = 0..unread.len();
         self.meter.add_in(whole.len()).map_err(FailedSide::Limit)?;
-        socket.send_parts(unread, &[whole]);
+        socket.send_parts(unread, std::slice::from_ref(&whole));
         self.reset_idle_timer();
-        self.restart_half_close_timer();
+        self.note_backend_took(whole.len());
         Ok(true)
     }
 
@@ -340,7 +384,11 @@ where
                 }
             }
             // The circuit is gone, or the client reset the stream.
-            Err(_) => return Poll::Ready(Err(FailedSide::Client)),
+            Err(_) => {
+                self.has_client_failed = true;
+                self.inward.phase = Phase::Closing;
+                self.note_client_left()?;
+            }
         }
         Poll::Ready(Ok(()))
     }
@@ -350,26 +398,30 @@ where
         for _ in 0..limits::RELAY_TURNS_MAX {
             match self.outward.phase {
                 Phase::Closed => return Poll::Ready(Ok(())),
+                // An END from us could look like the end of a whole answer.
+                Phase::Closing if self.has_client_failed => self.outward.phase = Phase::Closed,
                 Phase::Closing => {
                     let closed = ready!(Pin::new(&mut self.client).poll_close(cx));
                     self.outward.phase = Phase::Closed;
                     if closed.is_err() {
-                        self.note_client_write_failed();
+                        self.note_client_left()?;
                     }
                 }
                 Phase::Broken => {
-                    ready!(self.poll_flush_client(cx));
+                    ready!(self.poll_flush_client(cx))?;
                     self.outward.phase = Phase::Closed;
                     // A client that has already ended the stream needs no abort.
                     if self.half_close_timer.is_none() {
                         return Poll::Ready(Err(FailedSide::Backend));
                     }
                 }
+                // The inward direction or the half-close timer wakes the task.
+                Phase::Open if self.is_discarding_over() => return Poll::Pending,
                 Phase::Open => {
                     if let Some(written) = self.write_client(cx) {
                         self.handle_client_write(ready!(written))?;
-                    } else if self.poll_read_backend(cx).is_pending() {
-                        ready!(self.poll_flush_client(cx));
+                    } else if self.poll_read_backend(cx)?.is_pending() {
+                        ready!(self.poll_flush_client(cx))?;
                         return Poll::Pending;
                     }
                 }
@@ -379,7 +431,7 @@ where
         Poll::Pending
     }
 
-    fn poll_read_backend(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_read_backend(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
         let mut buffer = Buffer::take();
         let mut room = ReadBuf::new(buffer.room());
         let read: io::Result<()> =
@@ -387,11 +439,11 @@ where
         let length = room.filled().len();
         match read {
             Ok(()) if length == 0 => self.outward.phase = Phase::Closing,
-            Ok(()) if self.outward.discards => {}
+            Ok(()) if self.outward.discards => self.count_discarded(length)?,
             Ok(()) => self.outward.held = Some(buffer.filled(length)),
             Err(_) => self.outward.phase = Phase::Broken,
         }
-        Poll::Ready(())
+        Poll::Ready(Ok(()))
     }
 
     /// Write some of the bytes that wait for the client; `None` if no bytes wait.
@@ -410,7 +462,7 @@ where
     /// Handle the result of a write to the client.
     fn handle_client_write(&mut self, written: io::Result<usize>) -> Result<(), FailedSide> {
         match written {
-            Ok(0) | Err(_) => self.note_client_write_failed(),
+            Ok(0) | Err(_) => self.note_client_left()?,
             Ok(written) => {
                 self.meter.add_out(written).map_err(FailedSide::Limit)?;
                 self.reset_idle_timer();
@@ -423,24 +475,24 @@ where
     }
 
     /// Flush the client's writer, so that a partly filled cell is sent.
-    fn poll_flush_client(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_flush_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
         if self.unflushed {
             let flushed = ready!(Pin::new(&mut self.client).poll_flush(cx));
             self.unflushed = false;
             if flushed.is_err() {
-                self.note_client_write_failed();
+                self.note_client_left()?;
             }
         }
-        Poll::Ready(())
+        Poll::Ready(Ok(()))
     }
 
-    /// Handle a failed write to the client: the client has ended the stream, or its circuit is
-    /// gone. Reading the client to its end shows which of the two has happened.
-    fn note_client_write_failed(&mut self) {
+    /// Handle a failed read or write: the client has ended the stream, or its circuit is gone.
+    fn note_client_left(&mut self) -> Result<(), FailedSide> {
         self.unflushed = false;
-        self.outward.start_discarding();
         if self.half_close_timer.is_none() {
             self.half_close_timer = Some(runtime::sleep(self.timeouts.half_close));
         }
+        let dropped = self.outward.start_discarding();
+        self.count_discarded(dropped)
     }
 }

@@ -361,6 +361,9 @@ impl Ring {
                 state.sending
             };
             if let Some(key) = sending {
+                // Bytes are lost, so the peer must not see an orderly end. The reset also frees the
+                // kernel's buffer, which would otherwise outlive the descriptor by minutes.
+                let _ = socket2::SockRef::from(&socket.fd).set_linger(Some(Duration::ZERO));
                 self.cancel(key);
             }
         }

@@ -148,6 +148,13 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
     fn take_unread(&mut self) -> Option<Vec<u8>> {
         None
     }
+
+    /// Count bytes that were meant for the client, and dropped because it has left, against the
+    /// limits of its circuit.
+    #[doc(hidden)]
+    fn note_discarded(&mut self, bytes: usize) {
+        let _ = bytes;
+    }
 }
 
 /// A stream that a client has begun and that waits for an answer. Dropping it refuses the stream.

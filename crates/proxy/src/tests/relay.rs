@@ -139,7 +139,7 @@ async fn a_backend_hears_that_the_client_has_ended_and_its_answer_is_still_deliv
 }
 
 #[tokio::test]
-async fn after_a_tor_client_has_ended_what_the_backend_sends_is_read_and_dropped() {
+async fn after_a_tor_client_has_ended_a_short_answer_is_read_and_dropped() {
     let (listener, address) = listen().await;
     let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
@@ -147,12 +147,11 @@ async fn after_a_tor_client_has_ended_what_the_backend_sends_is_read_and_dropped
     let served = serve(&proxy, begun.with_tor_end(), &counters);
     client.shutdown().await.expect("it is open");
     let (mut backend, _) = soon(listener.accept()).await.expect("it connects");
-    // More than every buffer on the way: if it were not read, this would hang; if the connection
-    // were closed, it would fail.
-    soon(send_noise(&mut backend, 4, BODY_BYTES)).await;
+    let length = limits::DISCARDED_BYTES_MAX - 1;
+    soon(send_noise(&mut backend, 4, length)).await;
     drop(backend);
     assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::Done);
-    assert_eq!(counters.bytes_out_total(), 0);
+    assert_eq!((counters.bytes_out_total(), fate.lock().discarded_bytes), (0, length));
     assert_eq!(fate.lock().aborted, None);
 }
 

@@ -43,6 +43,10 @@ pub(super) struct Fate {
     /// Set by a test: the client's END is there, behind bytes that were not read yet. No write
     /// succeeds.
     pub(super) takes_nothing: bool,
+    /// Set by a test: the client's END has another reason than DONE, so a read fails there.
+    pub(super) ends_with_error: bool,
+    /// The bytes that were dropped, and counted against the circuit's limit.
+    pub(super) discarded_bytes: usize,
 }
 
 /// A stream that a client has begun.
@@ -126,6 +130,10 @@ impl ClientStream for Open {
     fn abort(self, reason: EndReason) {
         self.fate.lock().aborted = Some(reason);
     }
+
+    fn note_discarded(&mut self, bytes: usize) {
+        self.fate.lock().discarded_bytes += bytes;
+    }
 }
 
 impl AsyncRead for Open {
@@ -139,7 +147,11 @@ impl AsyncRead for Open {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         if matches!(read, Poll::Ready(Ok(0))) {
-            self.fate.lock().ended = true;
+            let mut fate = self.fate.lock();
+            fate.ended = true;
+            if fate.ends_with_error {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+            }
         }
         read
     }

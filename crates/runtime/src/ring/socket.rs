@@ -32,7 +32,7 @@ use super::outgoing::OutgoingBytes;
 use super::{RemoteOperation, RemoteQueue};
 
 /// A handle to a connected socket. Dropping it closes the connection, after the written bytes are
-/// sent or [`crate::limits::SOCKET_LINGER_MS`] have passed.
+/// sent. If that takes more than [`crate::limits::SOCKET_LINGER_MS`], the connection is reset.
 #[derive(Debug)]
 pub struct Socket {
     pub(super) shared: Arc<ConnectedSocket>,
@@ -121,6 +121,12 @@ impl Socket {
             }
         }
         Some(written)
+    }
+
+    /// Returns how many bytes the ring has received that were not read yet.
+    #[doc(hidden)]
+    pub fn unread_bytes(&self) -> usize {
+        self.shared.state.lock().received.len()
     }
 
     /// Copy received bytes into `buffer`, and return their number. Returns 0 at end of file.
