@@ -20,6 +20,7 @@ use rustbalance_runtime as runtime;
 use rustbalance_types::circuit_number;
 use rustbalance_types::clock;
 use rustbalance_types::counters::OpenGuard;
+use rustbalance_types::overload;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::Semaphore;
 
@@ -161,10 +162,16 @@ impl Session {
     }
 }
 
-/// Waits until the circuit has been closed for [`limits::RENDEZVOUS_LINGER_SECONDS`].
+/// Waits until the circuit has been closed for [`limits::RENDEZVOUS_LINGER_SECONDS`]. While
+/// memory is scarce the wait ends within a second, so that closing a circuit frees its sockets.
 async fn linger(tunnel: &ClientCircuit) {
     tunnel.closed().await;
-    runtime::sleep(Duration::from_secs(limits::RENDEZVOUS_LINGER_SECONDS)).await;
+    for _ in 0..limits::RENDEZVOUS_LINGER_SECONDS {
+        runtime::sleep(Duration::from_secs(1)).await;
+        if overload::is_scarce() {
+            return;
+        }
+    }
 }
 
 /// A stream that a client has begun and that is not accepted yet.
@@ -276,6 +283,10 @@ impl ClientStream for OpenStream {
     fn take_unread(&mut self) -> Option<Vec<u8>> {
         let AcceptedStream::Native(stream) = &self.data else { return None };
         stream.take_unread().inspect(|unread| self.note_read(Some(unread.len())))
+    }
+
+    fn note_discarded(&mut self, bytes: usize) {
+        self.spend_budget(Some(bytes));
     }
 }
 
