@@ -17,14 +17,22 @@ const SERVICE: &str =
 struct Program {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
+    /// Has its standard error.
+    log: tempfile::NamedTempFile,
 }
 
 impl Program {
     fn start(command: &mut Command) -> Program {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        command.stderr(log.reopen().expect("the file is there"));
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = child.expect("the workspace was built");
         let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-        Program { child, lines }
+        Program { child, lines, log }
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     fn line(&mut self) -> String {
@@ -41,6 +49,7 @@ impl Drop for Program {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        eprint!("{}", self.log());
     }
 }
 
@@ -179,18 +188,20 @@ fn introductions_keep_their_rate_whether_or_not_the_service_answers() {
 fn a_flood_moves_to_new_keys_with_the_descriptor_and_paying_users_are_served_through_it() {
     let dir = tempfile::tempdir().expect("a directory");
     let tables = "[service.pow]\nenabled = true\nqueue_rate = 5\n";
-    let (mut far, _service, onion) = start(dir.path(), &["40"], tables, Value::clone);
+    let (mut far, service, onion) = start(dir.path(), &["40"], tables, Value::clone);
     let mut flood = |kind: &str, paying: u32| {
         far.ask(&json!({ "flood": {
             "onion": onion, "per_second": 300, "seconds": 4, "kind": kind,
             "paying_per_second": paying,
         } }))
     };
-    assert!((0..10).any(|_| flood("unpaid", 0)["effort"] == 8));
-    // A user that comes to a point as it closes is lost, so one of the floods may lose some.
-    let is_whole = |answer: Value| answer["bytes"] == 7000 && answer["offered"].as_u64() > Some(0);
+    // A user that comes to a point as it closes is lost, so the flood first lasts until the points
+    // have been renewed.
+    let is_renewed = || service.log().contains("the old ones close");
+    assert!((0..15).any(|_| flood("unpaid", 0)["effort"] == 8 && is_renewed()));
     for kind in ["unpaid", "forged"] {
-        assert!((0..5).any(|_| is_whole(flood(kind, 2))), "{kind}");
+        let answer = flood(kind, 2);
+        assert!(answer["bytes"] == 7000 && answer["offered"].as_u64() > Some(0), "{answer}");
     }
 }
 
