@@ -58,6 +58,17 @@ use crate::{limits, time};
 /// clears it, and every ring reads it.
 static HAS_MULTISHOT_LIMIT: AtomicBool = AtomicBool::new(true);
 
+/// Sets the field `optlen` of a `struct io_uring_sqe`, which limits a multishot receive. Only the
+/// latest versions of the crate `io-uring` can set it, and a program may have an earlier one.
+fn with_optlen(mut entry: squeue::Entry, optlen: u32) -> squeue::Entry {
+    const OPTLEN_AT: usize = 44;
+    const { assert!(size_of::<squeue::Entry>() == 64) };
+    // SAFETY: an `Entry` is `repr(C)`, and has only the kernel's struct. That has an aligned `u32`
+    // at this offset, for which any value is valid.
+    unsafe { std::ptr::from_mut(&mut entry).byte_add(OPTLEN_AT).cast::<u32>().write(optlen) };
+    entry
+}
+
 #[derive(Debug)]
 pub(super) struct Receive {
     pub(super) socket: Arc<ConnectedSocket>,
@@ -154,8 +165,8 @@ impl Receive {
         let fd = types::Fd(self.socket.fd());
         if self.mode == ReceiveMode::Multishot {
             let bytes_max = if self.is_limited { limits::RING_MULTISHOT_BYTES_MAX } else { 0 };
-            let receive = opcode::RecvMulti::new(fd, buffers::SHORT_GROUP_ID);
-            return receive.total_len(bytes_max as u32).build();
+            let receive = opcode::RecvMulti::new(fd, buffers::SHORT_GROUP_ID).build();
+            return with_optlen(receive, bytes_max as u32);
         }
         if self.mode == ReceiveMode::IntoPiece {
             let start = self.piece.as_ptr().cast_mut();
