@@ -135,9 +135,9 @@ pub const GATES_MAX: usize = 65_536;
 /// The default time for which a stream may be idle after one side has ended it.
 pub const HALF_CLOSE_SECONDS_DEFAULT: u64 = 60;
 
-/// After a client has left, this many more bytes of its backend are read and dropped, and one for
-/// each further byte of the request that the backend takes. So a backend that finishes a short
-/// answer sees no error, and one that answers while it reads gets the whole request.
+/// After a client has left, at most this many more bytes of its backend are read and dropped, and
+/// one for each further byte of the request that the backend takes. So a backend that answers while
+/// it reads gets the whole request.
 pub(crate) const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
 /// The first pause between two checks whether a backend has the whole request of a client that has

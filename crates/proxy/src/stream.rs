@@ -166,6 +166,21 @@ struct Relay<C, R, W> {
     idle: Option<IdleTimer>,
 }
 
+/// Resets a backend's connection if its stream is cut, also by dropping the stream's task. An
+/// orderly end would make a part of an upload look like the whole.
+struct BackendEnd {
+    write: net::WriteHalf,
+    is_cut: bool,
+}
+
+impl Drop for BackendEnd {
+    fn drop(&mut self) {
+        if self.is_cut {
+            self.write.reset_on_close();
+        }
+    }
+}
+
 /// Carry bytes both ways until both sides are done. The backend gets `preface` (a PROXY header)
 /// first.
 pub(crate) async fn relay(
@@ -175,17 +190,15 @@ pub(crate) async fn relay(
     meter: Meter,
     timeouts: IdleTimeouts,
 ) -> StreamOutcome {
-    let halves = connection.into_split();
-    let (outcome, (_read, write)) = run(client, halves, preface, meter, timeouts).await;
-    let is_cut = match (outcome, write.socket()) {
+    let (read, write) = connection.into_split();
+    let mut end = BackendEnd { write, is_cut: true };
+    let (outcome, (_read, _)) = run(client, (read, &mut end.write), preface, meter, timeouts).await;
+    end.is_cut = match (outcome, end.write.socket()) {
         (StreamOutcome::ClientGone, Some(socket)) => {
             !wait_for_delivery(socket, timeouts.half_close).await
         }
         _ => matches!(outcome, StreamOutcome::Idle | StreamOutcome::OverLimit),
     };
-    if is_cut {
-        write.reset_on_close();
-    }
     outcome
 }
 
@@ -217,7 +230,9 @@ where
         idle: timeouts.idle.map(IdleTimer::new),
     };
     let ended = std::future::poll_fn(|cx| relay.poll(cx)).await;
-    let ended = ended.and_then(|outcome| relay.count_read_ahead().map(|()| outcome));
+    // A limit that these bytes exceed applies to the circuit's next bytes. Cutting this stream
+    // would gain nothing, and could destroy its request.
+    let _ = relay.count_read_ahead();
     let Relay { client, backend_read, backend_write, .. } = relay;
     let outcome = match ended {
         Ok(outcome @ (StreamOutcome::Idle | StreamOutcome::Left)) => {

@@ -251,3 +251,24 @@ fn a_listeners_client_that_half_closes_gets_a_long_answer() {
         assert!(writer.join().expect("no panic"));
     }
 }
+
+#[test]
+fn a_stream_whose_task_is_dropped_resets_its_backend() {
+    on_ring(|| async {
+        let (listener, address) = narrow_backend();
+        let (has_begun, begun_reading) = tokio::sync::oneshot::channel();
+        let backend = std::thread::spawn(move || {
+            let mut connection = accept(&listener);
+            connection.read_exact(&mut [0]).expect("the request begins");
+            has_begun.send(()).expect("the test waits");
+            connection.read_to_end(&mut Vec::new()).map_err(|error| error.kind())
+        });
+        let (begun, mut client, _) = begin(80);
+        client.write_all(b"a part").await.expect("the pipe has room");
+        tokio::select! {
+            outcome = serve_on_ring(port_80(vec![address]), begun) => panic!("{outcome:?}"),
+            _ = begun_reading => {}
+        }
+        assert_eq!(join(backend).await, Err(std::io::ErrorKind::ConnectionReset));
+    });
+}
