@@ -114,7 +114,7 @@ impl Visit {
         (vegas.xoff_client, vegas.xoff_exit, vegas.xon_rate) = (4, 4, 4);
         let parameters = Parameters { fixed_window: 200, vegas: has_vegas.then_some(vegas) };
         let (cookie, answer, keys) = (&[0; 20], &[0; 64], &[1; 128]);
-        let client = Rendezvous { cookie, answer, keys, parameters, streams_max: 5 };
+        let client = Rendezvous { cookie, answer, keys, parameters, streams_max: 5, effort: 0 };
         engine.join_client(circuit, &client, now).expect("a right handshake");
         Visit {
             engine,

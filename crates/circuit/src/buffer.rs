@@ -65,6 +65,13 @@ impl Buffer {
         }
     }
 
+    /// Remove all bytes after the first `length`.
+    pub(crate) fn truncate(&mut self, length: usize, memory: &mut Memory) {
+        wipe(&mut self.bytes[self.start + length..]);
+        self.bytes.truncate(self.start + length);
+        self.consume(0, memory);
+    }
+
     /// Move the whole vector out without a copy, which leaves the buffer empty. Returns `None` if
     /// the vector begins with bytes that were already consumed.
     pub(crate) fn take_whole(&mut self, memory: &mut Memory) -> Option<Vec<u8>> {

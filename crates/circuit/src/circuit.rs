@@ -11,6 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use rand::{Rng, RngExt as _};
 
+use crate::answer::Answer;
 use crate::buffer::Memory;
 use crate::cell::{self, COMMAND_AT, Cell};
 use crate::congestion::Window;
@@ -90,7 +91,9 @@ pub(crate) struct Client {
     pub(crate) window: Window,
     /// Cells that wait for the link.
     queue: CellQueue,
-    /// When the link last took cells from the queue, or when the empty queue received a cell.
+    pub(crate) answer: Answer,
+    /// When the link last took cells from the queue, or when the empty queue received a cell or
+    /// woke a writer.
     pub(crate) served_at: Instant,
     /// A link has queues of the circuits that have cells to send. This flag is set while the
     /// circuit is in one of these queues.
@@ -113,6 +116,8 @@ pub(crate) struct Client {
     overfull_streams: u32,
     /// Streams whose writes wait for room in the congestion window or in `queue`.
     pub(crate) blocked_writers: VecDeque<StreamKey>,
+    /// Whether streams were taken from `blocked_writers`, and none has written since.
+    pub(crate) has_woken_writer: bool,
     /// Whether the engine has set a timer that wakes `blocked_writers`.
     pub(crate) has_writers_timer: bool,
 }
@@ -142,12 +147,14 @@ impl Client {
         hop: VirtualHop,
         window: Window,
         streams_max: u32,
+        effort: u32,
         now: Instant,
     ) -> Client {
         Client {
             hop: Some(Box::new(hop)),
             window,
             queue: CellQueue::new(circuit_id),
+            answer: Answer::new(effort, now),
             served_at: now,
             is_scheduled: false,
             last_data_cell: (0, 0),
@@ -158,6 +165,7 @@ impl Client {
             streams_max,
             overfull_streams: 0,
             blocked_writers: VecDeque::new(),
+            has_woken_writer: false,
             has_writers_timer: false,
         }
     }
@@ -165,6 +173,11 @@ impl Client {
     /// Returns the number of cells that wait for the link.
     pub(crate) fn queued_cells(&self) -> usize {
         self.queue.cells()
+    }
+
+    /// Whether a stream has more to send than the circuit could queue.
+    pub(crate) fn has_blocked_writer(&self) -> bool {
+        self.has_woken_writer || !self.blocked_writers.is_empty()
     }
 
     /// Returns how many DATA cells may be queued now. The congestion window and the length of the
@@ -183,6 +196,41 @@ impl Client {
     pub(crate) fn queue_message(&mut self, message: &Message<'_>, memory: &mut Memory) {
         self.queue.push(message, memory);
         self.last_data_cell = (0, 0);
+    }
+
+    /// Queue a stream's CONNECTED. If it `may_pass`, it goes before the cells of other streams,
+    /// because arti's client waits only 10 s for it. It never passes a cell with its own stream ID.
+    pub(crate) fn queue_connected(&mut self, stream: u16, may_pass: bool, memory: &mut Memory) {
+        let connected = Message { command: command::CONNECTED, stream, data: &[] };
+        if may_pass
+            && self.queued_cells() <= limits::SEARCHED_CELLS_MAX
+            && !self.queue.has_cell(|_, id| id == stream)
+        {
+            self.queue.push_front(&connected, memory);
+        } else {
+            self.queue_message(&connected, memory);
+        }
+    }
+
+    /// Drop the queued DATA of a stream that the client has ended. Returns whether the client has
+    /// missed any cell, be it only CONNECTED.
+    pub(crate) fn drop_data(&mut self, stream: u16, memory: &mut Memory) -> bool {
+        let is_missed =
+            |command, id| id == stream && matches!(command, command::DATA | command::CONNECTED);
+        if self.queued_cells() > limits::SEARCHED_CELLS_MAX || !self.queue.has_cell(is_missed) {
+            return false;
+        }
+        // See `CELLS_BETWEEN_PADDING`. The DATA of other streams may rely on this stream's cells
+        // with random padding, which then stay. Otherwise the next DATA cell gets such padding.
+        let has_others =
+            self.queue.has_cell(|command, id| command == command::DATA && id != stream);
+        let bytes_min = if has_others { PADDED_CELL_DATA_BYTES + 1 } else { 0 };
+        if !has_others {
+            self.cells_until_padding = 0;
+        }
+        self.window.note_dropped(self.queue.remove_data(stream, bytes_min, memory));
+        self.last_data_cell = (0, 0);
+        true
     }
 
     /// Queue the SENDMEs that are due for received cells, unless a stream has too many unread
@@ -271,6 +319,7 @@ impl Client {
             self.queue.charge_shared(limits::SHARED_BUFFER_BYTES_MAX, memory);
         }
         self.window.note_queued(cells);
+        self.has_woken_writer = false;
         (cells, bytes.len() - rest.len())
     }
 
@@ -282,6 +331,7 @@ impl Client {
         memory: &mut Memory,
         rng: &mut impl Rng,
     ) {
+        self.answer.note_sent(cells_max.min(self.queued_cells()) as u32);
         self.queue.take(cells_max, batch, memory, rng);
         if self.queue.cells() == 0 {
             self.last_data_cell = (0, 0);
@@ -347,3 +397,6 @@ impl Client {
         more
     }
 }
+
+#[cfg(test)]
+mod tests;

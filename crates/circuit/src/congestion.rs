@@ -96,6 +96,11 @@ impl Window {
         self.queued_cells += cells as u32;
     }
 
+    /// Record that `cells` queued cells will not be sent.
+    pub(crate) fn note_dropped(&mut self, cells: usize) {
+        self.queued_cells -= cells as u32;
+    }
+
     /// Record that a DATA cell with this tag was sent.
     pub(crate) fn note_sent(&mut self, tag: &Tag, now: Instant) {
         self.queued_cells -= 1;

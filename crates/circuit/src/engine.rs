@@ -19,21 +19,28 @@
 
 mod answers;
 mod build;
+mod bulk;
 mod handshakes;
 mod inbound;
 mod outbound;
+mod overload;
+#[cfg(test)]
+mod simulation;
 mod streams;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Instant;
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 pub use self::build::{BuildError, Rendezvous};
+use self::bulk::BulkQueue;
 pub use self::outbound::{Backlog, LinkBatch};
+use self::overload::{BuildAllowance, LinkReview};
 use self::table::Table;
 use crate::buffer::Memory;
 use crate::cell::{self, Cell};
@@ -42,6 +49,7 @@ use crate::crypto::{Backend, Run, Tag};
 use crate::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
 use crate::handshake::{HandshakeKind, HandshakeReply, RelayKeys};
 use crate::limits;
+use crate::pressure::LinkPressure;
 use crate::stream::Stream;
 
 /// A relay to add to a circuit.
@@ -89,6 +97,10 @@ pub struct Engine {
     batch: Batch,
     /// When cells were last received; [`Engine::trim`] uses this as the current time.
     received_at: Option<Instant>,
+    build_allowance: BuildAllowance,
+    /// Whether an overloaded link is treated like any other, for comparison.
+    #[cfg(test)]
+    keeps_equal_shares: bool,
 }
 
 /// One engine's state for a link, which other engines may use too.
@@ -102,13 +114,16 @@ struct Link {
     /// The number of this link's entries in the engine's `queued_handshakes`. Each becomes a
     /// control cell.
     queued_handshakes: usize,
-    /// Circuits that have cells for their clients, in round-robin order.
-    ready: VecDeque<CircuitKey>,
+    /// Circuits that have cells for their clients.
+    bulk: BulkQueue,
     /// Circuits that were idle and now have a few cells to send, like the sparse flows of fq_codel.
-    /// They are served before the circuits in `ready`.
+    /// They are served before the circuits in `bulk`.
     sparse: VecDeque<CircuitKey>,
     /// Whether the link is in the engine's `sendable`.
     is_in_sendable: bool,
+    /// Shared with the other engines on the link.
+    pressure: Arc<LinkPressure>,
+    review: LinkReview,
 }
 
 impl Link {
@@ -174,12 +189,20 @@ impl Engine {
             memory_bytes_max,
             batch: Batch::default(),
             received_at: None,
+            build_allowance: BuildAllowance::default(),
+            #[cfg(test)]
+            keeps_equal_shares: false,
         }
     }
 
-    /// Add a link whose relay has proved its identity.
+    /// Add a link whose relay has proved its identity, and which no other engine uses.
     pub fn add_link(&mut self) -> LinkKey {
-        LinkKey(self.links.insert(Link::default()))
+        self.add_shared_link(Arc::default())
+    }
+
+    /// Add such a link that other engines may use too. All of them must pass the same `pressure`.
+    pub fn add_shared_link(&mut self, pressure: Arc<LinkPressure>) -> LinkKey {
+        LinkKey(self.links.insert(Link { pressure, ..Link::default() }))
     }
 
     /// Remove a link that has closed, and close its circuits.
@@ -188,6 +211,7 @@ impl Engine {
         if link.is_in_sendable {
             self.sendable.retain(|listed| *listed != key);
         }
+        self.build_allowance.set_overloaded(key, false);
         let mut circuits: Vec<CircuitKey> = link.circuits.into_values().collect();
         circuits.sort_unstable();
         circuits.into_iter().for_each(|circuit| self.close_with(circuit, CloseCause::LinkLost));
@@ -252,7 +276,7 @@ impl Engine {
             }
         }
         for link in self.links.values_mut() {
-            link.ready.shrink_to_fit();
+            link.bulk.trim();
             link.sparse.shrink_to_fit();
         }
         self.streams.trim();
@@ -276,6 +300,10 @@ impl Engine {
                 link.control_cells.push_back(cell::empty(circuit.id, cell::command::DESTROY));
                 link.mark_sendable(circuit.link, &mut self.sendable);
             }
+        }
+        if let Some(client) = &circuit.client {
+            let left_at = self.received_at.filter(|_| cause == CloseCause::Destroyed);
+            self.close_answer(key, circuit.link, client, left_at);
         }
         let streams = circuit.client.map(|client| client.close(&mut self.memory));
         for key in streams.into_iter().flatten() {

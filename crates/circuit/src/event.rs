@@ -79,6 +79,8 @@ pub enum Event {
     },
     /// A BEGIN was refused, since the circuit has reached its limit of streams.
     StreamRefused(CircuitKey),
+    /// A client has left while its cells waited for a congested link, or was turned away.
+    Abandoned,
     /// A read that was blocked can be tried again.
     Readable(StreamKey),
     /// A write that was blocked can be tried again.

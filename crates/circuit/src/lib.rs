@@ -14,6 +14,7 @@
 //! protocol, the engine closes only that circuit, with a [`CloseCause`]. `rustbalance_tor::engine`
 //! drives the engine and does its I/O.
 
+mod answer;
 mod buffer;
 pub mod cell;
 mod circuit;
@@ -25,10 +26,13 @@ pub mod handshake;
 pub mod limits;
 pub mod message;
 mod parameters;
+mod pressure;
 mod queue;
 pub mod speed;
 mod stream;
 
+pub use self::answer::CircuitPreference;
 pub use self::engine::{Backlog, BuildError, Engine, Hop, LinkBatch, Rendezvous};
 pub use self::event::{CircuitKey, CloseCause, Delivery, Event, LinkKey, StreamError, StreamKey};
 pub use self::parameters::{Parameters, VegasParameters};
+pub use self::pressure::{LinkCondition, LinkPressure};

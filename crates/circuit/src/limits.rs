@@ -4,6 +4,8 @@
 //! room, the engine takes cells from the link's circuits round-robin, and encrypts them as one
 //! *batch*. A *writer* or *reader* is the caller that writes to a stream or reads from it.
 
+use std::time::Duration;
+
 pub use rustbalance_types::limits::SHARED_BUFFER_BYTES_MAX;
 
 /// A circuit's *quantum* is the number of cells that it may add to a batch in one round-robin turn.
@@ -96,6 +98,70 @@ pub(crate) const SMALL_BUFFER_BYTES: usize = 64 * 1024;
 /// percentage of the limit.
 pub(crate) const MEMORY_LOW_PERCENT: usize = 90;
 
+/// Cells are taken out of a circuit's queue, or put before others, only while it has at most this
+/// many. So a client that provokes thousands of answers cannot have them searched again and again.
+pub(crate) const SEARCHED_CELLS_MAX: usize = 2 * QUEUED_DATA_CELLS_MAX;
+
+/// The time between two reviews of a link. The link is *congested* if it has sent fewer cells in
+/// that time than waited at both reviews. Downloads then get less than about 50 kB/s each.
+pub(crate) const REVIEW_MS: u64 = 1_000;
+
+/// A link counts as congested for this long after such a review.
+pub(crate) const CONGESTED_MS: u64 = 3_000;
+
+/// A link is *full* once it has been congested for this long.
+pub(crate) const FULL_SECONDS: u64 = 10;
+
+/// A shorter time without congestion does not interrupt [`FULL_SECONDS`], or end a full state.
+pub(crate) const FULL_GAP: Duration = Duration::from_secs(5);
+
+/// An answer ends when its circuit has had nothing to send for this long. Behind a full guard, a
+/// browser takes over two seconds to ask for the objects of a page.
+pub(crate) const ANSWER_END_SECONDS: u64 = 5;
+
+/// After a pause of this length, the rest of an answer ranks as a new one.
+pub(crate) const ANSWER_PAUSE_MS: u64 = 200;
+
+/// The counts of abandoned and of complete answers keep this part of their values each second.
+pub(crate) const ANSWERS_KEPT_EACH_SECOND: f64 = 0.9;
+
+/// A number of recent abandoned answers, and their share of all recent answers.
+#[derive(Clone, Copy)]
+pub(crate) struct AbandonedThreshold {
+    pub(crate) count: f64,
+    pub(crate) share: f64,
+}
+
+/// A link becomes *overloaded* when both values are reached. Equal shares are better as long as
+/// they lose only the largest answers: with sizes that have a heavy tail, up to about half of all.
+pub(crate) const OVERLOAD_FROM: AbandonedThreshold =
+    AbandonedThreshold { count: 5.0, share: 2.0 / 3.0 };
+
+/// A link is no longer overloaded below either value.
+pub(crate) const OVERLOAD_ENDS_BELOW: AbandonedThreshold =
+    AbandonedThreshold { count: 0.1, share: 0.1 };
+
+/// A link that is still full stays overloaded for this long after that. The order may be the only
+/// reason why few answers are abandoned, and each return to equal shares would then lose a wave of
+/// clients.
+pub(crate) const OVERLOAD_HOLD_SECONDS: u64 = 300;
+
+/// An overloaded link selects a circuit for this many cells: 4 MB. The circuit then waits again.
+/// Once it has sent as much in all while selected, neither its effort nor a new answer raises its
+/// rank, or a few circuits could take the link for good.
+pub(crate) const SELECTED_CELLS_MAX: u32 = 8_000;
+
+/// The cells that build a client's circuit: one for each of five relays, and RENDEZVOUS1.
+pub(crate) const BUILD_CELLS: usize = 6;
+
+/// While an overloaded link is congested, builds get one in this many of the cells that are sent.
+pub(crate) const BUILDS_SHARE_DIVISOR: usize = 4;
+
+/// The most sent cells that are saved up for builds: enough for a burst of about 40 clients.
+pub(crate) const BUILD_ALLOWANCE_CELLS_MAX: usize = 1_000;
+
+const _: () = assert!(2 * REVIEW_MS < CONGESTED_MS && CONGESTED_MS < 1000 * FULL_GAP.as_secs());
+const _: () = assert!(ANSWER_PAUSE_MS < 1000 * ANSWER_END_SECONDS);
 const _: () = assert!(QUANTUM_CELLS_MIN <= QUEUED_DATA_CELLS_LOW);
 const _: () = assert!(QUEUED_DATA_CELLS_LOW < QUEUED_DATA_CELLS_MAX);
 const _: () = assert!(QUEUED_DATA_CELLS_MAX < QUEUED_CELLS_MAX);

@@ -70,6 +70,64 @@ impl CellQueue {
         self.cells += 1;
     }
 
+    /// Put a cell with a message before all others.
+    pub(crate) fn push_front(&mut self, message: &Message<'_>, memory: &mut Memory) {
+        self.push(message, memory);
+        self.copied.as_mut_slice().rotate_right(CELL_BYTES);
+        if let Some(first) = self.shared.front_mut() {
+            first.copied_before += 1;
+        }
+    }
+
+    /// Whether any cell fulfils `condition`, which gets the cell's command and stream ID.
+    pub(crate) fn has_cell(&self, condition: impl Fn(u8, u16) -> bool) -> bool {
+        let mut copied = self.copied.as_slice().as_chunks().0.iter().filter_map(Message::of_tor1);
+        self.shared.iter().any(|cells| condition(command::DATA, cells.stream))
+            || copied.any(|message| condition(message.command, message.stream))
+    }
+
+    /// Remove the DATA cells of `stream` that have at least `bytes_min` bytes; returns how many.
+    pub(crate) fn remove_data(
+        &mut self,
+        stream: u16,
+        bytes_min: usize,
+        memory: &mut Memory,
+    ) -> usize {
+        let is_removed = |message: Message<'_>| {
+            (message.command, message.stream) == (command::DATA, stream)
+                && message.data.len() >= bytes_min
+        };
+        let (cells, _) = self.copied.as_mut_slice().as_chunks_mut::<CELL_BYTES>();
+        let mut read = 0;
+        let mut kept = 0;
+        // Moves the kept ones of the next `count` copied cells up; returns how many were kept.
+        let mut compact = |count: usize| {
+            let kept_before = kept;
+            for _ in 0..count.min(cells.len() - read) {
+                if !Message::of_tor1(&cells[read]).is_some_and(is_removed) {
+                    cells.copy_within(read..=read, kept);
+                    kept += 1;
+                }
+                read += 1;
+            }
+            kept - kept_before
+        };
+        let mut copied_before = 0;
+        self.shared.retain_mut(|cells| {
+            copied_before += compact(cells.copied_before);
+            if cells.stream == stream {
+                memory.used_bytes -= cells.memory_bytes;
+            } else {
+                cells.copied_before = std::mem::take(&mut copied_before);
+            }
+            cells.stream != stream
+        });
+        compact(usize::MAX);
+        self.copied.truncate(kept * CELL_BYTES, memory);
+        let shared: usize = self.shared.iter().map(|cells| cells.data.len() / DATA_BYTES_MAX).sum();
+        std::mem::replace(&mut self.cells, kept + shared) - self.cells
+    }
+
     /// Append `data` as shared DATA cells, without copying it. Its length must be a multiple of a
     /// cell's capacity.
     pub(crate) fn push_shared(&mut self, stream: u16, data: Bytes) {

@@ -6,7 +6,7 @@
 //!
 //! Only the time inside the engine counts, and only the bytes that a client has verified.
 
-mod far_side;
+pub(crate) mod far_side;
 
 use std::time::{Duration, Instant};
 

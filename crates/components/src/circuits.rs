@@ -15,8 +15,9 @@ use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_onion::CircuitUsage;
 use rustbalance_proxy::config::Verdict;
 use rustbalance_proxy::listener::ClientListener;
-use rustbalance_types::circuit_number;
+use rustbalance_tor::engine::CircuitPreference;
 use rustbalance_types::stream::CircuitId;
+use rustbalance_types::{circuit_number, clock};
 
 use crate::limits;
 use crate::listeners::Listeners;
@@ -110,10 +111,18 @@ pub fn set_verdict(
         is_set
     };
     let count = registry.one_per_proxy(may_have_circuit).iter().filter(store_verdict).count();
+    let generations = registry.all();
+    let preference = match verdict {
+        Verdict::Preferred => CircuitPreference::Preferred,
+        Verdict::Normal => CircuitPreference::Normal,
+        Verdict::Banned => CircuitPreference::Banned,
+    };
+    // A program may pass `Duration::MAX`, which no `Instant` can hold.
+    let until = clock::now() + lifetime.min(Duration::from_secs(u32::MAX.into()));
+    generations.iter().for_each(|of| of.service.set_preference(circuit, preference, until));
     if verdict != Verdict::Banned {
         return count;
     }
-    let generations = registry.all();
     let served = registry.served();
     for generation in generations.iter().filter(|generation| generation.proxy.closes_circuits()) {
         generation.close_circuit(circuit);

@@ -334,12 +334,9 @@ impl ServiceWatch {
         // A client that arrives through one instance's points may be served by any instance. So the
         // counts of rendezvous are summed over all instances.
         let rendezvous = sum(|local| local.counters.rendezvous_total());
-        // Do not count the attempts that this process itself throttled (`braked`) or gave up.
         let failed = sum(|local| {
             let counters = &local.counters;
-            let own_failures =
-                counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
-            counters.rendezvous_failed_total().saturating_sub(own_failures)
+            counters.rendezvous_failed_total().saturating_sub(counters.rendezvous_shed_total())
         });
         let handles = cores.group.cores();
         for (local, detector) in &mut self.detectors {

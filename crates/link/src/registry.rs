@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use rand::seq::IteratorRandom as _;
+use rustbalance_circuit::LinkPressure;
 use rustbalance_runtime::{CoreId, current_core, time};
 use rustbalance_types::sync::{Mutex, RwLock};
 
@@ -35,6 +36,8 @@ pub struct LinkRecord {
     /// Bytes sent to the relay, TLS included.
     pub bytes_out: AtomicU64,
     first_hop: Mutex<FirstHop>,
+    /// Written by the engines that have circuits on the link.
+    pressure: Arc<LinkPressure>,
     /// The link's `SharedLink`, through which the circuits of every core send cells on the link. It
     /// is stored as `Any` because the module `shared` depends on this one.
     pub(crate) shared: OnceLock<Arc<dyn Any + Send + Sync>>,
@@ -113,6 +116,7 @@ impl LinkRegistry {
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             first_hop: Mutex::default(),
+            pressure: Arc::default(),
             shared: OnceLock::new(),
             ends: OnceLock::new(),
             second_link: OnceLock::new(),
@@ -198,6 +202,12 @@ impl LinkRecord {
     /// Returns the relay's behaviour as a first hop so far.
     pub fn first_hop(&self) -> FirstHop {
         *self.first_hop.lock()
+    }
+
+    /// Returns how far the demand on the link exceeds what it carries.
+    #[doc(hidden)]
+    pub fn pressure(&self) -> &Arc<LinkPressure> {
+        &self.pressure
     }
 
     /// Returns the earlier link that the relay may still count beside this one, if there is one.

@@ -31,6 +31,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use crossbeam_queue::SegQueue;
 use futures::task::AtomicWaker;
+use rustbalance_circuit::LinkPressure;
 use rustbalance_runtime::{self as runtime, CoreId};
 use rustbalance_types::sync::Mutex;
 
@@ -66,6 +67,8 @@ pub struct SharedLink {
     messages: SegQueue<(u32, PortMessage)>,
     /// Bounds the bytes of downloads in `messages`.
     budget: SendBudget,
+    /// The same as in the link's record.
+    pressure: Arc<LinkPressure>,
     /// Wakes the link's task.
     task_waker: AtomicWaker,
     /// Bytes from and to arti.
@@ -112,11 +115,13 @@ impl SharedLink {
         let link_entry = connection.stream.record();
         let inward = std::mem::take(&mut connection.parties.for_arti).into();
         let data_core = link_entry.as_ref().and_then(|entry| entry.data_core());
+        let pressure = link_entry.as_ref().map(|entry| Arc::clone(entry.pressure()));
         let link = Arc::new(SharedLink {
             owner: data_core.map_or(CoreId::CONTROL, CoreId::data),
             connection: Mutex::new(Some(Box::new(connection))),
             messages: SegQueue::new(),
             budget: SendBudget::default(),
+            pressure: pressure.unwrap_or_default(),
             task_waker: AtomicWaker::new(),
             pipe: Mutex::new(PipeState { inward, ..PipeState::default() }),
             unverified_relay: Mutex::default(),
@@ -145,6 +150,11 @@ impl SharedLink {
     /// Returns the core that reads and writes the link's socket.
     pub fn owner(&self) -> CoreId {
         self.owner
+    }
+
+    /// Returns the record that all engines on the link share.
+    pub fn pressure(&self) -> &Arc<LinkPressure> {
+        &self.pressure
     }
 
     /// Runs `call` on the connection from any thread, and wakes the task. Returns `None` if the

@@ -310,6 +310,7 @@ mod tests {
                 client: ClientHandshake::from_parts(&keys, &answer),
                 cookie: cookie.into(),
                 congestion_control,
+                effort: 0,
                 received: clock::now(),
                 tag_write: Default::default(),
             };

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Instant, SystemTime};
 
+use rustbalance_tor::engine::CircuitPreference;
 use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
@@ -351,6 +352,19 @@ impl InstanceTable {
     pub fn close_circuit(&self, circuit: CircuitId) -> bool {
         let local = self.local_instance(usize::from(circuit.instance));
         local.is_some_and(|local| local.circuits.close(circuit.serial))
+    }
+
+    /// Sets a client circuit's place on an overloaded link, until the time `until`.
+    #[doc(hidden)]
+    pub fn set_preference(
+        &self,
+        circuit: CircuitId,
+        preference: CircuitPreference,
+        until: Instant,
+    ) {
+        if let Some(local) = self.local_instance(usize::from(circuit.instance)) {
+            local.circuits.set_preference(circuit.serial, preference, until);
+        }
     }
 
     /// Returns the use of every client circuit.

@@ -16,11 +16,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use rustbalance_runtime::time;
-use rustbalance_tor::engine::Delivery;
+use rustbalance_tor::engine::{CircuitPreference, Delivery};
 use rustbalance_types::overload::{ClosedFor, Shortage};
 use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::Mutex;
@@ -134,8 +134,17 @@ pub(crate) struct OpenCircuit {
     ended_bytes: AtomicU64,
     /// Whether the circuit was asked to close.
     is_closing: AtomicBool,
-    /// Notified when the circuit shall close.
-    close: Notify,
+    /// A verdict that the circuit's session has not taken yet, and the time at which it ends.
+    preference: Mutex<Option<(CircuitPreference, Instant)>>,
+    /// Notified after `is_closing` or `preference` was set.
+    requested: Notify,
+}
+
+/// A request of another task to the session of a circuit.
+pub(crate) enum CircuitRequest {
+    Close,
+    /// Change the circuit's place on an overloaded link, until this time.
+    Prefer(CircuitPreference, Instant),
 }
 
 /// How much a client has used its circuit. A listener knows neither bytes nor age.
@@ -356,12 +365,21 @@ impl OpenCircuit {
 
     /// Asks the circuit to close. Returns `false` if it was already asked.
     pub(crate) fn request_close(&self) -> bool {
-        self.close.notify_one();
-        !self.is_closing.swap(true, Ordering::Relaxed)
+        let is_new = !self.is_closing.swap(true, Ordering::Relaxed);
+        self.requested.notify_one();
+        is_new
     }
 
-    pub(crate) async fn close_requested(&self) {
-        self.close.notified().await;
+    pub(crate) async fn next_request(&self) -> CircuitRequest {
+        loop {
+            self.requested.notified().await;
+            if self.is_closing.load(Ordering::Relaxed) {
+                return CircuitRequest::Close;
+            }
+            if let Some((preference, until)) = self.preference.lock().take() {
+                return CircuitRequest::Prefer(preference, until);
+            }
+        }
     }
 }
 
@@ -407,6 +425,19 @@ impl OpenCircuits {
         };
         if let Some(circuit) = self.by_serial.lock().get(&serial).filter(is_unused) {
             circuit.request_close();
+        }
+    }
+
+    /// Passes a verdict to the session of a circuit, if that is open.
+    pub(crate) fn set_preference(
+        &self,
+        serial: u32,
+        preference: CircuitPreference,
+        until: Instant,
+    ) {
+        if let Some(circuit) = self.by_serial.lock().get(&serial) {
+            *circuit.preference.lock() = Some((preference, until));
+            circuit.requested.notify_one();
         }
     }
 
@@ -457,7 +488,8 @@ impl OpenCircuits {
             flows: Mutex::default(),
             ended_bytes: AtomicU64::new(0),
             is_closing: AtomicBool::new(false),
-            close: Notify::new(),
+            preference: Mutex::default(),
+            requested: Notify::new(),
         });
         self.by_serial.lock().insert(serial, Arc::clone(&circuit));
         // Check the flag after the insertion: `end` sets it before it closes the listed circuits,

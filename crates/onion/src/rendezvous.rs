@@ -24,6 +24,7 @@ use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::attempts::{BuildTimes, CircuitAttempts};
 use rustbalance_tor::circuits::CircuitError;
 use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::stack::native::pool_engine;
 use rustbalance_types::clock;
 use tor_hscrypto::RendCookie;
 use tor_linkspec::OwnedCircTarget;
@@ -63,6 +64,9 @@ enum RendezvousError {
     /// The request waited so long that the client has given up by now.
     #[error("waited too long for a core")]
     TooLate,
+    /// The link is overloaded, and new circuits have had their part of it.
+    #[error("turned away from an overloaded link")]
+    TurnedAway,
     #[error(transparent)]
     Circuit(#[from] ClientCircuitError),
     /// The build was abandoned to free its slot for a newer request.
@@ -85,7 +89,7 @@ pub(crate) async fn run(
     let local = &context.local;
     let slots = BuildSlots::new(context.settings.rendezvous_building_max, &local.counters);
     // Record whether our own (native) circuit engine builds the circuits, rather than arti.
-    if let Some(engine) = rustbalance_tor::stack::native::pool_engine(pool) {
+    if let Some(engine) = pool_engine(pool) {
         local.circuits.set_native();
         engine.report_ready_stems(&local.entry.ready_stems);
     }
@@ -177,6 +181,7 @@ fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &Rendezvo
             // "Braked" is the counter's word for throttled.
             local.counters.note_rendezvous_braked();
         }
+        RendezvousError::TurnedAway => local.counters.note_rendezvous_turned_away(),
         RendezvousError::GivenUp => local.counters.note_rendezvous_given_up(),
         _ => {}
     }
@@ -193,6 +198,10 @@ async fn connect(
 ) -> Result<Session, RendezvousError> {
     if clock::since(request.received) > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
         return Err(RendezvousError::TooLate);
+    }
+    // Proof of work already limits the rate of the clients that pay.
+    if request.effort == 0 && pool_engine(pool).is_some_and(|engine| !engine.admit_client()) {
+        return Err(RendezvousError::TurnedAway);
     }
     let netdir = pool.directory().netdir(Timeliness::Timely).map_err(setup_error)?;
     let target = request.point.target(&netdir).ok_or(RendezvousError::BadPoint)?;
@@ -211,8 +220,8 @@ async fn connect(
     };
     drop(netdir);
     let streams_max = context.settings.streams_per_circuit_max;
-    let RendezvousRequest { client, congestion_control, cookie, .. } = request;
-    Ok(circuit.join_client(client, congestion_control, cookie, streams_max).await?)
+    let RendezvousRequest { client, congestion_control, cookie, effort, .. } = request;
+    Ok(circuit.join_client(client, congestion_control, cookie, streams_max, effort).await?)
 }
 
 /// Wraps an error that occurred before a circuit engine (ours or arti's) was asked to build.

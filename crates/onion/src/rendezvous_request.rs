@@ -20,6 +20,9 @@ pub struct RendezvousRequest {
     pub(crate) cookie: RendCookie,
     /// Whether the client has asked for congestion control.
     pub(crate) congestion_control: bool,
+    /// The effort of the client's proof of work, if it has paid at least the suggested effort.
+    /// Otherwise 0, and also for a client that another node has referred.
+    pub(crate) effort: u32,
     /// When the INTRODUCE2 arrived.
     pub(crate) received: Instant,
     /// The rendezvous begins only after the INTRODUCE2 is in the replay log.

@@ -19,6 +19,7 @@
 //! * A hop that a client has chosen is never judged.
 //! * At most one vanguard of each layer counts as slow.
 //! * No verdict closes a link.
+//! * The time of a build counts against no relay if our link to the guard was congested.
 //!
 //! Except for [`StackHealth`], nothing here does I/O or reads a clock.
 

@@ -48,6 +48,8 @@ pub struct InstanceCounters {
     rendezvous_braked_total: AtomicU64,
     /// Failed rendezvous that were given up because newer requests were waiting.
     rendezvous_given_up_total: AtomicU64,
+    /// Failed rendezvous that were never begun because a link was overloaded.
+    rendezvous_turned_away_total: AtomicU64,
     /// Rendezvous that we closed because they had had no stream for a long time.
     rendezvous_idle_closed_total: AtomicU64,
     streams_open: AtomicU64,
@@ -124,6 +126,20 @@ impl InstanceCounters {
         note_rendezvous_idle_closed => rendezvous_idle_closed_total;
         /// Count a refused stream.
         note_stream_refused => streams_refused_total;
+    }
+
+    /// Count a rendezvous that was never begun because a link was overloaded.
+    #[doc(hidden)]
+    pub fn note_rendezvous_turned_away(&self) {
+        self.rendezvous_turned_away_total.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the failed rendezvous that this process has throttled, given up or turned away.
+    #[doc(hidden)]
+    pub fn rendezvous_shed_total(&self) -> u64 {
+        self.rendezvous_braked_total()
+            + self.rendezvous_given_up_total()
+            + self.rendezvous_turned_away_total.load(Ordering::Relaxed)
     }
 
     /// Count a new rendezvous as open until the returned guard is dropped.

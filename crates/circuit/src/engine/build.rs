@@ -32,6 +32,8 @@ pub struct Rendezvous<'a> {
     pub parameters: Parameters,
     /// The most streams that the client may have open at once.
     pub streams_max: u32,
+    /// The verified effort of the client's proof of work; 0 without one.
+    pub effort: u32,
 }
 
 /// Why a step of building a circuit failed; no cell was sent.
@@ -106,7 +108,8 @@ impl Engine {
             [&rendezvous.cookie[..], &padded_answer(rendezvous.answer, &mut self.rng)].concat();
         let circuit = self.send_to_last_relay(key, command::RENDEZVOUS1, &data)?;
         let window = Window::new(&rendezvous.parameters);
-        let client = Client::new(circuit.id, hop, window, rendezvous.streams_max, now);
+        let Rendezvous { streams_max, effort, .. } = *rendezvous;
+        let client = Client::new(circuit.id, hop, window, streams_max, effort, now);
         circuit.client = Some(Box::new(client));
         Ok(())
     }

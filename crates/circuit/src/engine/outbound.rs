@@ -2,8 +2,8 @@
 //! batch, and encrypts the batch layer by layer.
 //!
 //! A link sends its *control cells* first, which build or end circuits. Then the circuits with
-//! cells for their clients are served round-robin, one *turn* each. They wait in one of the link's
-//! two queues: `sparse` for circuits that were idle and have few cells, and `ready` for all others.
+//! cells for their clients get one *turn* each. They wait in one of the link's two queues: `sparse`
+//! for circuits that were idle and have few cells, and [`bulk`](super::bulk) for all others.
 //! The cells that a circuit adds to the batch in one turn are a *run*.
 //!
 //! Control cells and those of sparse circuits are *urgent*; the others are *bulk*. A link that has
@@ -12,6 +12,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Batch, Engine, Timer, client, wake_writer};
+use crate::answer::Answer;
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 use crate::crypto::{self, Run, Tag};
 use crate::event::{CircuitKey, LinkKey};
@@ -54,15 +55,13 @@ impl Engine {
     /// Whether [`Engine::transmit`] may have cells for this link.
     pub fn has_cells(&self, link: LinkKey) -> bool {
         let link = self.links.get(link.0);
-        link.is_some_and(|link| {
-            link.control_cell_count() + link.sparse.len() + link.ready.len() > 0
-        })
+        link.is_some_and(|link| link.control_cell_count() + link.sparse.len() + link.bulk.len() > 0)
     }
 
     /// Returns the size of the batch that [`Engine::transmit`] would make for `cells_max`.
     pub fn backlog(&self, link: LinkKey, cells_max: usize) -> Backlog {
         let Some(link) = self.links.get(link.0) else { return Backlog::default() };
-        let scheduled = link.sparse.iter().chain(&link.ready);
+        let scheduled = link.sparse.iter().chain(link.bulk.iter());
         let mut clients = scheduled.filter_map(|key| self.circuits.get(key.0)?.client.as_ref());
         let mut cells = link.control_cell_count();
         while cells < cells_max
@@ -72,9 +71,9 @@ impl Engine {
         }
         Backlog {
             cells: cells.min(cells_max),
-            circuits: link.sparse.len() + link.ready.len(),
+            circuits: link.sparse.len() + link.bulk.len(),
             has_urgent: link.control_cell_count() + link.sparse.len() > 0,
-            has_bulk: !link.ready.is_empty(),
+            has_bulk: !link.bulk.is_empty(),
         }
     }
 
@@ -94,11 +93,11 @@ impl Engine {
         };
         let mut circuits = 0;
         links.filter_map(|link| self.links.get(link.0)).all(|link| {
-            circuits += link.ready.len();
+            circuits += link.bulk.len();
             circuits < limits::GATHERED_CIRCUITS
                 && link.control_cell_count() == 0
                 && link.sparse.is_empty()
-                && link.ready.iter().all(may_wait)
+                && link.bulk.iter().all(may_wait)
         })
     }
 
@@ -130,7 +129,10 @@ impl Engine {
         self.begin_handshakes();
         let mut batch = std::mem::take(&mut self.batch);
         for outputs in outputs.chunks_mut(CIRCUITS_TOGETHER_MAX) {
-            for output in &mut *outputs {
+            let mut starts = [0; CIRCUITS_TOGETHER_MAX];
+            for (output, start) in outputs.iter_mut().zip(&mut starts) {
+                self.review_link(output.link, now);
+                *start = output.wire.len();
                 // Reserve all space now: a later reallocation would leave a copy of plaintext cells
                 // in freed memory.
                 output.wire.reserve(self.backlog(output.link, output.room()).cells * CELL_BYTES);
@@ -141,10 +143,13 @@ impl Engine {
                 batch.is_data.clear();
                 for (output, part) in outputs.iter_mut().zip(&mut parts) {
                     let start = output.wire.len();
-                    self.dequeue_round_robin(output, &mut batch);
+                    self.dequeue_turns(output, &mut batch);
                     *part = output.wire[start..].as_chunks_mut().0;
                 }
                 self.encrypt(&mut parts, &mut batch, now);
+            }
+            for (output, start) in outputs.iter().zip(starts) {
+                self.note_batch(output.link, (output.wire.len() - start) / CELL_BYTES);
             }
         }
         self.batch = batch;
@@ -154,7 +159,7 @@ impl Engine {
     fn can_add_to(&self, output: &LinkBatch) -> bool {
         let link = self.links.get(output.link.0).filter(|_| output.room() > 0);
         link.is_some_and(|link| {
-            !link.sparse.is_empty() || output.takes_bulk && !link.ready.is_empty()
+            !link.sparse.is_empty() || output.takes_bulk && !link.bulk.is_empty()
         })
     }
 
@@ -186,7 +191,7 @@ impl Engine {
             if client.is_scheduled
                 && let Some(link) = self.links.get_mut(circuit.link.0)
             {
-                link.ready.push_back(key);
+                link.bulk.push(key, client, now);
                 link.mark_sendable(circuit.link, &mut self.sendable);
             }
             self.wake_writers(key, now);
@@ -195,20 +200,30 @@ impl Engine {
 
     /// Move cells from the circuits' queues to `output`, giving each circuit at most one turn. The
     /// circuits in `sparse` go first, until half of the room is used; the remaining circuits get
-    /// equal shares.
-    fn dequeue_round_robin(&mut self, output: &mut LinkBatch, batch: &mut Batch) {
+    /// turns of equal size.
+    fn dequeue_turns(&mut self, output: &mut LinkBatch, batch: &mut Batch) {
         let mut room = output.room();
         let LinkBatch { link, wire, takes_bulk, .. } = output;
         let Some(link) = self.links.get_mut(link.0) else { return };
-        let circuit_count = (link.sparse.len() + link.ready.len()).clamp(1, CIRCUITS_TOGETHER_MAX);
+        let circuit_count = (link.sparse.len() + link.bulk.len()).clamp(1, CIRCUITS_TOGETHER_MAX);
         let quantum = room.div_ceil(circuit_count).max(limits::QUANTUM_CELLS_MIN);
         let half = room / 2;
+        link.bulk.begin_batch();
         while room > 0 {
-            let has_bulk = *takes_bulk && !link.ready.is_empty();
+            let has_bulk = *takes_bulk && !link.bulk.is_empty();
             let serves_bulk = has_bulk && (room <= half || link.sparse.is_empty());
-            let queue = if serves_bulk { &mut link.ready } else { &mut link.sparse };
-            let Some(key) = queue.pop_front() else { return };
+            let next = if serves_bulk {
+                link.bulk.pop(&mut self.circuits)
+            } else {
+                link.sparse.pop_front()
+            };
+            let Some(key) = next else { return };
             let Some(client) = client(&mut self.circuits, key) else { continue };
+            // The client may have ended the streams whose cells were queued.
+            client.is_scheduled = client.queued_cells() > 0;
+            if !client.is_scheduled {
+                continue;
+            }
             let Some(hop) = client.hop.take() else { continue };
             let start = wire.len();
             client.dequeue(quantum.min(room), wire, &mut self.memory, &mut self.rng);
@@ -221,23 +236,26 @@ impl Engine {
         }
     }
 
-    /// Queue a circuit for a turn on its link, if it has cells and is not queued yet.
-    pub(super) fn schedule(&mut self, key: CircuitKey, now: Instant) {
-        if let Some(circuit) = self.circuits.get_mut(key.0)
-            && let Some(client) = &mut circuit.client
-            && !client.is_scheduled
+    /// Queue a circuit for a turn on its link, if it has cells and is not queued yet. Returns the
+    /// circuit's answer.
+    pub(super) fn schedule(&mut self, key: CircuitKey, now: Instant) -> Option<&mut Answer> {
+        let circuit = self.circuits.get_mut(key.0)?;
+        let client = circuit.client.as_mut()?;
+        if !client.is_scheduled
             && client.queued_cells() > 0
             && let Some(link) = self.links.get_mut(circuit.link.0)
         {
             client.is_scheduled = true;
-            client.served_at = now;
+            let idle_since = std::mem::replace(&mut client.served_at, now);
+            client.answer.resume(now.saturating_duration_since(idle_since), now);
             if client.queued_cells() <= limits::QUANTUM_CELLS_MIN {
                 link.sparse.push_back(key);
             } else {
-                link.ready.push_back(key);
+                link.bulk.push(key, client, now);
             }
             link.mark_sendable(circuit.link, &mut self.sendable);
         }
+        Some(&mut client.answer)
     }
 
     /// Divide the cells that a circuit may queue now among its blocked streams, and wake these
@@ -249,6 +267,11 @@ impl Engine {
         let is_too_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW;
         if room == 0 || writers == 0 || is_too_early {
             return;
+        }
+        client.has_woken_writer = true;
+        // A wait for the window is no pause in the answer.
+        if !client.is_scheduled {
+            client.served_at = now;
         }
         // With several writers, each may write only its share of the cells before it must yield.
         // The stream counts its share down in `turn_cells_left`.

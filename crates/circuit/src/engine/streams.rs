@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rustbalance_types::copy;
 
 use super::{Engine, Timer, client};
+use crate::answer::AnswerStage;
 use crate::circuit::Slot;
 use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
 use crate::limits;
@@ -39,13 +40,19 @@ impl Engine {
             Some(end) => return Err(end),
             None => {}
         }
-        let circuit = stream.circuit;
-        let connected = Message { command: command::CONNECTED, stream: stream.id, data: &[] };
-        let client = client(&mut self.circuits, circuit).ok_or(ENDED_LOCALLY)?;
-        client.queue_message(&connected, &mut self.memory);
+        let key = stream.circuit;
+        let circuit = self.circuits.get_mut(key.0).ok_or(ENDED_LOCALLY)?;
+        let client = circuit.client.as_mut().ok_or(ENDED_LOCALLY)?;
+        let link = self.links.get(circuit.link.0);
+        let is_congested = link.is_some_and(|link| link.review.counts_answers);
+        client.queue_connected(stream.id, is_congested, &mut self.memory);
         stream.is_accepted = true;
         client.queue_flow_control(stream, &mut self.memory);
-        self.schedule(circuit, now);
+        if client.answer.is_open() {
+            self.schedule(key, now);
+        } else {
+            self.change_answer(key, now, |client| client.answer.begin(now));
+        }
         Ok(())
     }
 
@@ -175,7 +182,9 @@ impl Engine {
             return Err(StreamError::Blocked);
         }
         stream.writer_waits = false;
-        self.schedule(circuit, now);
+        if let Some(answer) = self.schedule(circuit, now).filter(|answer| answer.is_open()) {
+            answer.stage = AnswerStage::HasData;
+        }
         self.enforce_memory_limit();
         Ok(length)
     }
@@ -188,6 +197,7 @@ impl Engine {
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
         // The stream no longer holds back the circuit's SENDMEs with its unread bytes.
         client.update_overfull(&mut stream, &mut self.memory);
+        client.has_woken_writer = false;
         if stream.is_queued {
             client.blocked_writers.retain(|writer| *writer != key);
         }

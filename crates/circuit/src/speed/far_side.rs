@@ -82,7 +82,8 @@ impl FarCircuit {
         let parameters = Parameters { fixed_window: 1000, vegas: Some(VEGAS) };
         let cookie = &[0; 20];
         let answer = &[0; 64];
-        let rendezvous = Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1 };
+        let rendezvous =
+            Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1, effort: 0 };
         engine.join_client(circuit, &rendezvous, now).ok()?;
         far.decrypt_at_relay(&mut next_cell(engine)?)?;
 
@@ -177,7 +178,7 @@ impl FarCircuit {
 
 /// Swaps the forward and backward halves of a hop's key material: `Df | Db | Kf | Kb` becomes
 /// `Db | Df | Kb | Kf`. The digest seeds `Df` and `Db` are `seeds_bytes` long together.
-fn swap_directions<const N: usize>(mut keys: [u8; N], seeds_bytes: usize) -> [u8; N] {
+pub(crate) fn swap_directions<const N: usize>(mut keys: [u8; N], seeds_bytes: usize) -> [u8; N] {
     let (seeds, ciphers) = keys.split_at_mut(seeds_bytes);
     seeds.rotate_left(seeds_bytes / 2);
     ciphers.rotate_left((N - seeds_bytes) / 2);

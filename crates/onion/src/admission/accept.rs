@@ -175,7 +175,15 @@ pub(crate) fn read_request(
     let point = Box::new(RendezvousPoint { specifiers, ntor_key: *ntor_key });
     let cookie = *payload.cookie();
     let tag_write = TagWrite::default();
-    Ok(RendezvousRequest { point, client, cookie, congestion_control, received, tag_write })
+    Ok(RendezvousRequest {
+        point,
+        client,
+        cookie,
+        congestion_control,
+        effort: 0,
+        received,
+        tag_write,
+    })
 }
 
 /// Check a rendezvous point against the directory; this implements [`PointCheck`].

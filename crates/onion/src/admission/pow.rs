@@ -375,12 +375,14 @@ impl PowDefence {
         &self,
         dispatcher: &Dispatcher,
         point_check: PointCheck<'_>,
-        QueuedClient { client, unverified }: QueuedClient,
+        QueuedClient { mut client, unverified }: QueuedClient,
         priority: Priority,
         destination: Destination,
         now: Instant,
     ) -> Result<(), IntroductionError> {
-        if !priority.is_paid() {
+        if priority.is_paid() {
+            client.request.effort = priority.effort();
+        } else {
             let proved = unverified.map_or(Ok(0), |claim| self.verify(&claim));
             self.queue.with(|queue| queue.note_unpaid(*proved.as_ref().unwrap_or(&0)));
             proved?;

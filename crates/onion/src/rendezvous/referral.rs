@@ -139,6 +139,7 @@ pub fn decode(text: &str, now: Instant) -> Option<RendezvousRequest> {
         client,
         cookie: cookie.into(),
         congestion_control,
+        effort: 0,
         received,
         tag_write: Default::default(),
     })

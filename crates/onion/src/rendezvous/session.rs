@@ -30,7 +30,7 @@ use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};
 use crate::instance_table::LocalInstance;
 use crate::limits;
-use crate::open_circuits::{Flow, OpenCircuit, now_ms};
+use crate::open_circuits::{CircuitRequest, Flow, OpenCircuit, now_ms};
 
 /// Serves the streams of clients. The crate `node` implements it with the proxy to the backends.
 pub trait ServeStream: Clone + Send + Sync + 'static {
@@ -100,8 +100,14 @@ impl Session {
                 too_old_at.map_or(wait, |at| at.saturating_duration_since(clock::now()));
             let next = tokio::select! {
                 () = &mut closed => return,
-                // Closed to make room, or on request. The streams end with the circuit.
-                () = registered.circuit.close_requested() => return self.tunnel.close(),
+                request = registered.circuit.next_request() => match request {
+                    // Closed to make room, or on request. The streams end with the circuit.
+                    CircuitRequest::Close => return self.tunnel.close(),
+                    CircuitRequest::Prefer(preference, until) => {
+                        self.tunnel.set_preference(preference, until);
+                        continue;
+                    }
+                },
                 next = runtime::timeout(wait.min(lifetime_left), self.new_streams.next()) => next,
             };
             let unanswered = match next {

@@ -127,7 +127,7 @@ fn one_that_drains_leaves_its_share_and_keeps_its_circuits_until_it_is_removed()
     instances.drain(1).expect("it is there");
     assert!(is_told(&service), "its points leave the descriptor");
     assert_eq!(shares(&service), [(0, 100), (1, 0)]);
-    assert!(place.circuit.close_requested().now_or_never().is_none());
+    assert!(place.circuit.next_request().now_or_never().is_none());
     assert!(service.has_circuit(circuit) && service.open_circuits() == 1);
     assert_eq!(seen(&service)[&1], (1, true), "status still has it");
     service.set_points(&locals[1], Vec::new());
@@ -136,7 +136,7 @@ fn one_that_drains_leaves_its_share_and_keeps_its_circuits_until_it_is_removed()
 
     instances.remove(1).expect("it is there");
     assert!(!is_told(&service), "nothing has changed for descriptors");
-    assert!(place.circuit.close_requested().now_or_never().is_some());
+    assert!(place.circuit.next_request().now_or_never().is_some());
     assert_eq!((service.has_circuit(circuit), service.open_circuits()), (false, 0));
     assert_eq!(shares(&service), [(0, 100)]);
     assert_eq!(instances.drain(1), Err(InstancesError::Unknown(1)));
@@ -171,7 +171,7 @@ fn what_was_known_by_a_number_is_not_mistaken_once_another_instance_has_it() {
     drop(place);
     // A circuit that was being built when its instance was removed closes as soon as it opens.
     let late = old.circuits.enter(8, streams(), STREAMS, 0);
-    assert!(late.circuit.close_requested().now_or_never().is_some());
+    assert!(late.circuit.next_request().now_or_never().is_some());
     // Points that come up late are in no descriptor.
     is_told(&service);
     service.set_points(&old, vec![point(1)]);

@@ -49,6 +49,7 @@ impl Clients {
             client: handshake(),
             cookie: cookie.into(),
             congestion_control: true,
+            effort: 0,
             received: clock::now(),
             tag_write: Default::default(),
         }

@@ -9,13 +9,15 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_circuit::handshake::Binding;
 use rustbalance_circuit::message::reason;
 use rustbalance_circuit::{
-    BuildError, CircuitKey, CloseCause, Event, Hop, Rendezvous, StreamError, StreamKey,
+    BuildError, CircuitKey, CircuitPreference, CloseCause, Event, Hop, Rendezvous, StreamError,
+    StreamKey,
 };
 use rustbalance_runtime::time;
 use rustbalance_types::sync::Mutex;
@@ -86,7 +88,10 @@ impl CircuitInbox {
             Event::Extended(_) | Event::Established(_) => events.is_answered = true,
             Event::Begin { stream, port, .. } => events.new_streams.push_back((stream, port)),
             Event::Closed(_, cause) => events.closed = Some(cause),
-            Event::StreamRefused(_) | Event::Readable(_) | Event::Writable(_) => {}
+            Event::StreamRefused(_)
+            | Event::Abandoned
+            | Event::Readable(_)
+            | Event::Writable(_) => {}
         }
     }
 
@@ -197,7 +202,8 @@ impl NativeCircuit {
     }
 
     /// Add the virtual hop with the `keys` of the client's handshake, and send RENDEZVOUS1 with the
-    /// client's `cookie` and our handshake `answer`. `streams_max` limits the client's streams.
+    /// client's `cookie` and our handshake `answer`. `streams_max` limits the client's streams,
+    /// and `effort` is that of its verified proof of work.
     ///
     /// # Errors
     /// If the circuit has closed.
@@ -207,9 +213,10 @@ impl NativeCircuit {
         params: &NetParameters,
         congestion_control: bool,
         streams_max: u32,
+        effort: u32,
     ) -> Result<(), NativeError> {
         let parameters = relays::parameters(params, congestion_control, self.is_direct);
-        let client = Rendezvous { cookie, answer, keys, parameters, streams_max };
+        let client = Rendezvous { cookie, answer, keys, parameters, streams_max, effort };
         Ok(self
             .driver
             .with(|state| state.engine.join_client(self.key, &client, time::cached_now()))?)
@@ -229,6 +236,14 @@ impl NativeCircuit {
     /// still unacknowledged.
     pub fn delivery(&self) -> super::Delivery {
         self.driver.with(|state| state.engine.delivery(self.key))
+    }
+
+    /// Tells an overloaded link, until the time `until`, whether to serve this circuit first or
+    /// last.
+    pub fn set_preference(&self, preference: CircuitPreference, until: Instant) {
+        self.driver.with(|state| {
+            state.engine.set_preference(self.key, preference, until, time::cached_now());
+        });
     }
 
     /// Wait until the circuit has closed. The future does not keep it open.

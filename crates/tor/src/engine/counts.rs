@@ -13,6 +13,8 @@ pub(crate) struct EngineCounts {
     pub(crate) closed: [AtomicU64; CloseCause::ALL.len()],
     /// BEGINs refused because a circuit had reached its limit of streams.
     pub(crate) begins_refused: AtomicU64,
+    /// Clients that left while their cells waited for a congested link, or were turned away.
+    pub(crate) answers_abandoned: AtomicU64,
     /// For each guard, how many circuits through it have failed at a later hop.
     pub(crate) path_bias: PathBias,
 }

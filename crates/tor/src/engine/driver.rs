@@ -147,7 +147,7 @@ impl EngineDriver {
         padding: (Duration, Duration),
     ) -> Option<LinkKey> {
         self.with_lock(|state, _| {
-            let link = state.engine.add_link();
+            let link = state.engine.add_shared_link(Arc::clone(shared.pressure()));
             let is_queued = AtomicBool::new(false);
             let ready = Arc::downgrade(&state.ready);
             let waker = Waker::from(Arc::new(PortWaker { link, is_queued, ready }));
@@ -358,6 +358,10 @@ impl DrivenEngine {
                 }
                 Event::StreamRefused(_) => {
                     self.counts.begins_refused.fetch_add(1, Ordering::Relaxed);
+                    continue;
+                }
+                Event::Abandoned => {
+                    self.counts.answers_abandoned.fetch_add(1, Ordering::Relaxed);
                     continue;
                 }
                 Event::Closed(circuit, cause) => {

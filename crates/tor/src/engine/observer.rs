@@ -2,13 +2,16 @@
 //! [health](crate::health), exactly once. The builders of stems and of circuits to HSDirs use it.
 //!
 //! Only the guard, the vanguards and the one hop after them are judged. A rendezvous point always
-//! lies further out, so a client cannot cause a verdict by its choice of that relay.
+//! lies further out, so a client cannot cause a verdict by its choice of that relay. Nor does a
+//! crowd cause one: if the link to the guard is congested, a refusal counts, and a delay does not.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustbalance_circuit::LinkPressure;
 use rustbalance_link::group::note_circuit_started;
+use rustbalance_link::shared::SharedLink;
 use rustbalance_runtime::{self as runtime, time};
 
 use super::StackPaths;
@@ -27,6 +30,8 @@ pub(super) struct BuildObserver {
     /// The identities of the stem's relays, the guard first.
     pub(super) relays: PointPath,
     is_trial: bool,
+    /// That of the link to the guard.
+    pressure: Option<Arc<LinkPressure>>,
     /// How long a relay may take to answer before the hop counts as overdue.
     late_after: Duration,
     pub(super) started_at: Instant,
@@ -48,16 +53,23 @@ impl BuildObserver {
         let health = &paths.guards.health;
         let last_judged_hop = Some(health.begin_build(&relays[0]).ok_or(NativeError::Guard)?);
         note_circuit_started();
+        let link = SharedLink::find(paths.stack, &relays[0].into());
         Ok(BuildObserver {
             paths: Arc::clone(paths),
             relays,
             is_trial,
+            pressure: link.map(|link| Arc::clone(link.pressure())),
             late_after: health.late_after().min(HOP_TIME_MAX),
             started_at: time::cached_now(),
             is_slow: false,
             hop: 0,
             last_judged_hop,
         })
+    }
+
+    /// Whether the link to the guard was congested at any time during the build.
+    pub(super) fn was_congested(&self) -> bool {
+        self.pressure.as_ref().is_some_and(|pressure| pressure.was_congested(self.started_at))
     }
 
     /// Waits for the `answer` to the next CREATE2 or EXTEND2. Returns `None` if no answer comes
@@ -82,17 +94,24 @@ impl BuildObserver {
         };
         let mut answered = runtime::timeout(self.late_after, &mut answer).await;
         if answered.is_err() {
-            health.note_overdue(&self.relays, hop);
+            if !self.was_congested() {
+                health.note_overdue(&self.relays, hop);
+            }
             answered = runtime::timeout(HOP_TIME_MAX - self.late_after, &mut answer).await;
         }
         match &answered {
             Ok(Ok(_)) if hop < last_judged_hop => self.last_judged_hop = Some(last_judged_hop),
+            Ok(Ok(_)) if self.was_congested() => {
+                health.note_extended(&self.relays);
+                self.paths.load.note_built();
+            }
             Ok(Ok(_)) => {
                 let time = time::cached_now().saturating_duration_since(self.started_at);
                 self.is_slow = health.note_built(&self.relays, time, self.is_trial);
                 self.paths.load.note_built();
             }
             Ok(Err(error)) if is_link_error(error) => {}
+            Err(_) if self.was_congested() => {}
             Ok(Err(_)) | Err(_) => health.note_failed(&self.relays, hop),
         }
         match answered {

@@ -46,7 +46,8 @@ pub(super) struct StemNeeds<'a> {
     pub(super) slot: Option<PathSlot<'a>>,
     /// Given for a *trial*, a test circuit: the relay through which the stem has to lead.
     pub(super) trial: Option<HopPosition>,
-    /// Whether a client will get the stem. No other stem is [weighted](crate::classes).
+    /// Whether a client will get the stem. No other stem is [weighted](crate::classes), or passes
+    /// over a guard whose link is congested.
     pub(super) is_for_client: bool,
 }
 
@@ -189,7 +190,9 @@ impl PathPlanner {
         let avoided = avoided.map(|point| family(&netdir, point));
         let (guard, monitor) = match (access, avoided) {
             (GuardAccess::Primary, avoided) => {
-                let rank = |guard: &_| rank((0, *guard));
+                let passed_over =
+                    if needs.is_for_client { guards.health.passed_over() } else { Vec::new() };
+                let rank = |guard: &_| (rank((0, *guard)), passed_over.contains(guard));
                 let weight = |guard: &_| weight((0, *guard));
                 self.guards.lock().choose(
                     &self.paths,

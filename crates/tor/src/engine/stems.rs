@@ -22,6 +22,11 @@
 //! The slowest fifth of the stems through each guard is closed and replaced, and so are such
 //! circuits to introduction points. That is done only if another build costs little: not while a
 //! client waits, the pool is empty, the core is busy, or circuits are rate-limited.
+//!
+//! A build on a congested link says nothing about the relays, so its time does not enlarge the
+//! pool. While new clients pass a guard over, its stems stay in the pool, unused and uncounted.
+
+mod sizing;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,8 +39,10 @@ use rustbalance_runtime::core::is_busy;
 use rustbalance_runtime::{self as runtime, CoreId, current_core, time};
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::{CircTarget, RelayIds};
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{NetDir, Timeliness};
 
+use self::sizing::{StemBuilds, StemDemand};
 use super::build::{self, Stem, StemBuilder};
 use super::driver::{DrivenEngine, EngineDriver};
 use super::error::NativeError;
@@ -59,7 +66,9 @@ struct StemPool {
 struct Stems {
     /// Unused stems, the oldest first.
     ready: Vec<ReadyStem>,
-    /// The length of `ready`, for other cores to read. Written after each change.
+    /// The guards that new clients pass over, as last read from the stack's health.
+    passed_over: Vec<Ed25519Identity>,
+    /// The number of usable stems, for other cores to read. Written after each change.
     ready_count: Arc<AtomicUsize>,
     /// Clients without a stem, the oldest first.
     waiting: Vec<StemRequest>,
@@ -68,17 +77,6 @@ struct Stems {
     last_request_number: u64,
     /// Estimates how many stems clients need.
     demand: StemDemand,
-}
-
-/// The builds that are under way.
-#[derive(Default)]
-struct StemBuilds {
-    /// The number of running builds that are not late.
-    in_time: usize,
-    /// The number of running builds that are late.
-    late: usize,
-    /// Whether a build has failed or become late since the last stem was built.
-    is_stalled: bool,
 }
 
 /// A stem that waits for a client.
@@ -100,112 +98,21 @@ struct StemRequest {
     answer: oneshot::Sender<Result<Stem, NativeError>>,
 }
 
-/// Estimates how many clients arrive while stems are being built.
-struct StemDemand {
-    /// The number of recent clients, as of `last_client_at`. It decays exponentially, so it covers
-    /// about two build times.
-    recent_clients: f64,
-    /// The decaying maximum of `recent_clients`, as of `last_client_at`.
-    peak_clients: f64,
-    /// As `recent_clients`, but it covers [`limits::STEM_GROUP_SECONDS`].
-    group_clients: f64,
-    last_client_at: Instant,
-    /// The moving average of a stem's build time.
-    build_seconds: f64,
-}
-
 impl Stems {
-    fn report_ready_count(&self) {
-        self.ready_count.store(self.ready.len(), Ordering::Relaxed);
-    }
-}
-
-impl StemBuilds {
-    /// Returns how many more builds may start.
-    fn free_capacity(&self) -> usize {
-        limits::STEMS_BUILDING_MAX.saturating_sub(self.in_time + self.late)
+    fn is_passed_over(&self, stem: &Stem) -> bool {
+        self.passed_over.contains(&stem.observer.relays[0])
     }
 
-    fn note_late(&mut self) {
-        self.in_time -= 1;
-        self.late += 1;
-        self.is_stalled = true;
-    }
-
-    fn note_ended(&mut self, was_late: bool, is_built: bool) {
-        *(if was_late { &mut self.late } else { &mut self.in_time }) -= 1;
-        self.is_stalled = !is_built;
-    }
-
-    /// Returns how many builds to start so that the pool reaches its `target` size. `ready` is the
-    /// number of stems in the pool. `waiting` is the number of waiting clients, each of which will
-    /// take the stem of a running build.
-    fn builds_to_start(&self, target: usize, ready: usize, waiting: usize) -> usize {
-        let missing = target.saturating_sub(ready + self.in_time.saturating_sub(waiting));
-        let builds_max = if self.is_stalled {
-            usize::from(self.in_time == 0)
-        } else if missing < (target / 4).min(limits::STEM_REFILL_THRESHOLD_MAX) {
-            // Wait until several stems are missing: builds that start together share writes.
-            0
-        } else {
-            missing
-        };
-        missing.min(builds_max).min(self.free_capacity())
-    }
-
-    /// Returns how many builds to start if `missing` are due and a `group` would soon be used.
-    fn fill_group(&self, missing: usize, group: usize) -> usize {
-        if self.is_stalled { missing } else { missing.max(group).min(self.free_capacity()) }
-    }
-}
-
-impl StemDemand {
-    fn new(now: Instant) -> StemDemand {
-        StemDemand {
-            recent_clients: 0.0,
-            peak_clients: 0.0,
-            group_clients: 0.0,
-            last_client_at: now,
-            build_seconds: 1.0,
+    /// Returns the number of stems that a client could get now.
+    fn usable_count(&self) -> usize {
+        if self.passed_over.is_empty() {
+            return self.ready.len();
         }
+        self.ready.iter().filter(|ready| !self.is_passed_over(&ready.stem)).count()
     }
 
-    /// Returns `value` after exponential decay from `last_client_at` to `now`, with the time
-    /// constant `seconds`.
-    fn decayed(&self, value: f64, seconds: f64, now: Instant) -> f64 {
-        value * (-now.saturating_duration_since(self.last_client_at).as_secs_f64() / seconds).exp()
-    }
-
-    fn note_client(&mut self, now: Instant) {
-        self.recent_clients =
-            self.decayed(self.recent_clients, 2.0 * self.build_seconds, now) + 1.0;
-        self.peak_clients = self
-            .decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now)
-            .max(self.recent_clients);
-        self.group_clients =
-            self.decayed(self.group_clients, limits::STEM_GROUP_SECONDS, now) + 1.0;
-        self.last_client_at = now;
-    }
-
-    fn has_recent_client(&self, now: Instant) -> bool {
-        let span = Duration::from_secs(limits::health::SLOW_TRIALS_SECONDS);
-        self.peak_clients > 0.0 && now < self.last_client_at + span
-    }
-
-    fn note_built(&mut self, time: Duration) {
-        self.build_seconds += (time.as_secs_f64() - self.build_seconds) / 8.0;
-    }
-
-    /// Returns how many stems to build together, even if fewer are missing.
-    fn group_size(&self, now: Instant) -> usize {
-        let clients = self.decayed(self.group_clients, limits::STEM_GROUP_SECONDS, now) as usize;
-        clients.min(limits::STEM_GROUP_MAX)
-    }
-
-    /// Returns the pool's target size: how many stems should be ready or being built.
-    fn target_size(&self, now: Instant) -> usize {
-        let peak_clients = self.decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now) as usize;
-        peak_clients.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
+    fn report_ready_count(&self) {
+        self.ready_count.store(self.usable_count(), Ordering::Relaxed);
     }
 }
 
@@ -216,6 +123,7 @@ impl CoreEngine {
         let demand = StemDemand::new(time::cached_now());
         let state = Mutex::new(Stems {
             ready: Vec::new(),
+            passed_over: Vec::new(),
             ready_count: Arc::default(),
             waiting: Vec::new(),
             builds: StemBuilds::default(),
@@ -234,6 +142,15 @@ impl CoreEngine {
         let mut state = self.0.state.lock();
         state.ready_count = Arc::clone(count);
         state.report_ready_count();
+    }
+
+    /// Whether to serve a new client. While no guard has room and a link is overloaded, the
+    /// handshakes of new circuits get only a part of that link.
+    pub fn admit_client(&self) -> bool {
+        let StemBuilder { planner, driver, .. } = &*self.0.builder;
+        planner.paths.direct.is_some()
+            || !planner.paths.guards.health.passed_over().is_empty()
+            || driver.with(|state| state.engine.admit_client(time::cached_now()))
     }
 
     /// Build a circuit to a rendezvous point, in one attempt. The caller must first wait until the
@@ -323,7 +240,9 @@ impl StemPool {
         let (answer, answered) = oneshot::channel();
         let StackPaths { chooser, guards, .. } = &*self.builder.planner.paths;
         let verdicts = guards.health.verdicts();
+        let passed_over = guards.health.passed_over();
         let mut state = self.state.lock();
+        state.passed_over = passed_over;
         state.demand.note_client(time::cached_now());
         // All stems on a link close with it, so if the first stem is closed, others probably are
         // too.
@@ -333,6 +252,7 @@ impl StemPool {
         let fits = |ReadyStem { stem, .. }: &ReadyStem| {
             let relays = &stem.observer.relays;
             stem.circuit.is_open()
+                && !state.is_passed_over(stem)
                 && !verdicts.has_harmful_relay(relays)
                 && chooser.can_lead_to(netdir, relays, &point)
         };
@@ -358,7 +278,8 @@ impl StemPool {
         let mut state = self.state.lock();
         state.waiting.retain(|request| !request.answer.is_canceled());
         let target = state.demand.target_size(time::cached_now());
-        let missing = state.builds.builds_to_start(target, state.ready.len(), state.waiting.len());
+        let missing =
+            state.builds.builds_to_start(target, state.usable_count(), state.waiting.len());
         let paths = &self.builder.planner.paths;
         if missing > 0 && paths.direct.is_none() && !paths.load.is_rate_limited() {
             let count =
@@ -387,11 +308,15 @@ impl StemPool {
                 }
             };
             let is_built = built.is_ok();
-            pool.state.lock().builds.note_ended(was_late, is_built);
+            let is_usable = {
+                let mut state = pool.state.lock();
+                state.builds.note_ended(was_late, is_built);
+                built.as_ref().is_ok_and(|stem| !state.is_passed_over(stem))
+            };
             pool.deliver(built, number);
-            // Do not refill after a failure, or failing builds would loop. The next client or the
-            // next periodic check starts another build.
-            if is_built {
+            // Do not refill after a useless build, or such builds would loop. The next client or
+            // the next periodic check starts another.
+            if is_usable {
                 pool.refill();
             }
         });
@@ -419,9 +344,12 @@ impl StemPool {
                 return;
             }
         };
-        state.demand.note_built(stem.build_time);
+        if !stem.observer.was_congested() {
+            state.demand.note_built(stem.build_time);
+        }
         let newest_fitting = || {
-            let netdir = paths.directory.netdir(Timeliness::Timely).ok()?;
+            let netdir = paths.directory.netdir(Timeliness::Timely).ok();
+            let netdir = netdir.filter(|_| !state.is_passed_over(&stem))?;
             state.waiting.iter().rposition(|request| {
                 paths.chooser.can_lead_to(&netdir, &stem.observer.relays, &request.point)
             })
@@ -430,7 +358,13 @@ impl StemPool {
             let _ = state.waiting.remove(index).answer.send(Ok(stem));
         } else if stem.observer.is_slow && !state.ready.is_empty() && self.has_time_to_spare() {
             tracing::debug!("a slow stem is given up");
-        } else if state.ready.len() < limits::STEMS_MAX {
+        } else if state.usable_count() < limits::STEMS_MAX {
+            if state.ready.len() >= limits::STEMS_MAX
+                && let Some(unused) =
+                    state.ready.iter().position(|of| state.is_passed_over(&of.stem))
+            {
+                state.ready.remove(unused);
+            }
             let age_max = Duration::from_secs(rand::rng().random_range(limits::STEM_AGE_SECONDS));
             state.ready.push(ReadyStem { stem, built_at: now, age_max });
             state.report_ready_count();
@@ -473,13 +407,25 @@ impl StemPool {
             trials::start_due(&pool.builder, has_clients);
             pool.builder.planner.paths.review_classes();
             pool.builder.driver.with(DrivenEngine::update_memory_limit);
+            let passed_over = pool.builder.planner.paths.guards.health.passed_over();
+            let has_other_guards = pool.set_passed_over(passed_over);
             if changes.borrow_and_update().has_changed() {
                 pool.drop_unneeded_stems();
+                pool.refill();
+            } else if has_other_guards && has_clients {
                 pool.refill();
             }
             drop(pool);
             runtime::sleep(Duration::from_millis(limits::health::POLL_MS)).await;
         }
+    }
+
+    /// Stores the guards that new clients pass over; returns whether they have changed.
+    fn set_passed_over(&self, guards: Vec<Ed25519Identity>) -> bool {
+        let mut state = self.state.lock();
+        let has_changed = std::mem::replace(&mut state.passed_over, guards) != state.passed_over;
+        state.report_ready_count();
+        has_changed
     }
 
     /// Drop the stems that have closed, are too old, or lead through a relay that harms circuits.
@@ -489,7 +435,7 @@ impl StemPool {
         let mut state = self.state.lock();
         let now = time::cached_now();
         state.ready.retain(|ready| !verdicts.has_harmful_relay(&ready.stem.observer.relays));
-        let mut surplus = state.ready.len().saturating_sub(state.demand.target_size(now));
+        let mut surplus = state.usable_count().saturating_sub(state.demand.target_size(now));
         state.ready.retain(|ready| {
             let age = now.saturating_duration_since(ready.built_at);
             let is_surplus =
@@ -498,77 +444,5 @@ impl StemPool {
             !is_surplus && age < ready.age_max && ready.stem.circuit.is_open()
         });
         state.report_ready_count();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use rustbalance_types::clock;
-
-    use super::{StemBuilds, StemDemand};
-    use crate::limits::{STEMS_BUILDING_MAX, STEMS_MAX, STEMS_MIN};
-
-    #[test]
-    fn late_builds_are_replaced_by_one_and_by_all_once_a_stem_is_built() {
-        let mut builds = StemBuilds { in_time: 10, ..StemBuilds::default() };
-        assert_eq!((builds.builds_to_start(10, 0, 0), builds.builds_to_start(10, 0, 3)), (0, 3));
-        (0..10).for_each(|_| builds.note_late());
-        assert_eq!(builds.builds_to_start(10, 0, 0), 1);
-        builds.in_time += 1;
-        assert_eq!(builds.builds_to_start(10, 0, 0), 0);
-        builds.note_ended(false, true);
-        assert_eq!(builds.builds_to_start(9, 0, 0), 9);
-        builds.note_ended(true, false);
-        assert_eq!(builds.builds_to_start(9, 0, 0), 1, "after a failure");
-        builds.late = STEMS_BUILDING_MAX;
-        assert_eq!(builds.builds_to_start(9, 0, 0), 0);
-    }
-
-    #[test]
-    fn many_stems_are_replaced_in_groups_and_few_at_once() {
-        let to_start = |(target, ready)| StemBuilds::default().builds_to_start(target, ready, 0);
-        let pools = [(2, 1), (20, 16), (20, 15), (128, 113), (128, 112)];
-        assert_eq!(pools.map(to_start), [1, 0, 5, 0, 16]);
-    }
-
-    #[test]
-    fn a_group_has_the_clients_of_the_next_seconds_unless_builds_stall() {
-        let group = |gap_ms: u64| {
-            let start = clock::now();
-            let at = |client| start + Duration::from_millis(gap_ms * client);
-            let mut demand = StemDemand::new(start);
-            (0..=100).for_each(|client| demand.note_client(at(client)));
-            demand.group_size(at(100))
-        };
-        assert_eq!([10_000, 1000, 100].map(group), [1, 4, 8]);
-        let mut builds = StemBuilds::default();
-        assert_eq!([1, 12].map(|missing| builds.fill_group(missing, 8)), [8, 12]);
-        builds.is_stalled = true;
-        assert_eq!(builds.fill_group(1, 8), 1);
-    }
-
-    #[test]
-    fn stems_follow_the_rate_of_clients_and_the_time_of_a_build() {
-        let start = clock::now();
-        let at = |ms| start + Duration::from_millis(ms);
-        let mut demand = StemDemand::new(start);
-        assert_eq!(demand.target_size(start), STEMS_MIN);
-        (0..2000).for_each(|client| demand.note_client(at(50 * client)));
-        assert_eq!(demand.target_size(at(99_950)), STEMS_MIN + 40, "20 a second, for two builds");
-        (0..100).for_each(|_| demand.note_built(Duration::from_secs(10)));
-        (2000..3000).for_each(|client| demand.note_client(at(50 * client)));
-        assert_eq!(demand.target_size(at(150_000)), STEMS_MAX);
-        assert_eq!(demand.target_size(at(3_600_000)), STEMS_MIN);
-    }
-
-    #[test]
-    fn stems_are_kept_for_the_next_burst_of_clients() {
-        let start = clock::now();
-        let mut demand = StemDemand::new(start);
-        (0..24).for_each(|_| demand.note_client(start));
-        demand.note_client(start + Duration::from_secs(10));
-        assert_eq!(demand.target_size(start + Duration::from_secs(30)), STEMS_MIN + 21);
     }
 }

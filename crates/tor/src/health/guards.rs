@@ -7,6 +7,9 @@
 //! * It is *silent*: it sends nothing after a CREATE, or no link to it opens.
 //! * It may count a half-open link from us beside the open one, and then limits our rate of
 //!   circuits. We keep below that rate with a token bucket, the guard's *ration*.
+//!
+//! A congested link is no trouble of its guard, because our own uplink may be the cause. New
+//! clients pass that guard over while another guard has room.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -24,6 +27,8 @@ use crate::limits::{self, health};
 pub(super) struct GuardLink {
     pub(super) hop: FirstHop,
     pub(super) second_link: Option<SecondLink>,
+    /// Whether cells wait for the link for over a second.
+    pub(super) is_congested: bool,
 }
 
 #[derive(Debug)]
@@ -38,6 +43,7 @@ struct GuardRecord {
     next_trial_at: Instant,
     /// While the guard may count two links: its ration, and when the ration ends.
     ration: Option<(TokenBucket, Instant)>,
+    is_congested: bool,
 }
 
 /// The records of the guards that have a link, and of the silent guards without one.
@@ -55,11 +61,20 @@ fn has_passed(ms: u64, since: Instant, now: Instant) -> bool {
 
 impl GuardRecord {
     fn new(verdict: RelayVerdict, now: Instant) -> GuardRecord {
-        GuardRecord { link: None, verdict, since: now, next_trial_at: now, ration: None }
+        GuardRecord {
+            link: None,
+            verdict,
+            since: now,
+            next_trial_at: now,
+            ration: None,
+            is_congested: false,
+        }
     }
 
     /// Updates the verdict and the ration from the state of the guard's link.
-    fn note_link(&mut self, GuardLink { hop, second_link }: GuardLink, now: Instant) {
+    fn note_link(&mut self, link: GuardLink, now: Instant) {
+        let GuardLink { hop, second_link, is_congested } = link;
+        self.is_congested = is_congested;
         let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
         let verdict = if hop.silent_since.is_some_and(|at| has_passed(health::SILENT_MS, at, now)) {
             RelayVerdict::Silent
@@ -131,6 +146,7 @@ impl GuardRecords {
         let had_link = self.link_count() > 0;
         for record in self.records.values_mut() {
             record.link = None;
+            record.is_congested = false;
         }
         for link in links {
             let Some(relay) = link.hop.relay else { continue };
@@ -225,6 +241,17 @@ impl GuardRecords {
         })
     }
 
+    /// Whether the link to any guard is congested.
+    pub(super) fn is_any_congested(&self) -> bool {
+        self.records.values().any(|record| record.is_congested)
+    }
+
+    /// Returns the guards among which the planner draws, each with whether its link is congested.
+    pub(super) fn drawn(&self) -> impl Iterator<Item = (Ed25519Identity, bool)> + Clone {
+        let is_congested = |guard| self.records.get(guard).is_some_and(|of| of.is_congested);
+        self.drawn_from.iter().map(move |guard| (*guard, is_congested(guard)))
+    }
+
     /// Returns the rate limit for all new circuits, or `None` if some guard needs no limit.
     /// `choose_guards` says whether we choose each circuit's guard. If arti chooses it, any circuit
     /// may go to a rationed guard, so the smallest ration applies to all.
@@ -316,7 +343,7 @@ mod tests {
                 silent_since,
                 ..FirstHop::default()
             };
-            GuardLink { hop, second_link: None }
+            GuardLink { hop, second_link: None, is_congested: false }
         };
         let silent = link(1, 0, Some(at(8)));
         let mut records = GuardRecords::default();

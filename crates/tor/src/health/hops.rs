@@ -125,15 +125,20 @@ impl HopRecords {
     pub(super) fn note_failed(&mut self, path: &[Ed25519Identity], hop: usize, now: Instant) {
         let blamed = self.blamed(path, hop);
         // The relays before the two blamed ones have extended the circuit.
-        for position in self.positions(path).take(hop.saturating_sub(1)) {
-            self.records.entry(position).and_modify(HopRecord::note_extended);
-        }
+        self.note_extended(&path[..hop.saturating_sub(1).min(path.len())]);
         for position in blamed {
             let record = self.record(position, now);
             record.failed_builds += 1;
             if record.failed_builds >= limits::FAILED_BUILDS_MAX {
                 record.failing_since.get_or_insert(now);
             }
+        }
+    }
+
+    /// Records that these first relays of a path have extended a circuit, in whatever time.
+    pub(super) fn note_extended(&mut self, relays: &[Ed25519Identity]) {
+        for position in self.positions(relays) {
+            self.records.entry(position).and_modify(HopRecord::note_extended);
         }
     }
 
@@ -182,6 +187,18 @@ impl HopRecords {
             }
         }
         is_rejected
+    }
+
+    /// Forgets the slow builds, and ends each verdict `Slow` that does not count as lasting yet.
+    pub(super) fn forget_recent_slowness(&mut self, now: Instant) {
+        let lasting = Duration::from_millis(limits::VANGUARD_LASTING_MS);
+        for record in self.records.values_mut() {
+            if record.slow_since.is_none_or(|since| now < since + lasting) {
+                record.slow_since = None;
+                record.slow_builds = 0;
+                record.is_overdue = false;
+            }
+        }
     }
 
     /// Forgets the relays that no build has used for long, and ends the verdict `Slow` once it has

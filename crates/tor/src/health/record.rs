@@ -8,6 +8,7 @@ use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use super::guards::{GuardLink, GuardRecords};
 use super::hops::HopRecords;
 use super::verdict::{HopPosition, RelayVerdict, Verdicts};
+use crate::limits::health::CONGESTED_LATE_MS;
 
 /// The health of one stack's relays. It has entries only for the open links, and for the guards and
 /// vanguards that were used in the last `VERDICT_SECONDS_MAX`.
@@ -26,7 +27,12 @@ impl RelayHealth {
 
     /// Updates the guards from the state of all open links, and expires old verdicts.
     pub(super) fn note_links(&mut self, links: &[GuardLink], now: Instant) {
+        let was_congested = self.guards.is_any_congested();
         self.guards.note_links(links, now);
+        // Our queue has slowed builds for some seconds before its link counts as congested.
+        if self.guards.is_any_congested() && !was_congested {
+            self.hops.forget_recent_slowness(now);
+        }
         self.hops.expire(now);
     }
 
@@ -40,6 +46,27 @@ impl RelayHealth {
 
     pub(super) fn verdicts(&self, now: Instant) -> Verdicts {
         Verdicts(self.guards.findings(now).chain(self.hops.findings(now)).collect())
+    }
+
+    /// Returns the guards that get no new client: those with a congested link, provided that
+    /// another guard in use has room and is in no trouble. So no guard is added.
+    pub(super) fn passed_over(&self, now: Instant) -> Vec<Ed25519Identity> {
+        if !self.guards.is_any_congested() {
+            return Vec::new();
+        }
+        let verdicts = self.verdicts(now);
+        let has_other = self.guards.drawn().any(|(guard, is_congested)| {
+            !is_congested && verdicts.of((0, guard)) <= RelayVerdict::Suspected
+        });
+        let congested = self.guards.drawn().filter(|(_, is_congested)| *is_congested && has_other);
+        congested.map(|(guard, _)| guard).collect()
+    }
+
+    /// Returns the time after which a build is late.
+    pub(super) fn late_after(&self, now: Instant) -> Duration {
+        let has_no_room = self.guards.is_any_congested() && self.passed_over(now).is_empty();
+        let congested_ms = if has_no_room { CONGESTED_LATE_MS } else { 0 };
+        self.hops.late_after().max(Duration::from_millis(congested_ms))
     }
 
     /// Returns a relay that is due for a trial. `quiet_max` is the longest time for which a healthy

@@ -52,9 +52,12 @@ impl StackHealth {
         let links = open_links();
         let of_stack = links.iter().filter(|link| link.stack == self.stack && !link.is_direct());
         let mut state = self.state.lock();
-        let guard_links = of_stack
-            .map(|link| GuardLink { hop: link.first_hop(), second_link: link.second_link() });
         let now = time::cached_now();
+        let guard_links = of_stack.map(|link| GuardLink {
+            hop: link.first_hop(),
+            second_link: link.second_link(),
+            is_congested: link.pressure().condition(now).is_congested,
+        });
         state.record.note_links(&Vec::from_iter(guard_links), now);
         state.polled_at = now;
         let are_refusing = state.record.guards.are_refusing(now);
@@ -86,6 +89,11 @@ impl StackHealth {
         self.state.lock().record.verdicts(time::cached_now())
     }
 
+    /// Returns the guards whose links are congested, if another guard can take their new clients.
+    pub(crate) fn passed_over(&self) -> Vec<Ed25519Identity> {
+        self.state.lock().record.passed_over(time::cached_now())
+    }
+
     /// Returns the rate limit for all new circuits, if the state of the guards calls for one.
     pub(crate) fn pace(&self) -> Option<TokenRate> {
         self.state.lock().record.guards.pace(self.chooses_guards, time::cached_now())
@@ -103,7 +111,7 @@ impl StackHealth {
 
     /// Returns the time after which a build is late.
     pub(crate) fn late_after(&self) -> Duration {
-        self.state.lock().record.hops.late_after()
+        self.state.lock().record.late_after(time::cached_now())
     }
 
     /// Counts a CREATE to `guard`. Returns `None` if the guard's ration allows none now, and else
@@ -127,6 +135,11 @@ impl StackHealth {
 
     pub(crate) fn note_failed(&self, path: &[Ed25519Identity], hop: usize) {
         self.state.lock().record.note_failed(path, hop, time::cached_now());
+    }
+
+    /// Records a completed build whose time says nothing about the relays.
+    pub(crate) fn note_extended(&self, path: &[Ed25519Identity]) {
+        self.state.lock().record.hops.note_extended(path);
     }
 
     /// Records a completed build. Returns whether the circuit is among the slowest through its

@@ -77,7 +77,11 @@ fn each_seed(test: impl Fn(&mut World)) {
             rng: StdRng::seed_from_u64(seed),
             now,
             health: RelayHealth::new(2, [seed as u8; 32]),
-            links: [0, 1].map(|guard| GuardLink { hop: hop(guard), second_link: None }),
+            links: [0, 1].map(|guard| GuardLink {
+                hop: hop(guard),
+                second_link: None,
+                is_congested: false,
+            }),
             troubles: BTreeMap::new(),
             pending: Vec::new(),
             creates: [0; 2],
@@ -395,4 +399,47 @@ fn a_guard_that_may_count_two_links_never_has_an_empty_bucket() {
             assert_eq!(world.health.guards.pace(false, world.now), None);
         });
     }
+}
+
+#[test]
+fn a_congested_guard_is_passed_over_only_for_a_guard_in_use_that_works_and_has_room() {
+    each_seed(|world| {
+        let passed_over = |world: &mut World, congested: [bool; 2]| {
+            for (link, is_congested) in world.links.iter_mut().zip(congested) {
+                link.is_congested = is_congested;
+            }
+            world.health.note_links(&world.links, world.now);
+            world.health.passed_over(world.now)
+        };
+        assert_eq!(passed_over(world, [false, false]), []);
+        assert_eq!(passed_over(world, [true, true]), []);
+        assert_eq!(world.health.late_after(world.now).as_secs(), 10);
+        assert_eq!(passed_over(world, [true, false]), [id(0)]);
+        assert!(world.health.late_after(world.now).as_secs() < 3);
+        assert!(!world.should_point_leave([0, 10, 20]));
+        world.health.guards.note_drawn_from(vec![id(0)]);
+        assert_eq!(passed_over(world, [true, false]), [], "the other is a former guard");
+        world.troubles.insert(1, Trouble::Frozen);
+        world.run(10, true);
+        assert_eq!(passed_over(world, [true, false]), []);
+    });
+}
+
+#[test]
+fn a_congested_link_ends_the_verdict_that_its_first_seconds_have_caused_and_no_older_one() {
+    each_seed(|world| {
+        let mut verdict_after = |seconds| {
+            world.links[0].is_congested = false;
+            world.troubles.insert(10, Trouble::Slow);
+            while world.verdict(1, 10) != RelayVerdict::Slow {
+                world.run(1, true);
+            }
+            world.run(seconds, true);
+            world.links[0].is_congested = true;
+            world.health.note_links(&world.links, world.now);
+            world.verdict(1, 10)
+        };
+        assert!(verdict_after(2) <= RelayVerdict::Suspected);
+        assert_eq!(verdict_after(20), RelayVerdict::Slow);
+    });
 }

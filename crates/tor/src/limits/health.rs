@@ -23,6 +23,10 @@ pub(crate) const QUIET_SECONDS_UNPADDED: u64 = 310;
 /// started, and the late build continues too.
 pub(crate) const LATE_MS_MIN: u64 = 1_000;
 
+/// While no link to a guard has room, a build is late no sooner than this. Each of its hops
+/// waits in our queue or the guard's, and so would those of another build.
+pub(crate) const CONGESTED_LATE_MS: u64 = 10_000;
+
 /// A hop counts as failed if it has not answered in this time, because a client has left by then.
 pub(crate) const HOP_MS_MAX: u64 = 5_000;
 

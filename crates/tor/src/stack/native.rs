@@ -48,6 +48,12 @@ pub fn add_counts(stack: &TorStack, closed: &mut BTreeMap<String, u64>, begins_r
     *begins_refused += counts.begins_refused.load(Ordering::Relaxed);
 }
 
+/// Returns how many clients have left while their cells waited for a congested link, or were turned
+/// away.
+pub fn answers_abandoned_total(stack: &TorStack) -> u64 {
+    stack.paths.as_ref().map_or(0, |paths| paths.counts.answers_abandoned.load(Ordering::Relaxed))
+}
+
 /// Returns how often path bias was detected: most of the circuits through one guard had failed at a
 /// later hop.
 pub fn path_bias_total(stack: &TorStack) -> u64 {

@@ -156,7 +156,14 @@ impl Network {
     pub fn meet(&mut self, path: usize, vegas: Option<VegasParameters>) {
         let (cookie, answer, keys) = (&self.rng.random(), &self.rng.random(), &self.rng.random());
         let parameters = Parameters { fixed_window: 1000, vegas };
-        let client = Rendezvous { cookie, answer, keys, parameters, streams_max: self.streams_max };
+        let client = Rendezvous {
+            cookie,
+            answer,
+            keys,
+            parameters,
+            streams_max: self.streams_max,
+            effort: 0,
+        };
         counted(|| self.engine.join_client(self.paths[path].key, &client, self.now))
             .expect("a stem");
         self.settle();

@@ -56,7 +56,7 @@ impl Priority {
         self.0 >= Self::PAID
     }
 
-    fn effort(self) -> u32 {
+    pub(super) fn effort(self) -> u32 {
         self.0 % Self::PAID
     }
 }

@@ -4,11 +4,12 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::StreamExt as _;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::stream::BoxStream;
-use rustbalance_tor::engine::{Delivery, NativeCircuit, NativeStream};
+use rustbalance_tor::engine::{CircuitPreference, Delivery, NativeCircuit, NativeStream};
 use rustbalance_tor::load::CountedCircuit;
 use rustbalance_types::stream::EndReason;
 use tor_cell::relaycell::msg::{Connected, End, EndReason as WireReason};
@@ -83,6 +84,13 @@ impl ClientCircuit {
         match self {
             ClientCircuit::Native(circuit) => circuit.delivery(),
             ClientCircuit::Arti(_) => Delivery::default(),
+        }
+    }
+
+    /// Sets the circuit's place on an overloaded link. arti's circuits have none.
+    pub(super) fn set_preference(&self, preference: CircuitPreference, until: Instant) {
+        if let ClientCircuit::Native(circuit) = self {
+            circuit.set_preference(preference, until);
         }
     }
 

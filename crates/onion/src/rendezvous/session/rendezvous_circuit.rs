@@ -155,6 +155,7 @@ impl RendezvousCircuit {
         congestion_control: bool,
         cookie: RendCookie,
         streams_max: u32,
+        effort: u32,
     ) -> Result<Session, ClientCircuitError> {
         let (keys, answer) = client.into_parts().ok_or(ClientCircuitError::Handshake)?;
         let answer = answer.first_chunk().ok_or(ClientCircuitError::Handshake)?;
@@ -169,6 +170,7 @@ impl RendezvousCircuit {
                     &params,
                     congestion_control,
                     streams_max,
+                    effort,
                 )?;
                 let circuit = Arc::new(circuit);
                 (ClientCircuit::Native(Arc::clone(&circuit)), BegunStreams::Native(circuit))

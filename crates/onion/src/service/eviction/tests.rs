@@ -37,7 +37,7 @@ fn as_many_close_as_give_back_what_is_wanted_the_oldest_first_and_not_all_at_onc
     };
     let places: Vec<_> = (0..400).map(place).collect();
     let closed =
-        || places.iter().map(|place| place.circuit.close_requested().now_or_never().is_some());
+        || places.iter().map(|place| place.circuit.next_request().now_or_never().is_some());
     let unused = EvictionRank::Unused..=EvictionRank::Young;
     let wanted = 3 * limits::CIRCUIT_BYTES - 1;
     let close = |now_ms, bytes| evict(&locals, now_ms, Shortage::Short, unused.clone(), bytes, 0);

@@ -1,0 +1,211 @@
+//! The engine's part in a link's [pressure](crate::pressure): it measures how long its cells wait,
+//! counts abandoned and complete [answers](crate::answer), and turns new clients away while their
+//! circuits' handshakes would take the room of the answers.
+//!
+//! A link is reviewed before a batch, at most once a second. So it needs no timer, and a link with
+//! room pays one comparison for each batch.
+
+use std::time::{Duration, Instant};
+
+use super::{Engine, Link, client};
+use crate::answer::{AnswerStage, CircuitPreference};
+use crate::circuit::Client;
+use crate::event::{CircuitKey, Event, LinkKey};
+use crate::limits;
+
+/// What one engine has seen of a link since it last reviewed it.
+#[derive(Default)]
+pub(super) struct LinkReview {
+    /// When the next review is due; `None` before the first.
+    due_at: Option<Instant>,
+    /// The cells that waited at the last review.
+    waiting_cells: usize,
+    sent_cells: usize,
+    /// Answers that were complete when their circuits closed.
+    complete: u32,
+    /// Whether the last review found that this engine's cells wait for over a second.
+    is_congested: bool,
+    /// Whether the link was congested or overloaded at the last review. Only then do answers count.
+    pub(super) counts_answers: bool,
+}
+
+/// The cells that an engine may spend on building circuits for new clients, while a link is
+/// overloaded.
+#[derive(Default)]
+pub(super) struct BuildAllowance {
+    /// The cells that were sent on congested links, less those that builds have claimed.
+    sent_cells: usize,
+    /// The links that were overloaded at their last review.
+    overloaded_links: Vec<LinkKey>,
+}
+
+impl Engine {
+    /// Whether to build a circuit for a new client. While an overloaded link is congested, builds
+    /// get only a part of what is sent. A refusal counts as an abandoned answer. The caller should
+    /// ask only if none of its guards has room.
+    pub fn admit_client(&mut self, now: Instant) -> bool {
+        let BuildAllowance { sent_cells, overloaded_links } = &self.build_allowance;
+        // A link that has sent nothing since has had no further review.
+        let is_recent = |due_at| now < due_at + Duration::from_millis(limits::REVIEW_MS);
+        let is_congested = |key: &&LinkKey| {
+            let review = self.links.get(key.0).map(|link| &link.review);
+            review.is_some_and(|review| review.is_congested && review.due_at.is_some_and(is_recent))
+                && self.has_cells(**key)
+        };
+        let Some(link) = overloaded_links.iter().find(is_congested).copied() else { return true };
+        match sent_cells.checked_sub(limits::BUILD_CELLS * limits::BUILDS_SHARE_DIVISOR) {
+            Some(rest) => {
+                self.build_allowance.sent_cells = rest;
+                true
+            }
+            None => {
+                self.count_abandoned(link, now);
+                false
+            }
+        }
+    }
+
+    /// Sets the operator's verdict on a circuit, until the time `until`.
+    pub fn set_preference(
+        &mut self,
+        key: CircuitKey,
+        preference: CircuitPreference,
+        until: Instant,
+        now: Instant,
+    ) {
+        self.change_answer(key, now, |client| {
+            client.answer.rank.preference = preference;
+            client.answer.preference_until = until;
+            if preference == CircuitPreference::Banned {
+                client.answer.selection = None;
+            }
+        });
+    }
+
+    /// Changes a circuit's answer, and gives the circuit the place that its new rank calls for.
+    pub(super) fn change_answer(
+        &mut self,
+        key: CircuitKey,
+        now: Instant,
+        change: impl FnOnce(&mut Client),
+    ) {
+        let Some(circuit) = self.circuits.get_mut(key.0) else { return };
+        let Some(client) = &mut circuit.client else { return };
+        let link = self.links.get_mut(circuit.link.0);
+        if link.is_some_and(|link| link.bulk.remove_waiting(key, client.answer.rank)) {
+            client.is_scheduled = false;
+            client.served_at = now;
+        }
+        change(client);
+        self.schedule(key, now);
+    }
+
+    /// Records that a client has ended a stream whose cells waited for the link.
+    pub(super) fn abandon_answer(&mut self, key: CircuitKey, now: Instant) {
+        let Some(circuit) = self.circuits.get(key.0) else { return };
+        let link = circuit.link;
+        if self.links.get(link.0).is_some_and(|link| link.review.counts_answers)
+            && circuit.client.as_ref().is_some_and(|client| client.answer.is_open())
+        {
+            self.count_abandoned(link, now);
+            self.change_answer(key, now, |client| client.answer.stage = AnswerStage::Abandoned);
+        }
+    }
+
+    /// Counts the answer of a circuit that has closed, and takes it out of its link's order.
+    /// `left_at` is given if the circuit was closed by its client, or by a relay on its behalf.
+    pub(super) fn close_answer(
+        &mut self,
+        key: CircuitKey,
+        link_key: LinkKey,
+        client: &Client,
+        left_at: Option<Instant>,
+    ) {
+        let Some(link) = self.links.get_mut(link_key.0) else { return };
+        link.bulk.remove_waiting(key, client.answer.rank);
+        let Some(now) = left_at.filter(|_| link.review.counts_answers) else { return };
+        if client.queued_cells() > 0 && client.answer.is_open() {
+            self.count_abandoned(link_key, now);
+        } else if pause_after_data(client, now).is_some_and(is_recent_end) {
+            link.review.complete += 1;
+        }
+    }
+
+    /// Records the cells of a link's batch.
+    pub(super) fn note_batch(&mut self, key: LinkKey, cells: usize) {
+        let Some(Link { review, .. }) = self.links.get_mut(key.0) else { return };
+        review.sent_cells += cells;
+        if review.counts_answers {
+            let sent_cells = &mut self.build_allowance.sent_cells;
+            *sent_cells = (*sent_cells + cells).min(limits::BUILD_ALLOWANCE_CELLS_MAX);
+        }
+    }
+
+    /// Reports on a link if that is due, and changes its order if the link's state has changed.
+    pub(super) fn review_link(&mut self, key: LinkKey, now: Instant) {
+        if self.links.get(key.0).is_none_or(|link| link.review.due_at.is_some_and(|at| now < at)) {
+            return;
+        }
+        let waiting_cells = self.backlog(key, usize::MAX).cells;
+        let Some(link) = self.links.get_mut(key.0) else { return };
+        let due_at = Some(now + Duration::from_millis(limits::REVIEW_MS));
+        let next = LinkReview { due_at, waiting_cells, ..LinkReview::default() };
+        let last = std::mem::replace(&mut link.review, next);
+        // Both ends count, because the cells of clients that have left are neither sent nor wait.
+        link.review.is_congested = last.sent_cells < last.waiting_cells.min(waiting_cells);
+        if link.review.is_congested {
+            link.pressure.note_congested(now);
+        }
+        if last.counts_answers {
+            let mut complete = last.complete;
+            for key in link.circuits.values() {
+                let Some(client) = client(&mut self.circuits, *key) else { continue };
+                complete += u32::from(end_idle_answer(client, now));
+            }
+            link.pressure.note_answers(0, complete, now);
+        }
+        let condition = link.pressure.condition(now);
+        link.review.counts_answers = condition.is_congested || condition.is_overloaded;
+        #[cfg(test)]
+        if self.keeps_equal_shares {
+            return;
+        }
+        if condition.is_overloaded != link.bulk.is_overloaded() {
+            link.bulk.set_overloaded(condition.is_overloaded, &mut self.circuits, now);
+            self.build_allowance.set_overloaded(key, condition.is_overloaded);
+        }
+    }
+
+    fn count_abandoned(&mut self, link: LinkKey, now: Instant) {
+        self.links.get(link.0).inspect(|link| link.pressure.note_answers(1, 0, now));
+        self.events.push_back(Event::Abandoned);
+    }
+}
+
+impl BuildAllowance {
+    pub(super) fn set_overloaded(&mut self, link: LinkKey, is_overloaded: bool) {
+        self.overloaded_links.retain(|listed| *listed != link);
+        self.overloaded_links.extend(is_overloaded.then_some(link));
+    }
+}
+
+/// Returns for how long an answer with data has had nothing to send; `None` while it has something.
+fn pause_after_data(client: &Client, now: Instant) -> Option<Duration> {
+    let is_idle = client.queued_cells() == 0 && !client.has_blocked_writer();
+    (is_idle && client.answer.stage == AnswerStage::HasData)
+        .then(|| now.saturating_duration_since(client.served_at))
+}
+
+/// Whether an answer with this pause has ended lately, and not before the link became congested.
+fn is_recent_end(pause: Duration) -> bool {
+    pause < Duration::from_millis(1000 * limits::ANSWER_END_SECONDS + 2 * limits::REVIEW_MS)
+}
+
+/// Ends an answer that has had nothing to send for long enough. Returns whether it counts as
+/// complete.
+fn end_idle_answer(client: &mut Client, now: Instant) -> bool {
+    let has_ended = |pause: &Duration| *pause >= Duration::from_secs(limits::ANSWER_END_SECONDS);
+    let Some(pause) = pause_after_data(client, now).filter(has_ended) else { return false };
+    client.answer.stage = AnswerStage::None;
+    is_recent_end(pause)
+}
