@@ -161,6 +161,23 @@ tests:
               summary: Another process publishes descriptors with the key of other
               runbook: docs/monitoring.md#rustbalancekeyalarm
 
+  - name: a full link that loses clients, and one that loses none
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_full_links{instance="a"}', values: '0x5 2x5'}
+      - {series: 'rustbalance_answers_abandoned_total{instance="a"}', values: '0x5 30+60x5'}
+      - {series: 'rustbalance_full_links{instance="b"}', values: '1x11'}
+      - {series: 'rustbalance_answers_abandoned_total{instance="b"}', values: '7x11'}
+    alert_rule_test:
+      - {alertname: RustBalanceLinkFull, eval_time: 5m}
+      - alertname: RustBalanceLinkFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: 'A link of a is full: clients leave before their answers'
+              runbook: docs/monitoring.md#rustbalancelinkfull
+
   - name: more guards in a day than a stack has primary ones
     interval: 1m
     input_series:
@@ -300,7 +317,8 @@ tests:
   - name: memory that runs short
     interval: 1m
     input_series:
-      - {series: 'rustbalance_memory_held_bytes{instance="a"}', values: '950x10'}
+      - {series: 'rustbalance_memory_held_bytes{instance="a"}', values: '650x10'}
+      - {series: 'rustbalance_memory_sockets_bytes{instance="a"}', values: '300x10'}
       - {series: 'rustbalance_memory_limit_bytes{instance="a"}', values: '1000x10'}
       - {series: 'rustbalance_memory_refusing{instance="a"}', values: '0x2 1x8'}
     alert_rule_test:

@@ -131,6 +131,14 @@ groups:
           summary: "A guard refuses circuits of {{ $labels.instance }}: clients wait longer"
           runbook: docs/monitoring.md#rustbalanceguardrefusescircuits
 
+      # Behind one full guard, or among the links of single onion mode, no client need be lost.
+      - alert: RustBalanceLinkFull
+        expr: rustbalance_full_links > 0 and increase(rustbalance_answers_abandoned_total[5m]) >= 5
+        labels: {severity: warning}
+        annotations:
+          summary: "A link of {{ $labels.instance }} is full: clients leave before their answers"
+          runbook: docs/monitoring.md#rustbalancelinkfull
+
       # A stack uses two of its three primary guards.
       - alert: RustBalanceManyGuards
         expr: rustbalance_guards_last_day > 3 * clamp_min(rustbalance_stacks, 1)
@@ -210,7 +218,9 @@ groups:
           runbook: docs/monitoring.md#rustbalanceinstancesmissing
 
       - alert: RustBalanceMemoryShort
-        expr: rustbalance_memory_held_bytes / rustbalance_memory_limit_bytes > 0.9
+        expr: |
+          (rustbalance_memory_held_bytes + (rustbalance_memory_sockets_bytes or 0 * rustbalance_memory_held_bytes))
+            / rustbalance_memory_limit_bytes > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:

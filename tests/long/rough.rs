@@ -5,6 +5,7 @@ mod age;
 mod bandwidth;
 mod dead_node;
 mod frozen_disk;
+mod full_link;
 mod hung_guard;
 mod refusals;
 mod stall;

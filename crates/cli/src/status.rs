@@ -118,9 +118,13 @@ fn format_status(status: &FullStatus) -> String {
     let skew = clock_skew(status.clock_skew_ms);
     let memory = &status.memory;
     text.push_str(&format!(
-        "\nmemory {} of {}{}\n",
+        "\nmemory {} of {}{}{}\n",
         bytes(memory.held_bytes),
         bytes(memory.max_bytes),
+        match status.extension.sockets_bytes {
+            0 => String::new(),
+            sockets => format!(", and {} in sockets", bytes(Some(sockets))),
+        },
         if memory.refusing { ", new clients are refused" } else { "" }
     ));
     if let Some(consensus) = &status.extension.consensus {
@@ -297,6 +301,8 @@ fn link_table(status: &FullStatus) -> String {
         .column("out", |(link, _)| bytes(Some(link.bytes_out_total)))
         .column("in/s", |(_, extension)| bytes(extension.bytes_in_per_second))
         .column("out/s", |(_, extension)| bytes(extension.bytes_out_per_second))
+        .column("full", |(_, extension)| if extension.full { "yes" } else { "no" })
+        .column("abandoned", |(_, extension)| extension.answers_abandoned_total)
         .render()
 }
 

@@ -16,6 +16,7 @@
 //! The same loop closes idle or stalled circuits on a core that nears its limit of circuits.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::MemoryStatus;
@@ -159,12 +160,20 @@ pub struct Memory {
     budget: MemoryBudget,
     /// Whether memory is short, as every core sees it.
     pub overload: Arc<Overload>,
+    /// The last measurement of [`Self::watch`].
+    sockets_bytes: AtomicU64,
 }
 
 impl Memory {
     /// Create the component. It does nothing until [`Self::watch`] runs.
     pub fn new(budget: MemoryBudget, overload: &Arc<Overload>) -> Memory {
-        Memory { budget, overload: Arc::clone(overload) }
+        Memory { budget, overload: Arc::clone(overload), sockets_bytes: AtomicU64::new(0) }
+    }
+
+    /// Returns the kernel's memory in the process's sockets; 0 without a budget.
+    #[doc(hidden)]
+    pub fn sockets_bytes(&self) -> u64 {
+        self.sockets_bytes.load(Ordering::Relaxed)
     }
 
     /// The memory in use, and the counts of refused clients and closed circuits.
@@ -212,7 +221,9 @@ impl Memory {
             if let Some(state) = &mut state
                 && let Some(resident) = memory::held_bytes()
             {
-                let held = resident + sockets.measure(state.sockets_exact_from(resident));
+                let sockets_bytes = sockets.measure(state.sockets_exact_from(resident));
+                self.sockets_bytes.store(sockets_bytes, Ordering::Relaxed);
+                let held = resident + sockets_bytes;
                 let is_overrun = state.bytes_above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
                 // Adjust arti's quota to the number of circuits and streams. An overrun lowers the
                 // quota.

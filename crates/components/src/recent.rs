@@ -31,6 +31,7 @@ enum SampledCounter {
     ServiceRefusals(String, usize),
     RefusedForMemory,
     CreatesRefused,
+    Abandoned,
     /// The times to a rendezvous of an instance, by its number.
     Rendezvous(String, u16),
     /// The lag of a data core, by its number.
@@ -146,6 +147,7 @@ fn sample(status: &FullStatus) -> CounterSample {
     let mut sample = CounterSample::new();
     sample.insert(SampledCounter::RefusedForMemory, vec![status.memory.refused_total]);
     sample.insert(SampledCounter::CreatesRefused, vec![status.network.creates_refused_total]);
+    sample.insert(SampledCounter::Abandoned, vec![status.extension.answers_abandoned_total]);
     for core in &status.process.cores {
         if let Some(number) = core.core {
             sample.insert(SampledCounter::Lag(number), core.lag.counts.clone());
@@ -222,6 +224,7 @@ fn summary(increase: &CounterSample) -> RecentStatus {
             | SampledCounter::RefusedForMemory => recent.failed += total,
             SampledCounter::ServiceRefusals(..) => recent.refused += total,
             SampledCounter::CreatesRefused => recent.creates_refused += total,
+            SampledCounter::Abandoned => recent.abandoned += total,
             SampledCounter::Rendezvous(..) => {
                 rendezvous.resize(rendezvous.len().max(counts.len()), 0);
                 rendezvous.iter_mut().zip(counts).for_each(|(sum, count)| *sum += *count);

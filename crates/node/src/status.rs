@@ -56,6 +56,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     capacity::add_limit(&mut status, components);
     status.extension.cluster =
         status.cluster.as_ref().and_then(|cluster| components.cluster.status_extension(cluster));
+    status.extension.sockets_bytes = components.memory.sockets_bytes();
     status.extension.config_file = components.config_file.clone();
     status.extension.disk = disk_status(&components.registry.common().state_dir);
     status.extension.consensus = components.stacks.consensus_times().map(consensus_status);

@@ -60,6 +60,14 @@ pub struct StatusExtension {
     pub disk: Option<DiskStatus>,
     /// The further fields of [`ProcessStatus::cluster`]; `None` if this process is not a node.
     pub cluster: Option<ClusterStatusExtension>,
+    /// The kernel's memory in the buffers of the process's sockets, which counts against
+    /// `memory_max` beside `held_bytes`. An estimate while memory is plentiful.
+    pub sockets_bytes: u64,
+    /// The number of [full](LinkStatusExtension::full) links, with those of single onion mode.
+    pub full_links: u64,
+    /// Clients that left while their answers waited for a link, or that an overloaded link turned
+    /// away, since the process began.
+    pub answers_abandoned_total: u64,
     /// One entry for each of [`ProcessStatus::links`], in the same order.
     pub links: Vec<LinkStatusExtension>,
     /// One entry for each of [`ProcessStatus::services`], in the same order.
@@ -111,6 +119,11 @@ pub struct LinkStatusExtension {
     pub bytes_in_per_second: Option<u64>,
     /// Bytes sent a second, in the same time.
     pub bytes_out_per_second: Option<u64>,
+    /// Whether the link carries less than clients ask for: for ten seconds, their bytes have waited
+    /// over a second for it.
+    pub full: bool,
+    /// The link's part of [`StatusExtension::answers_abandoned_total`].
+    pub answers_abandoned_total: u64,
 }
 
 /// How the clients of all services have fared in this process, in the last five minutes. The
@@ -135,6 +148,9 @@ pub struct RecentStatus {
     pub lag: Option<Percentiles>,
     /// Circuits that guards have refused.
     pub creates_refused: u64,
+    /// The increase of [`StatusExtension::answers_abandoned_total`]. A stream that got its first
+    /// byte counts as `served` even so.
+    pub abandoned: u64,
 }
 
 /// The age of the newest consensus, Tor's list of relays.

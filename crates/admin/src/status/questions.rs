@@ -67,7 +67,7 @@ pub fn replies(
         .flat_map(|(service, extension)| backends_of(service, extension))
         .collect();
     vec![
-        reachability(extension.serving.as_ref(), recent, &backends, now),
+        reachability(extension, recent, &backends, now),
         speed(recent, &backends),
         bottleneck(status, extension, recent, &backends),
     ]
@@ -91,12 +91,13 @@ fn count_in_state(backends: &[FullBackend<'_>], state: ShownBackendState) -> usi
 
 /// Answers whether clients get through: the failing step if there is one, and how clients fare.
 fn reachability(
-    serving: Option<&ServingStatus>,
+    extension: &StatusExtension,
     recent: &RecentStatus,
     backends: &[FullBackend<'_>],
     now: SystemTime,
 ) -> QuestionReply {
-    let RecentStatus { served, refused, .. } = *recent;
+    let serving = extension.serving.as_ref();
+    let RecentStatus { served, refused, abandoned, .. } = *recent;
     let failed = recent.failed.saturating_sub(refused);
     let total = served.saturating_add(failed);
     let percent = failed.saturating_mul(100) / total.max(1);
@@ -106,6 +107,9 @@ fn reachability(
         Some(ServingLevel::Down) => (StateGrade::Bad, "no"),
         Some(ServingLevel::Degraded) => (StateGrade::Warn, "in part"),
         _ if has_silent => (StateGrade::Warn, "a backend does not answer"),
+        _ if extension.full_links > 0 && abandoned >= FAILED_MIN => {
+            (StateGrade::Warn, "clients leave before their answers")
+        }
         _ if many_fail => (StateGrade::Warn, "clients fail"),
         _ if served == 0 && refused >= FAILED_MIN => (StateGrade::Warn, "defences refuse clients"),
         None => (StateGrade::Plain, "not known"),
@@ -123,6 +127,9 @@ fn reachability(
     facts.push((label, format!("{failed} of {total} ({percent}%)")));
     if refused > 0 {
         facts.push(fact("refused by defences", refused.to_string()));
+    }
+    if abandoned > 0 {
+        facts.push(fact("answers abandoned", abandoned.to_string()));
     }
     QuestionReply { question: "Reachable?", grade, headline: headline.to_owned(), facts }
 }
@@ -175,6 +182,7 @@ fn bottleneck(
     let limits = [
         (tightened.is_some(), "admission is tightened"),
         (status.memory.refusing, "memory is short"),
+        (extension.full_links > 0, "a link is full"),
         (count(ShownBackendState::Down) > 0, "a backend is down"),
         (count(ShownBackendState::Slow) > 0, "a backend is slow"),
         (count(ShownBackendState::Silent) > 0, "a backend does not answer"),
@@ -204,10 +212,34 @@ fn bottleneck(
         };
         facts.push(fact("backends", format!("{states}, {open} open")));
     }
+    facts.splice(0..0, full_link_facts(status, extension));
     if let Some(limits) = tightened {
         facts.insert(0, fact("admission", tightening_text(limits)));
     }
     QuestionReply { question: "What limits it?", grade, headline: headline.to_owned(), facts }
+}
+
+/// Returns which links are full, and what to do about it; nothing if no link is full.
+fn full_link_facts(status: &ProcessStatus, extension: &StatusExtension) -> Vec<(String, String)> {
+    if extension.full_links == 0 {
+        return Vec::new();
+    }
+    let links = status.links.iter().zip(&extension.links);
+    let full = links.filter(|(_, link)| link.full).map(|(link, _)| link.guard.to_string());
+    let full = Vec::from_iter(full);
+    let which = match extension.full_links.saturating_sub(full.len() as u64) {
+        0 => format!("to relay {}", full.join(", ")),
+        direct if full.is_empty() => format!("{direct} direct"),
+        direct => format!("to relay {}, and {direct} direct", full.join(", ")),
+    };
+    let advice = if status.single_onion {
+        "if many are full, add bandwidth or a node"
+    } else if guard_links(&extension.links).all(|link| link.full) {
+        "if the uplink has room, raise [turbo] bandwidth_mbit; else add bandwidth or a node"
+    } else {
+        "if answers are abandoned, raise [turbo] bandwidth_mbit"
+    };
+    vec![fact("full", which), fact("to do", advice.to_owned())]
 }
 
 /// Formats the number of links to guards, and the rates of the busiest link.

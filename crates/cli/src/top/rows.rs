@@ -244,8 +244,9 @@ fn circuit_row(listed: &BusyCircuit) -> Row {
 fn link_row(samples: &StatusSamples, index: usize) -> Row {
     let link = &samples.latest.status.links[index];
     let refused = link.creates_refused_total;
-    let purpose =
-        samples.latest.extension.links.get(index).and_then(|link| link.purpose.as_deref());
+    let extension = samples.latest.extension.links.get(index);
+    let purpose = extension.and_then(|link| link.purpose.as_deref());
+    let is_full = extension.is_some_and(|link| link.full);
     let cells = vec![
         Cell::count(Some(link.guard)),
         Cell::text(&or_dash(purpose), Tone::Plain),
@@ -253,7 +254,8 @@ fn link_row(samples: &StatusSamples, index: usize) -> Row {
         Cell::text(&link.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
         Cell::count(link.circuits),
         byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_in_total))),
-        byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_out_total))),
+        byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_out_total)))
+            .with_tone_if(Tone::Bad, is_full),
         Cell::count(refused).with_tone_if(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
     ];
     Row { key: format!("{}/{}/{index}", link.stack, link.guard), cells, backend: None }

@@ -85,6 +85,15 @@ pub(super) static FAMILIES: &[Family] = &[
             );
         },
     ),
+    gauge("full_links", &[], "Links that carry less than clients ask for.", |status, out| {
+        out.add(&[], status.extension.full_links);
+    }),
+    counter(
+        "answers_abandoned",
+        &[],
+        "Clients that left while their answers waited for a link, or that it turned away.",
+        |status, out| out.add(&[], status.extension.answers_abandoned_total),
+    ),
     histogram(
         "backend_connect_duration_seconds",
         BACKEND_LABELS,

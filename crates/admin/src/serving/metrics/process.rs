@@ -204,6 +204,14 @@ pub(super) static FAMILIES: &[Family] = &[
         |status, out| out.add_if_known(&[], status.memory.held_bytes),
     ),
     gauge(
+        "memory_sockets_bytes",
+        &[],
+        "The kernel's buffers of the process's sockets.",
+        |status, out| {
+            out.add(&[], status.extension.sockets_bytes);
+        },
+    ),
+    gauge(
         "memory_resident_bytes",
         &["kind"],
         "Resident memory by kind: the process's own, shared, and pages of files.",

@@ -119,6 +119,8 @@ fn full() -> Value {
 fn add_answers(document: &mut Value) {
     let durations = json!({ "bounds_ms": [10, 500], "counts": [1, 1, 1], "sum_ms": 1 });
     document["recent"] = json!({ "served": 1, "failed": 1 });
+    (document["full_links"], document["answers_abandoned_total"]) = (json!(1), json!(1));
+    document["sockets_bytes"] = json!(1);
     document["capacity"] =
         json!({ "relays_mbit": 1, "relays_used_percent": 1, "cores_used_percent": 1 });
     let link = &mut document["links"][0];

@@ -167,7 +167,7 @@ pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) 
         } @else {
             div .scroll {
                 table {
-                    (table_head(&["Relay"], &["Circuits", "Received", "Sent", "Refusals"]))
+                    (table_head(&["Relay"], &["Circuits", "Received", "Sent", "Refusals", "Abandoned"]))
                     tbody {
                         @for (index, link) in status.links.iter().enumerate() {
                             (link_row(link, extensions.get(index).unwrap_or(&empty)))
@@ -195,11 +195,13 @@ fn link_row(link: &LinkStatus, extension: &LinkStatusExtension) -> Markup {
                     // A stack is one set of arti's link, guard and circuit managers.
                     @if link.stack > 0 { ", stack " (link.stack) }
                 }
+                @if extension.full { " " (state_label(StateGrade::Warn, "full")) }
             }
             td .n { (count_or_unknown(link.circuits)) }
             td .n { (traffic(link.bytes_in_total, extension.bytes_in_per_second)) }
             td .n { (traffic(link.bytes_out_total, extension.bytes_out_per_second)) }
             td .n.bad[has_refusals] { (count_or_unknown(link.creates_refused_total)) }
+            td .n { (count(extension.answers_abandoned_total)) }
         }
     }
 }

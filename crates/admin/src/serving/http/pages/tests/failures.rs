@@ -151,3 +151,14 @@ fn a_node_under_load_names_its_limit_and_says_whose_figures_these_are() {
     let page = page("node-under-load", status);
     assert_has(&page, &["clients fail", "a core lags", "800 waiting", "of this node, node-a"]);
 }
+
+#[test]
+fn a_full_link_is_named_with_its_abandoned_answers_and_what_to_do() {
+    let mut status = healthy();
+    (status["full_links"], status["recent"]["abandoned"]) = (json!(1), json!(120));
+    let link = &mut status["links"][0];
+    (link["full"], link["answers_abandoned_total"]) = (json!(true), json!(345));
+    let page = page("link-full", status);
+    assert_has(&page, &["clients leave before their answers", "a link is full", "to relay 1<"]);
+    assert_has(&page, &[">120<", ">345<", "state warn\">full<", "add bandwidth or a node<"]);
+}
