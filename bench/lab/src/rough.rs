@@ -49,6 +49,8 @@ pub struct RoughOptions {
     pub quiet: bool,
     /// The builds after which C tor has learnt its circuit timeout (`cbtmincircs`), if not 100.
     pub timeout_builds_min: Option<u32>,
+    /// Pairs of guards for services that must not share theirs: see [`Rough::further_guards`].
+    pub further_guard_pairs: usize,
 }
 
 /// A running rough network. Dropping it ends all its processes.
@@ -65,6 +67,14 @@ impl Rough {
     /// Returns the two guards of every service.
     pub fn guards(&self) -> &[RoughRelay] {
         self.in_role(Role::Guard)
+    }
+
+    /// Returns two guards in the same regions as [`Rough::guards`], for a service of their own.
+    ///
+    /// # Panics
+    /// When `pair`, from 0, is not below [`RoughOptions::further_guard_pairs`].
+    pub fn further_guards(&self, pair: usize) -> &[RoughRelay] {
+        &self.in_role(Role::FurtherGuard)[2 * pair..2 * pair + 2]
     }
 
     /// Returns the third primary guard, which a service takes when one of the two is down.
@@ -128,6 +138,14 @@ impl Rough {
     /// # Errors
     /// When a client does not start.
     pub fn clients(&self, count: usize) -> Result<(Machine, Vec<Client>)> {
+        self.clients_with(&vec![String::new(); count])
+    }
+
+    /// As [`Rough::clients`], with one client for each text of further lines for a torrc.
+    ///
+    /// # Errors
+    /// When a client does not start.
+    pub fn clients_with(&self, extras: &[String]) -> Result<(Machine, Vec<Client>)> {
         let machine = self.machine()?;
         let avoided = self.relays.iter().filter(|relay| !relay.role.is_common());
         // With the default of 32 pending circuits, a process's users would wait for each other.
@@ -135,17 +153,19 @@ impl Rough {
             "CircuitBuildTimeout 2\nMaxClientCircuitsPending 1024\nStrictNodes 1\nExcludeNodes {}",
             fingerprints(avoided.map(|relay| &relay.relay))
         );
-        let start = |number: usize| {
+        let start = |(number, extra): (usize, &String)| {
+            let torrc = format!("{torrc}\n{extra}");
             Ok(machine.lab.client_with(&number.to_string(), &torrc)?.with_timeout(PATIENCE))
         };
-        let clients = (0..count).map(start).collect::<Result<_>>()?;
+        let clients = extras.iter().enumerate().map(start).collect::<Result<_>>()?;
         Ok((machine, clients))
     }
 
     /// Returns the relays of a role.
     fn in_role(&self, role: Role) -> &[RoughRelay] {
         let first = self.relays.iter().take_while(|relay| relay.role != role).count();
-        &self.relays[first..first + role.count()]
+        let count = self.relays[first..].iter().take_while(|relay| relay.role == role).count();
+        &self.relays[first..first + count]
     }
 }
 

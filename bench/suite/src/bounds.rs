@@ -13,14 +13,23 @@ use crate::bench::AGAIN;
 use crate::sample::{STUCK, Sample, Summary};
 use crate::subject::OTHER;
 use crate::suites::{
-    bytes, far, flood, memory, moves, plane, rendezvous, rough, scale, steady, turbo, users, wire,
+    bytes, crowd, far, flood, memory, moves, plane, rendezvous, rough, scale, steady, turbo, users,
+    wire,
 };
 
 /// The file of bounds, from the root of the repository.
 pub const FILE: &str = "bench/bounds.txt";
 
 /// The beginnings of the bounds that count lost clients or single events. No noise excuses them.
-const WITHOUT_NOISE: [&str; 4] = ["flood.paying", "plane.killed", "steady.", "rough."];
+const WITHOUT_NOISE: [&str; 7] = [
+    "flood.paying",
+    "plane.killed",
+    "steady.",
+    "rough.",
+    "crowd.small-pages",
+    "crowd.one-guard",
+    "crowd.with-room",
+];
 
 /// A bound, and what was measured.
 #[derive(Debug, PartialEq)]
@@ -84,10 +93,11 @@ pub fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Result<Vec
     for ((name, figure), (_, unvoided)) in measured(samples).into_iter().zip(unvoided) {
         let suite = suite_of(name);
         let has_samples = samples.iter().any(|sample| sample.suite == suite);
-        // A run of these two suites may have only some of their cases.
+        // A run of these suites may have only some of their cases.
         let is_left_out = match suite {
             steady::NAME => has_samples && unvoided.is_none(),
             scale::NAME => scale::figures::is_left_out(samples),
+            crowd::NAME => has_samples && crowd::figures::is_left_out(name, samples),
             _ => false,
         };
         if !suites.contains(&suite) || is_left_out {
@@ -137,6 +147,7 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, Option<f64>)> {
         &turbo::figures::bounded(samples),
         &steady::figures::bounded(samples),
         &rough::figures::bounded(samples),
+        &crowd::figures::bounded(samples),
     ]
     .concat()
 }

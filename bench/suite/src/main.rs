@@ -36,7 +36,8 @@ use self::selection::Suite;
 use self::site::Site;
 use self::subject::{Kind, OTHER};
 use self::suites::{
-    builds, bytes, far, flood, memory, moves, rendezvous, rough, scale, steady, turbo, users, wire,
+    builds, bytes, crowd, far, flood, memory, moves, rendezvous, rough, scale, steady, turbo,
+    users, wire,
 };
 
 /// Compare RustBalance with C tor, and with C tor, OnionBalance and HAProxy together.
@@ -49,11 +50,11 @@ use self::suites::{
     name = "bench/run",
     after_help = "Examples:\n  \
     bench/run --check            the usual suites; exits with 1 when a bound is missed\n  \
-    bench/run --check --long     and turbo, steady and rough, before a release\n  \
+    bench/run --check --long     and turbo, steady, rough and crowd, before a release\n  \
     bench/run bytes rendezvous   two suites"
 )]
 struct Arguments {
-    /// Also run turbo, steady and rough, which take some hours
+    /// Also run turbo, steady, rough and crowd, which take some hours
     #[arg(long)]
     long: bool,
     /// Fewer and shorter rounds; the bounds are set for a run without this
@@ -71,8 +72,8 @@ struct Arguments {
     /// The commit of that binary, for the report; bench/run names that of a binary that it builds
     #[arg(long)]
     commit: Option<String>,
-    /// Another rustbalance binary, for `builds`, `users`, `far`, `turbo`, `memory`, `bytes`
-    /// and `rendezvous`
+    /// Another rustbalance binary, for `builds`, `users`, `far`, `turbo`, `crowd`, `memory`,
+    /// `bytes` and `rendezvous`
     #[arg(long, value_name = "FILE")]
     other: Option<PathBuf>,
     /// The commit of the other binary, for the report
@@ -99,6 +100,8 @@ struct Arguments {
     scale: scale::Options,
     #[command(flatten)]
     turbo: turbo::Options,
+    #[command(flatten)]
+    crowd: crowd::Options,
 }
 
 impl Arguments {
@@ -214,6 +217,11 @@ fn run_suite(
         Suite::Turbo => {
             let draws = (arguments.rounds, arguments.steady.seed);
             turbo::run(level, &arguments.turbo, draws, (&binary, other), record)
+        }
+        Suite::Crowd => {
+            let logs = arguments.steady.logs.as_deref();
+            let inputs = crowd::Inputs { level, binary: &binary, other, logs };
+            crowd::run(&arguments.crowd, inputs, arguments.rounds.unwrap_or(1), record)
         }
         Suite::Bytes => bytes::run(bench, &kinds, rounds),
         Suite::Rendezvous => rendezvous::run(bench, &kinds, rounds),

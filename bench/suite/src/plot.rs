@@ -1,12 +1,12 @@
-//! Pictures of a report: bars with the spread of the rounds, bars of shares, and lines over time.
-//! As SVG, and as PNG where rsvg-convert is there.
+//! Pictures of a report: bars with the spread of the rounds, bars of shares, and lines over time
+//! or over a load. As SVG, and as PNG where rsvg-convert is there.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, anyhow};
 use plotters::prelude::{
-    ChartBuilder, Color as _, IntoDrawingArea as _, IntoFont as _, PathElement, RGBColor,
+    ChartBuilder, Circle, Color as _, IntoDrawingArea as _, IntoFont as _, PathElement, RGBColor,
     Rectangle, SVGBackend, SeriesLabelPosition, Text, WHITE,
 };
 
@@ -29,6 +29,14 @@ pub struct Panel {
     pub title: &'static str,
     /// Each subject's name, and its value in each slice of time.
     pub series: Vec<(&'static str, Vec<f64>)>,
+}
+
+/// A percentage over a load.
+pub struct Curves {
+    /// The panel's name.
+    pub title: &'static str,
+    /// Each line's name, and its points in the order of their loads.
+    pub series: Vec<(&'static str, Vec<(f64, f64)>)>,
 }
 
 /// Size of a picture in pixels.
@@ -134,6 +142,49 @@ pub fn timeline(path: &Path, minutes: f64, shaded: &[bool], panels: &[Panel]) ->
                 });
         }
         chart.configure_series_labels().draw()?;
+    }
+    area.present()?;
+    convert(path);
+    Ok(())
+}
+
+/// Draw panels side by side, each with the grey line `ideal` behind its curves. `units` name the
+/// horizontal and the vertical axis.
+///
+/// # Errors
+/// When the files cannot be written.
+pub fn curves(
+    path: &Path,
+    units: [&str; 2],
+    ideal: &[(f64, f64)],
+    panels: &[Curves],
+) -> Result<()> {
+    let area = SVGBackend::new(path, SIZE).into_drawing_area();
+    area.fill(&WHITE)?;
+    let right = 1.05 * ideal.iter().map(|(load, _)| *load).fold(1.0, f64::max);
+    for (panel, part) in panels.iter().zip(area.split_evenly((1, panels.len()))) {
+        let mut chart = ChartBuilder::on(&part)
+            .caption(panel.title, ("sans-serif", 18).into_font())
+            .margin(10)
+            .x_label_area_size(40)
+            .y_label_area_size(50)
+            // The legend stands above the curves.
+            .build_cartesian_2d(0.0..right, 0.0..135.0)?;
+        chart.configure_mesh().disable_mesh().x_desc(units[0]).y_desc(units[1]).draw()?;
+        chart.draw_series([PathElement::new(ideal, RGBColor(190, 190, 190))])?;
+        for ((name, points), colour) in panel.series.iter().zip(COLOURS) {
+            if points.is_empty() {
+                continue;
+            }
+            chart.draw_series(points.iter().map(|at| Circle::new(*at, 4, colour.filled())))?;
+            chart
+                .draw_series([PathElement::new(points.clone(), colour.stroke_width(2))])?
+                .label(*name)
+                .legend(move |(x, y)| {
+                    Rectangle::new([(x, y - 2), (x + 12, y + 2)], colour.filled())
+                });
+        }
+        chart.configure_series_labels().position(SeriesLabelPosition::UpperRight).draw()?;
     }
     area.present()?;
     convert(path);

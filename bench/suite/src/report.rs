@@ -13,7 +13,9 @@ use crate::bounds::{BoundFinding, Verdict};
 use crate::plot::{self, Bar};
 use crate::sample::{Sample, Summary, paired_ratio, summary};
 use crate::subject::Kind;
-use crate::suites::{builds, bytes, far, memory, rendezvous, rough, scale, steady, turbo, wire};
+use crate::suites::{
+    builds, bytes, crowd, far, memory, rendezvous, rough, scale, steady, turbo, wire,
+};
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +51,7 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     text.push_str(&far::figures::report(samples));
     text.push_str(&scale::figures::report(samples));
     text.push_str(&turbo::figures::report(dir, samples)?);
+    text.push_str(&crowd::figures::report(dir, samples)?);
     text.push_str("\n## Every figure\n\nMedian (least to most) of the rounds that count.\n");
     text.push_str(&tables(samples));
     text.push_str(&void(samples));

@@ -31,6 +31,8 @@ pub enum Suite {
     Steady,
     /// With --long: clients at a fixed rate while relays refuse, crawl and hang; as root
     Rough,
+    /// With --long: whole pages for more visitors than the uplink or the guards carry; as root
+    Crowd,
     /// Only by name: CPU for bytes and clients on a busy core, beside --other
     Builds,
     // Earlier releases had these. Each only says what has taken its place.
@@ -52,7 +54,7 @@ impl Suite {
     /// Returns the suites of a run, in their order: the `named` ones, or else the usual ones.
     pub fn chosen(named: &[Suite], is_long: bool) -> Vec<Suite> {
         let is_implied = |suite: &Suite| match suite {
-            Suite::Turbo | Suite::Steady | Suite::Rough => is_long,
+            Suite::Turbo | Suite::Steady | Suite::Rough | Suite::Crowd => is_long,
             Suite::Builds => false,
             _ => named.is_empty(),
         };
@@ -95,9 +97,9 @@ mod tests {
     }
 
     #[test]
-    fn long_adds_three_suites_to_the_usual_ten() {
+    fn long_adds_four_suites_to_the_usual_ten() {
         let usual = Suite::chosen(&[], false);
-        let long = [Suite::Turbo, Suite::Steady, Suite::Rough];
+        let long = [Suite::Turbo, Suite::Steady, Suite::Rough, Suite::Crowd];
         assert_eq!(Suite::chosen(&[], true).split_at(10), (&usual[..], &long[..]));
     }
 }

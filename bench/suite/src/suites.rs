@@ -2,6 +2,7 @@
 
 pub mod builds;
 pub mod bytes;
+pub mod crowd;
 pub mod far;
 pub mod flood;
 pub mod memory;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::Rough;
 use super::router::Host;
+use super::{Rough, RoughRelay};
 use crate::control::{Control, ControlAddress};
 use crate::far::lock;
-use crate::namespaces::within;
+use crate::namespaces::{ip, within};
 use crate::{Lab, OnionService};
 
 /// A network namespace with an address of its own. All machines are in the same region.
@@ -52,6 +52,19 @@ impl Machine {
     /// Lets the machine send no more than so many bytes a second, with a queue of 50 ms.
     pub fn limit_uplink(&self, bytes_per_second: u32) {
         lock(&self.host.uplink).bytes_per_second = Some(bytes_per_second);
+    }
+
+    /// Sets the size of the largest packet on later connections. It is 9,000 bytes otherwise.
+    ///
+    /// # Errors
+    /// When the kernel refuses the size.
+    pub fn set_mtu(&self, bytes: u32) -> Result<()> {
+        ip(&format!("-n {} link set uplink mtu {bytes}", self.host.namespace))
+    }
+
+    /// Returns the bytes of the IP packets that have left the machine for a relay.
+    pub fn bytes_sent_to(&self, relay: &RoughRelay) -> usize {
+        lock(&self.host.uplink).sent_bytes.get(&relay.host.address).copied().unwrap_or(0)
     }
 
     /// Drops all packets for a time, and returns at its end.

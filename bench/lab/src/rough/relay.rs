@@ -56,6 +56,20 @@ impl RoughRelay {
         lock(&self.host.uplink).delay = delay;
     }
 
+    /// Sets the relay's `BandwidthRate`. Its burst, and the receive buffer of each later link, hold
+    /// one second of that rate: the kernel's megabytes would hide a slow relay for a minute.
+    ///
+    /// # Errors
+    /// When the relay does not run, or the rate is below [`crate::limited::RELAY_KB_MIN`].
+    pub fn limit_bandwidth(&self, bytes_per_second: u32) -> Result<()> {
+        let sizes = format!("4096 {} {bytes_per_second}", bytes_per_second / 2);
+        let resize = || Ok(std::fs::write("/proc/sys/net/ipv4/tcp_rmem", sizes)?);
+        namespaces::within(&self.host.namespace, resize).context("cannot set tcp_rmem")?;
+        let rate = format!("\"{bytes_per_second} bytes\"");
+        self.control()?.command(&format!("SETCONF BandwidthRate={rate} BandwidthBurst={rate}"))?;
+        Ok(())
+    }
+
     /// Stops the process. Its kernel keeps links open, and accepts new ones.
     ///
     /// # Errors

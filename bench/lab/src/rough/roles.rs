@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::{Machine, Rough, RoughRelay};
+use super::{Machine, Rough, RoughOptions, RoughRelay};
 use crate::assignment::Assignment;
 use crate::network::AUTHORITIES;
 use crate::{OnionService, OnionServiceSpec};
@@ -26,11 +26,13 @@ pub(super) enum Role {
     Layer3,
     /// Only an HSDir.
     HsDir,
+    /// A guard of one service that does not share [`Role::Guard`].
+    FurtherGuard,
 }
 
 impl Role {
     /// All roles, in the order of the relays.
-    pub(super) const ALL: [Role; 7] = [
+    pub(super) const ALL: [Role; 8] = [
         Role::Authority,
         Role::Common,
         Role::Guard,
@@ -38,10 +40,11 @@ impl Role {
         Role::Layer2,
         Role::Layer3,
         Role::HsDir,
+        Role::FurtherGuard,
     ];
 
     /// Returns the number of relays. The layers have the sizes of full vanguards.
-    pub(super) fn count(self) -> usize {
+    pub(super) fn count(self, options: RoughOptions) -> usize {
         match self {
             Role::Authority => AUTHORITIES,
             Role::Common => 6,
@@ -49,6 +52,7 @@ impl Role {
             Role::SpareGuard | Role::HsDir => 1,
             Role::Layer2 => 4,
             Role::Layer3 => 8,
+            Role::FurtherGuard => 2 * options.further_guard_pairs,
         }
     }
 
@@ -62,6 +66,7 @@ impl Role {
             Role::Layer2 => "second",
             Role::Layer3 => "third",
             Role::HsDir => "hsdir",
+            Role::FurtherGuard => "further",
         };
         format!("{name}{number}")
     }
@@ -87,7 +92,17 @@ impl Rough {
     /// # Errors
     /// When the files cannot be written.
     pub fn assign_roles_with(&self, state_dir: &Path, second: &[&RoughRelay]) -> Result<()> {
-        self.assignment(second, self.vanguards(3)).write_state(&self.lab, state_dir, 0)
+        let assignment = self.assignment(self.guards(), second, self.vanguards(3));
+        assignment.write_state(&self.lab, state_dir, 0)
+    }
+
+    /// As [`Rough::assign_roles`], with these two guards.
+    ///
+    /// # Errors
+    /// When the files cannot be written.
+    pub fn assign_roles_behind(&self, state_dir: &Path, guards: &[RoughRelay]) -> Result<()> {
+        let second = Vec::from_iter(self.vanguards(2));
+        self.assignment(guards, &second, self.vanguards(3)).write_state(&self.lab, state_dir, 0)
     }
 
     /// Starts a C tor service with the same guards and vanguards. It learns its circuit build
@@ -111,16 +126,43 @@ impl Rough {
         second: &[&RoughRelay],
         third: &[RoughRelay],
     ) -> Result<OnionService> {
-        let assignment = self.assignment(second, third);
+        self.start_c_tor(machine, ports, &self.assignment(self.guards(), second, third))
+    }
+
+    /// As [`Rough::c_tor`], with these two guards and the paths of vanguards lite.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn c_tor_behind(
+        &self,
+        machine: &Machine,
+        ports: Vec<(u16, String)>,
+        guards: &[RoughRelay],
+    ) -> Result<OnionService> {
+        let second = Vec::from_iter(self.vanguards(2));
+        self.start_c_tor(machine, ports, &self.assignment(guards, &second, &[]))
+    }
+
+    fn start_c_tor(
+        &self,
+        machine: &Machine,
+        ports: Vec<(u16, String)>,
+        assignment: &Assignment,
+    ) -> Result<OnionService> {
         let extra = format!("LearnCircuitBuildTimeout 1\n{}", assignment.torrc());
         let spec = OnionServiceSpec { ports, vanguards_lite: true, extra };
         machine.lab.onion_service_with_state(&spec, Some(&assignment.c_tor_state(&self.lab)?))
     }
 
-    fn assignment(&self, second: &[&RoughRelay], third: &[RoughRelay]) -> Assignment {
+    fn assignment(
+        &self,
+        guards: &[RoughRelay],
+        second: &[&RoughRelay],
+        third: &[RoughRelay],
+    ) -> Assignment {
         let plain = |relay: &RoughRelay| relay.relay.clone();
         Assignment {
-            guards: self.all_guards().map(plain).collect(),
+            guards: guards.iter().chain([self.spare_guard()]).map(plain).collect(),
             second: second.iter().copied().map(plain).collect(),
             third: third.iter().map(plain).collect(),
         }

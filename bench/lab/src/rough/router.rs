@@ -75,7 +75,7 @@ pub(super) struct Uplink {
     pub(super) bytes_per_second: Option<u32>,
     /// When all packets that wait for that rate have left.
     drained_at: Option<Instant>,
-    /// The bytes that were sent to each host.
+    /// The bytes that have left for each host.
     pub(super) sent_bytes: BTreeMap<Ipv4Addr, usize>,
     /// Whether all packets vanish, in both directions.
     pub(super) drops: bool,
@@ -140,9 +140,9 @@ impl Table {
         if is_syn {
             uplink.dialled.insert(address);
         }
-        *uplink.sent_bytes.entry(address).or_default() += packet.len();
         let (from_region, from_delay) = end(&uplink)?;
         let queue_time = uplink.enqueue(packet.len(), now)?;
+        *uplink.sent_bytes.entry(address).or_default() += packet.len();
         drop(uplink);
         let (to_region, to_delay) = end(&lock(&to.uplink))?;
         let distance = if self.has_delay { DELAY_MS[from_region][to_region] } else { 0 };

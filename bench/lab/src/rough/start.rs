@@ -71,8 +71,14 @@ fn configure(
     let mut hosts = Vec::new();
     let mut relays = Vec::new();
     for role in Role::ALL {
-        for number in 0..role.count() {
-            let host = router.add_host(keeper, REGIONS[hosts.len() % REGIONS.len()])?;
+        for number in 0..role.count(options) {
+            // Each further pair of guards is as far away as the first pair.
+            let first_guard = roles.iter().position(|earlier| *earlier == Role::Guard);
+            let place = match (role, first_guard) {
+                (Role::FurtherGuard, Some(first)) => first + number % 2,
+                _ => hosts.len(),
+            };
+            let host = router.add_host(keeper, REGIONS[place % REGIONS.len()])?;
             let address = host.address.to_string();
             relays.push(Relay::planned(
                 dir,
@@ -113,12 +119,13 @@ fn configure(
 fn torrc(relay: &Relay, role: Role, options: RoughOptions) -> String {
     let builds = options.timeout_builds_min.map(|builds| ("cbtmincircs".to_owned(), builds.into()));
     let extra_params = Vec::from_iter(builds);
-    let options =
+    let lab_options =
         LabOptions { voting_seconds: Some(VOTING_SECONDS), extra_params, ..LabOptions::default() };
     let of_role = match role {
         Role::Authority => {
             // Each period has eight HSDirs, so with eight in all each one is responsible.
-            let common = (0..Role::Common.count()).map(|number| Role::Common.nickname(number));
+            let common =
+                (0..Role::Common.count(options)).map(|number| Role::Common.nickname(number));
             let others = [Role::Authority.nickname(0), Role::HsDir.nickname(0)];
             format!(
                 "{}TestingDirAuthVoteHSDirIsStrict 1\nTestingDirAuthVoteHSDir {}\n",
@@ -126,10 +133,10 @@ fn torrc(relay: &Relay, role: Role, options: RoughOptions) -> String {
                 common.chain(others).collect::<Vec<_>>().join(",")
             )
         }
-        Role::Guard | Role::SpareGuard => {
+        Role::Guard | Role::SpareGuard | Role::FurtherGuard => {
             format!("{}Log [dos]debug file {}\n", dos_torrc(), dos_log(relay).display())
         }
         Role::Common | Role::Layer2 | Role::Layer3 | Role::HsDir => String::new(),
     };
-    network::own_torrc(relay, &options) + &of_role
+    network::own_torrc(relay, &lab_options) + &of_role
 }

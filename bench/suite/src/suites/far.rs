@@ -12,6 +12,7 @@ use std::time::Instant;
 
 use anyhow::Result;
 
+pub use self::stage::{C_TOR_BUILDS_MIN, side_by_side};
 use self::stage::{Program, Service, Stage};
 use crate::bench::{AGAIN, C_TOR, C_TOR_AGAIN, Level};
 use crate::sample::{STUCK, Sample, Values};

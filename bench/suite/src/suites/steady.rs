@@ -12,7 +12,7 @@ mod deployment;
 pub mod figures;
 mod nodes;
 mod plan;
-mod production;
+pub mod production;
 mod schedule;
 pub mod streams;
 pub mod tally;
@@ -55,7 +55,8 @@ pub struct Options {
     /// Leave out C tor and OnionBalance
     #[arg(long)]
     pub no_peers: bool,
-    /// Keep the logs of RustBalance and of the clients, and a list of late and lost requests
+    /// Keep the logs of RustBalance and of the clients, and a list of late and lost requests; also in
+    /// `crowd`
     #[arg(long, value_name = "DIR")]
     pub logs: Option<PathBuf>,
 }

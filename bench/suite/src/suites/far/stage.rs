@@ -23,7 +23,7 @@ pub(super) const LARGE_FILE: &str = "/large";
 pub(super) const ENDLESS: &str = "/endless";
 
 /// Builds after which C tor has learnt its timeout. Its default of 100 would triple a draw's time.
-const C_TOR_BUILDS_MIN: u32 = 30;
+pub const C_TOR_BUILDS_MIN: u32 = 30;
 
 /// What a service runs.
 #[derive(Clone)]
@@ -72,8 +72,8 @@ impl Stage {
         let delay = level != Level::Smoke;
         let rough = Rough::start(RoughOptions {
             delay,
-            quiet: false,
             timeout_builds_min: Some(C_TOR_BUILDS_MIN),
+            ..RoughOptions::default()
         })?;
         let (machine, clients) = rough.clients(level.pick(1, 3, 3))?;
         let root = machine.lab.dir().join("www");
@@ -177,7 +177,10 @@ impl Stage {
 }
 
 /// Calls `job` for each item, in a thread each, and returns the results in order.
-pub(super) fn side_by_side<I: Sync, T: Send>(items: &[I], job: impl Fn(&I) -> T + Sync) -> Vec<T> {
+pub fn side_by_side<'a, I: Sync, T: Send>(
+    items: &'a [I],
+    job: impl Fn(&'a I) -> T + Sync,
+) -> Vec<T> {
     std::thread::scope(|scope| {
         let threads = Vec::from_iter(items.iter().map(|item| scope.spawn(|| job(item))));
         threads.into_iter().map(|thread| thread.join().expect("no job panics")).collect()

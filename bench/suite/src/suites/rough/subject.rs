@@ -131,22 +131,29 @@ pub fn start_ours(
     tables: &str,
     logs: &Path,
 ) -> Result<(PathBuf, String)> {
+    let text = format!(
+        "[[service]]\n[[service.port]]\nvirtual = {PORT}\nbackends = [{backend:?}]\n{tables}"
+    );
+    std::fs::create_dir_all(logs)?;
+    start_configured(machine, binary, &text, &logs.join("rough.log"))
+}
+
+/// As [`start_ours`], with this `text` as the configuration and a log at `path`.
+pub fn start_configured(
+    machine: &Machine,
+    binary: &Path,
+    text: &str,
+    path: &Path,
+) -> Result<(PathBuf, String)> {
     let lab = &machine.lab;
     let config = lab.dir().join("rustbalance.toml");
-    let text = format!(
-        "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = {PORT}\n\
-         backends = [{backend:?}]\n{tables}{}",
-        lab.arti_toml()
-    );
-    std::fs::write(&config, text)?;
-    std::fs::create_dir_all(logs)?;
-    let path = logs.join("rough.log");
-    let log = File::create(&path)?;
+    std::fs::write(&config, format!("state_dir = \"state\"\n{text}{}", lab.arti_toml()))?;
+    let log = File::create(path)?;
     let mut command = lab.command(&binary.to_string_lossy());
     command.args(["run", "--config"]).arg(&config).stdin(Stdio::null());
     let mut child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
     lab.keep(child.id())?;
-    let read = || std::fs::read_to_string(&path).unwrap_or_default();
+    let read = || std::fs::read_to_string(path).unwrap_or_default();
     let mut is_over = || read().contains("\nready\n") || !matches!(child.try_wait(), Ok(None));
     wait_until("ready", START_SECONDS_MAX, || is_over().then_some(())).with_context(read)?;
     let status = inside::status(binary, &config).with_context(read)?;

@@ -16,7 +16,8 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, repository};
 
-use self::site::{BACKENDS, Mode, WebSite};
+pub use self::site::BACKENDS;
+use self::site::{Mode, WebSite};
 use self::visitors::{PageLoad, Visitors};
 use super::case::Program;
 use super::clients::Settings;
@@ -92,7 +93,7 @@ struct Subject<'a> {
 }
 
 /// Runs the schedule, and returns each program's figures.
-pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> {
+pub(super) fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> {
     // Each connection of a browser is a descriptor here, in its tor, and in the subject.
     crate::plane::load::raise_file_limit();
     let has_peer = !plan.options.no_peers;
@@ -139,14 +140,15 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(Program, PeriodFigures)>> 
 }
 
 /// Returns the first block of this language on the manual's page.
-fn recipe(language: &str) -> Result<String> {
+pub fn recipe(language: &str) -> Result<String> {
     let page = std::fs::read_to_string(repository().join("docs/tutorials/production.md"))?;
     let block =
         page.split_once(&format!("```{language}\n")).and_then(|(_, rest)| rest.split_once("```"));
     Ok(block.with_context(|| format!("production.md has no {language} block"))?.0.to_owned())
 }
 
-fn sleep_until(time: Instant) {
+/// Sleeps until `time`, if that is still to come.
+pub fn sleep_until(time: Instant) {
     sleep(time.saturating_duration_since(Instant::now()));
 }
 
