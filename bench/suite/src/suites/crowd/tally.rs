@@ -86,8 +86,7 @@ pub fn recovery_figures(attempts: &[Attempt], crowd_end: Duration) -> Values {
 
 /// Returns whether RustBalance's status calls a link full. That of an older build never does.
 pub fn has_full_link(status: &Value) -> bool {
-    let links = status["network"]["links"].as_array();
-    links.is_some_and(|links| links.iter().any(|link| link["is_full"] == true))
+    status["full_links"].as_u64().is_some_and(|count| count > 0)
 }
 
 /// Returns a line for each visit.
@@ -185,9 +184,8 @@ mod tests {
 
     #[test]
     fn a_status_without_the_field_has_no_full_link() {
-        let of = |links| has_full_link(&json!({ "network": { "links": links } }));
-        assert!(of(json!([{ "is_full": false }, { "is_full": true }])));
-        assert!(!of(json!([{ "is_full": false }, {}])) && !of(json!(2)));
+        let of = |count| has_full_link(&json!({ "full_links": count }));
+        assert!(of(1) && !of(0));
         assert!(!has_full_link(&json!({})));
     }
 }
