@@ -97,6 +97,7 @@ pub fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Result<Vec
         let is_left_out = match suite {
             steady::NAME => has_samples && unvoided.is_none(),
             scale::NAME => scale::figures::is_left_out(samples),
+            turbo::NAME => has_samples && turbo::figures::is_left_out(samples),
             crowd::NAME => has_samples && crowd::figures::is_left_out(name, samples),
             _ => false,
         };

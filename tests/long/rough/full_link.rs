@@ -2,7 +2,7 @@
 //! pages arrive; this test holds what the service does and says meanwhile.
 
 use std::io::{self, Read, Write};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::open_loop::PORT;
@@ -62,7 +62,7 @@ fn a_full_service_finishes_pages_says_that_it_is_full_and_blames_no_relay() {
     let (served, full) = std::thread::scope(|scope| {
         let crowd = scope.spawn(|| {
             let start = |client| {
-                std::thread::sleep(Duration::from_secs(1));
+                last_for(1);
                 scope.spawn(|| visit(client, &site.service.onion))
             };
             let visits = Vec::from_iter(site.clients.iter().cycle().take(VISITORS).map(start));

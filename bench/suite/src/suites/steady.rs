@@ -55,8 +55,8 @@ pub struct Options {
     /// Leave out C tor and OnionBalance
     #[arg(long)]
     pub no_peers: bool,
-    /// Keep the logs of RustBalance and of the clients, and a list of late and lost requests; also in
-    /// `crowd`
+    /// Keep the logs of RustBalance and of the clients, and a list of late and lost requests; also
+    /// in `crowd`
     #[arg(long, value_name = "DIR")]
     pub logs: Option<PathBuf>,
 }

@@ -20,11 +20,24 @@ pub(super) const IS_MACHINE_FULL: &str = "machine_was_full";
 /// The bound on RustBalance's rate with four instances, as a multiple of the other binary's.
 pub const BESIDE_OTHER: &str = "turbo.other";
 
-/// Returns the bound's name and value.
-pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 1] {
+/// Returns each bound's name and value.
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 2] {
     let ratios = [Contender::Ours, Contender::Again]
         .map(|ours| rate_ratios(samples, ROWS[1], ours, Contender::Other));
-    [(BESIDE_OTHER, Summary::of(&ratios.concat()).map(|ratios| ratios.median))]
+    let rates = summary(samples, NAME, &ROWS[1].case(), &[Contender::Ours.name()], RATE);
+    [
+        ("turbo.median", rates.map(|rates| rates.median)),
+        (BESIDE_OTHER, Summary::of(&ratios.concat()).map(|ratios| ratios.median)),
+    ]
+}
+
+/// Returns whether a run of this suite has left out the row that its bounds are about.
+pub fn is_left_out(samples: &[Sample]) -> bool {
+    !samples.iter().any(|sample| {
+        sample.suite == NAME
+            && sample.case == ROWS[1].case()
+            && sample.subject == Contender::Ours.name()
+    })
 }
 
 /// Returns the table for the report's first page, and draws it into `dir`; empty without a run.

@@ -155,6 +155,7 @@ fn introductions_sign(series: &Series) -> Sign {
 /// Renders the table of links to relays, and a warning in single onion mode.
 pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) -> Markup {
     let empty = LinkStatusExtension::default();
+    let figures = ["Circuits", "Received", "Sent", "Refusals", "Abandoned"];
     html! {
         @if status.single_onion {
             h2 { "Single onion mode" }
@@ -167,7 +168,7 @@ pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) 
         } @else {
             div .scroll {
                 table {
-                    (table_head(&["Relay"], &["Circuits", "Received", "Sent", "Refusals", "Abandoned"]))
+                    (table_head(&["Relay"], &figures))
                     tbody {
                         @for (index, link) in status.links.iter().enumerate() {
                             (link_row(link, extensions.get(index).unwrap_or(&empty)))
