@@ -59,11 +59,12 @@ fn a_full_service_finishes_pages_says_that_it_is_full_and_blames_no_relay() {
     let site = RoughService::start_with(options, Spec { service_lines, ..Spec::default() });
     site.machine.limit_uplink(UPLINK_BYTES_PER_SECOND);
     let before = site.service.status();
+    let onion = &site.service.onion;
     let (served, full) = std::thread::scope(|scope| {
         let crowd = scope.spawn(|| {
             let start = |client| {
                 last_for(1);
-                scope.spawn(|| visit(client, &site.service.onion))
+                scope.spawn(move || visit(client, onion))
             };
             let visits = Vec::from_iter(site.clients.iter().cycle().take(VISITORS).map(start));
             Vec::from_iter(visits.into_iter().map(|visit| visit.join().expect("no panic")))
