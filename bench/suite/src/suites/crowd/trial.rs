@@ -59,6 +59,7 @@ struct AttemptLog<'a> {
 
 /// The counters at one instant.
 struct Counters {
+    read_at: Instant,
     machine_busy: Duration,
     sent: SentBytes,
     /// No number if a guard has not answered.
@@ -171,14 +172,14 @@ impl CrowdTrial<'_> {
         let span = plan.timing.counted_span(step);
         let [first, last] = [span.start, span.end].map(|time| {
             sleep_until(self.begun + time);
-            let limited_bytes = self.service.limited_bytes().map_or(f64::NAN, |bytes| bytes as f64);
             Counters {
+                read_at: Instant::now(),
                 machine_busy: machine_busy(),
                 sent: self.service.sent_bytes(),
-                limited_bytes,
+                limited_bytes: self.service.limited_bytes().map_or(f64::NAN, |bytes| bytes as f64),
             }
         });
-        let seconds = plan.timing.counted.as_secs_f64();
+        let seconds = (last.read_at - first.read_at).as_secs_f64();
         let cpus = std::thread::available_parallelism().map_or(1, usize::from) as f64;
         let busy = last.machine_busy.saturating_sub(first.machine_busy).as_secs_f64();
         let busy = 100.0 * busy / seconds / cpus;
