@@ -217,9 +217,11 @@ fn start_web_server(lab: &Lab) -> Result<()> {
         .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())
 }
 
+/// A process stands for many visitors, who would not share guards. With guards it can hold the
+/// circuits that it has given up against them, and then finds no first hop.
 fn client_torrc(socks: SocketAddr, logs: &Path) -> String {
     let log = logs.join(format!("client-{}.log", socks.port() - FIRST_SOCKS_PORT));
-    format!("SocksPort {socks}\nLog notice file {}", log.display())
+    format!("SocksPort {socks}\nUseEntryGuards 0\nLog notice file {}", log.display())
 }
 
 fn wait_until_served(client: &Client, onion: &str) -> Result<()> {
