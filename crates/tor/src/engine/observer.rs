@@ -32,6 +32,8 @@ pub(super) struct BuildObserver {
     is_trial: bool,
     /// That of the link to the guard.
     pressure: Option<Arc<LinkPressure>>,
+    /// Whether the guard has answered the CREATE so late that it has waited in a queue.
+    was_create_queued: bool,
     /// How long a relay may take to answer before the hop counts as overdue.
     late_after: Duration,
     pub(super) started_at: Instant,
@@ -59,6 +61,7 @@ impl BuildObserver {
             relays,
             is_trial,
             pressure: link.map(|link| Arc::clone(link.pressure())),
+            was_create_queued: false,
             late_after: health.late_after().min(HOP_TIME_MAX),
             started_at: time::cached_now(),
             is_slow: false,
@@ -69,7 +72,11 @@ impl BuildObserver {
 
     /// Whether the link to the guard was congested at any time during the build.
     pub(super) fn was_congested(&self) -> bool {
-        self.pressure.as_ref().is_some_and(|pressure| pressure.was_congested(self.started_at))
+        self.was_create_queued
+            || self
+                .pressure
+                .as_ref()
+                .is_some_and(|pressure| pressure.was_congested(self.started_at))
     }
 
     /// Waits for the `answer` to the next CREATE2 or EXTEND2. Returns `None` if no answer comes
@@ -98,6 +105,10 @@ impl BuildObserver {
                 health.note_overdue(&self.relays, hop);
             }
             answered = runtime::timeout(HOP_TIME_MAX - self.late_after, &mut answer).await;
+        }
+        if hop == 0 && answered.is_ok() {
+            let queued_after = Duration::from_millis(limits::health::QUEUED_CREATE_MS);
+            self.was_create_queued = self.started_at + queued_after <= time::cached_now();
         }
         match &answered {
             Ok(Ok(_)) if hop < last_judged_hop => self.last_judged_hop = Some(last_judged_hop),

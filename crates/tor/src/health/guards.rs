@@ -9,7 +9,9 @@
 //!   circuits. We keep below that rate with a token bucket, the guard's *ration*.
 //!
 //! A congested link is no trouble of its guard, because our own uplink may be the cause. New
-//! clients pass that guard over while another guard has room.
+//! clients pass that guard over while another guard has room. The queue may also be in the guard's
+//! receive buffer, where our engines do not see it. So a busy link counts as congested too when a
+//! CREATE is not answered within a second. Unlike a SENDME, no client can delay that answer.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -27,8 +29,10 @@ use crate::limits::{self, health};
 pub(super) struct GuardLink {
     pub(super) hop: FirstHop,
     pub(super) second_link: Option<SecondLink>,
-    /// Whether cells wait for the link for over a second.
+    /// Whether cells wait in an engine for over a second.
     pub(super) is_congested: bool,
+    /// All bytes that were sent on the link.
+    pub(super) sent_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -44,6 +48,10 @@ struct GuardRecord {
     /// While the guard may count two links: its ration, and when the ration ends.
     ration: Option<(TokenBucket, Instant)>,
     is_congested: bool,
+    /// The link's sent bytes when it last counted as busy, and that time.
+    busy: Option<(u64, Instant)>,
+    /// A late answer to a CREATE makes the link congested until this time.
+    delayed_until: Option<Instant>,
 }
 
 /// The records of the guards that have a link, and of the silent guards without one.
@@ -68,13 +76,15 @@ impl GuardRecord {
             next_trial_at: now,
             ration: None,
             is_congested: false,
+            busy: None,
+            delayed_until: None,
         }
     }
 
     /// Updates the verdict and the ration from the state of the guard's link.
     fn note_link(&mut self, link: GuardLink, now: Instant) {
-        let GuardLink { hop, second_link, is_congested } = link;
-        self.is_congested = is_congested;
+        let GuardLink { hop, second_link, .. } = link;
+        self.note_congestion(link, now);
         let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
         let verdict = if hop.silent_since.is_some_and(|at| has_passed(health::SILENT_MS, at, now)) {
             RelayVerdict::Silent
@@ -94,6 +104,24 @@ impl GuardRecord {
         self.ration = second_link.filter(|link| now < link.until).map(|link| {
             self.ration.take().unwrap_or_else(|| (ration(link.unused_since, now), link.until))
         });
+    }
+
+    fn note_congestion(&mut self, link: GuardLink, now: Instant) {
+        let GuardLink { hop, sent_bytes, .. } = link;
+        if self.busy.map_or(0, |(bytes, _)| bytes).abs_diff(sent_bytes) >= health::BUSY_BYTES {
+            self.busy = Some((sent_bytes, now));
+        }
+        let is_busy = self.busy.is_some_and(|(_, at)| !has_passed(health::BUSY_MS, at, now));
+        if let Some(asked_at) = hop.asked_at
+            && is_busy
+            && has_passed(health::QUEUED_CREATE_MS, asked_at, now)
+        {
+            // No CREATE follows while the guard is passed over, so the time has to cover the queue.
+            let delay = (now - asked_at).min(Duration::from_millis(health::HOP_MS_MAX));
+            let hold = delay * health::QUEUED_CREATE_HOLD_FACTOR;
+            self.delayed_until = self.delayed_until.max(Some(now + hold));
+        }
+        self.is_congested = link.is_congested || Some(now) < self.delayed_until;
     }
 
     /// Returns the pause between two circuits, which grows while the verdict holds.
@@ -343,7 +371,7 @@ mod tests {
                 silent_since,
                 ..FirstHop::default()
             };
-            GuardLink { hop, second_link: None, is_congested: false }
+            GuardLink { hop, second_link: None, is_congested: false, sent_bytes: 0 }
         };
         let silent = link(1, 0, Some(at(8)));
         let mut records = GuardRecords::default();

@@ -1,6 +1,7 @@
 //! [`StackHealth`]: the verdicts on one stack's relays behind a lock, so that all cores share them.
 //! This is the only part of `health` that reads the clock and the state of the links.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rustbalance_link::open_links;
@@ -57,6 +58,7 @@ impl StackHealth {
             hop: link.first_hop(),
             second_link: link.second_link(),
             is_congested: link.pressure().condition(now).is_congested,
+            sent_bytes: link.bytes_out.load(Ordering::Relaxed),
         });
         state.record.note_links(&Vec::from_iter(guard_links), now);
         state.polled_at = now;
@@ -91,6 +93,7 @@ impl StackHealth {
 
     /// Returns the guards whose links are congested, if another guard can take their new clients.
     pub(crate) fn passed_over(&self) -> Vec<Ed25519Identity> {
+        self.poll_links_if_due();
         self.state.lock().record.passed_over(time::cached_now())
     }
 

@@ -81,6 +81,7 @@ fn each_seed(test: impl Fn(&mut World)) {
                 hop: hop(guard),
                 second_link: None,
                 is_congested: false,
+                sent_bytes: 0,
             }),
             troubles: BTreeMap::new(),
             pending: Vec::new(),
@@ -441,5 +442,25 @@ fn a_congested_link_ends_the_verdict_that_its_first_seconds_have_caused_and_no_o
         };
         assert!(verdict_after(2) <= RelayVerdict::Suspected);
         assert_eq!(verdict_after(20), RelayVerdict::Slow);
+    });
+}
+
+#[test]
+fn a_create_that_waits_passes_a_busy_guard_over_for_some_seconds_and_an_idle_one_not_at_all() {
+    each_seed(|world| {
+        let mut passed_over_for = |sent_bytes| {
+            world.links[0].sent_bytes += sent_bytes;
+            world.links[0].hop.asked_at = Some(world.now);
+            world.now += Duration::from_secs(2);
+            world.health.note_links(&world.links, world.now);
+            world.links[0].hop.asked_at = None;
+            let is_passed_over = |_: &u64| {
+                world.now += Duration::from_secs(1);
+                world.health.note_links(&world.links, world.now);
+                world.health.passed_over(world.now) == [id(0)]
+            };
+            (0..60).take_while(is_passed_over).count()
+        };
+        assert_eq!([10_000, 100_000, 0].map(&mut passed_over_for), [0, 5, 0]);
     });
 }

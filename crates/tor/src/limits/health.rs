@@ -23,6 +23,18 @@ pub(crate) const QUIET_SECONDS_UNPADDED: u64 = 310;
 /// started, and the late build continues too.
 pub(crate) const LATE_MS_MIN: u64 = 1_000;
 
+/// A CREATE that is unanswered for this long on a busy link waits in a queue.
+pub(crate) const QUEUED_CREATE_MS: u64 = 1_000;
+
+/// The link then counts as congested for this multiple of the wait. The clients that it already has
+/// ask for more than their windows have put into the queue.
+pub(crate) const QUEUED_CREATE_HOLD_FACTOR: u32 = 3;
+
+/// A link is busy for [`BUSY_MS`] each time that it has sent this many more bytes: the window of a
+/// new circuit.
+pub(crate) const BUSY_BYTES: u64 = 64_000;
+pub(crate) const BUSY_MS: u64 = 5_000;
+
 /// While no link to a guard has room, a build is late no sooner than this. Each of its hops
 /// waits in our queue or the guard's, and so would those of another build.
 pub(crate) const CONGESTED_LATE_MS: u64 = 10_000;
