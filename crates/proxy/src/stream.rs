@@ -232,7 +232,9 @@ where
     let ended = std::future::poll_fn(|cx| relay.poll(cx)).await;
     // A limit that these bytes exceed applies to the circuit's next bytes. Cutting this stream
     // would gain nothing, and could destroy its request.
-    let _ = relay.count_read_ahead();
+    if ended.is_ok() {
+        let _ = relay.count_read_ahead();
+    }
     let Relay { client, backend_read, backend_write, .. } = relay;
     let outcome = match ended {
         Ok(outcome @ (StreamOutcome::Idle | StreamOutcome::Left)) => {
