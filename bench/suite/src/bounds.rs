@@ -106,6 +106,10 @@ pub fn check(samples: &[Sample], suites: &[&str], bounds: &Bounds) -> Result<Vec
         }
         let (bound, goal) = *bounds.get(name).with_context(|| format!("{FILE} lacks `{name}`"))?;
         let noise = noises.get(name).copied().unwrap_or_default();
+        // A void load does not excuse a miss in another one.
+        let figure = figure.or_else(|| {
+            crowd::figures::worst_valid(name, samples).filter(|worst| bound.miss(*worst) > 0.0)
+        });
         let finding = match figure {
             Some(figure) => BoundFinding::of(bound, figure, noise),
             None if name == turbo::figures::BESIDE_OTHER && !has_other => BoundFinding::NeedsOther,

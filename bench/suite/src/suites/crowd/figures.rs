@@ -95,6 +95,14 @@ pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 6] {
     BOUNDS.map(|bound| (bound.name, bound.worst(samples)))
 }
 
+/// Returns the worst value of the bound `name` among the loads that are not void. A void load can
+/// only make that worse.
+pub fn worst_valid(name: &str, samples: &[Sample]) -> Option<f64> {
+    let bound = BOUNDS.iter().find(|bound| bound.name == name)?;
+    let of = |case: &String| median(samples, case, CrowdSubject::Ours, bound.figure);
+    bound.cases_in(samples).iter().filter_map(of).reduce(bound.worse)
+}
+
 /// Returns whether the run had none of the cases and loads of the bound `name` for RustBalance.
 pub fn is_left_out(name: &str, samples: &[Sample]) -> bool {
     BOUNDS.iter().any(|bound| bound.name == name && bound.cases_in(samples).is_empty())
@@ -230,6 +238,7 @@ mod tests {
         assert_eq!(figures(&samples), [Some(75.0), None, None, Some(12.0), None, None]);
         samples[2].void = Some(String::new());
         assert_eq!(figures(&samples), [None; 6]);
+        assert_eq!(super::worst_valid("crowd.uplink", &samples), Some(90.0));
         assert!(!is_left_out("crowd.uplink", &samples) && is_left_out("crowd.guards", &samples));
     }
 
