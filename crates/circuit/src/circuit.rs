@@ -212,8 +212,8 @@ impl Client {
         }
     }
 
-    /// Drop the queued DATA of a stream that the client has ended. Returns whether the client has
-    /// missed any cell, be it only CONNECTED.
+    /// Drop the queued DATA of a stream that the client has ended, and whose slot is free. Returns
+    /// whether the client has missed any cell, be it only CONNECTED.
     pub(crate) fn drop_data(&mut self, stream: u16, memory: &mut Memory) -> bool {
         let is_missed =
             |command, id| id == stream && matches!(command, command::DATA | command::CONNECTED);
@@ -221,14 +221,22 @@ impl Client {
             return false;
         }
         // See `CELLS_BETWEEN_PADDING`. The DATA of other streams may rely on this stream's cells
-        // with random padding, which then stay. Otherwise the next DATA cell gets such padding.
-        let has_others =
-            self.queue.has_cell(|command, id| command == command::DATA && id != stream);
-        let bytes_min = if has_others { PADDED_CELL_DATA_BYTES + 1 } else { 0 };
-        if !has_others {
+        // with random padding. Those then stay, and so do the cells before them, so that no stream
+        // ever has a gap. They go with the END that leaves no DATA that a client still wants.
+        let is_wanted = |command, id| match command {
+            command::DATA => self.slots.contains_key(&id),
+            // The slot of a stream that we have ended may expire before its DATA is sent.
+            command::END => id != stream,
+            _ => false,
+        };
+        let dropped = if self.queue.has_cell(is_wanted) {
+            let kept = self.queue.cells_through_short_data(stream, PADDED_CELL_DATA_BYTES);
+            self.queue.remove_data(kept, |id| id == stream, memory)
+        } else {
             self.cells_until_padding = 0;
-        }
-        self.window.note_dropped(self.queue.remove_data(stream, bytes_min, memory));
+            self.queue.remove_data(0, |_| true, memory)
+        };
+        self.window.note_dropped(dropped);
         self.last_data_cell = (0, 0);
         true
     }

@@ -86,17 +86,27 @@ impl CellQueue {
             || copied.any(|message| condition(message.command, message.stream))
     }
 
-    /// Remove the DATA cells of `stream` that have at least `bytes_min` bytes; returns how many.
+    /// Returns the number of copied cells up to and including the last DATA cell of `stream` that
+    /// has at most `bytes_max` bytes.
+    pub(crate) fn cells_through_short_data(&self, stream: u16, bytes_max: usize) -> usize {
+        let is_short = |message: Message<'_>| {
+            (message.command, message.stream) == (command::DATA, stream)
+                && message.data.len() <= bytes_max
+        };
+        let mut copied = self.copied.as_slice().as_chunks().0.iter();
+        copied.rposition(|cell| Message::of_tor1(cell).is_some_and(is_short)).map_or(0, |at| at + 1)
+    }
+
+    /// Remove the DATA cells of the streams for which `is_ended` holds, from among the cells that
+    /// follow the first `spared` copied ones. Returns how many were removed.
     pub(crate) fn remove_data(
         &mut self,
-        stream: u16,
-        bytes_min: usize,
+        spared: usize,
+        is_ended: impl Fn(u16) -> bool,
         memory: &mut Memory,
     ) -> usize {
-        let is_removed = |message: Message<'_>| {
-            (message.command, message.stream) == (command::DATA, stream)
-                && message.data.len() >= bytes_min
-        };
+        let is_removed =
+            |message: Message<'_>| message.command == command::DATA && is_ended(message.stream);
         let (cells, _) = self.copied.as_mut_slice().as_chunks_mut::<CELL_BYTES>();
         let mut read = 0;
         let mut kept = 0;
@@ -104,7 +114,7 @@ impl CellQueue {
         let mut compact = |count: usize| {
             let kept_before = kept;
             for _ in 0..count.min(cells.len() - read) {
-                if !Message::of_tor1(&cells[read]).is_some_and(is_removed) {
+                if read < spared || !Message::of_tor1(&cells[read]).is_some_and(is_removed) {
                     cells.copy_within(read..=read, kept);
                     kept += 1;
                 }
@@ -113,14 +123,17 @@ impl CellQueue {
             kept - kept_before
         };
         let mut copied_before = 0;
+        let mut position = 0;
         self.shared.retain_mut(|cells| {
+            position += cells.copied_before;
             copied_before += compact(cells.copied_before);
-            if cells.stream == stream {
+            let is_dropped = position >= spared && is_ended(cells.stream);
+            if is_dropped {
                 memory.used_bytes -= cells.memory_bytes;
             } else {
                 cells.copied_before = std::mem::take(&mut copied_before);
             }
-            cells.stream != stream
+            !is_dropped
         });
         compact(usize::MAX);
         self.copied.truncate(kept * CELL_BYTES, memory);

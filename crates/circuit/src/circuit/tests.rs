@@ -5,11 +5,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::clock;
 
-use super::{Client, PADDED_CELL_DATA_BYTES};
+use super::{Client, PADDED_CELL_DATA_BYTES, Slot};
 use crate::buffer::Memory;
 use crate::cell::CELL_BYTES;
 use crate::congestion::Window;
 use crate::crypto::{Backend, Tag, VirtualHop};
+use crate::event::{Key, StreamKey};
 use crate::message::{Message, command};
 use crate::parameters::Parameters;
 
@@ -33,7 +34,14 @@ impl Sender {
     fn write(&mut self, stream: u16, length: usize, is_shared: bool) -> usize {
         let bytes = Bytes::from(vec![stream as u8; length]);
         let Sender { client, memory, rng } = self;
+        client.slots.insert(stream, Slot::Open(StreamKey(Key { index: 0, serial: 0 })));
         client.queue_data(stream, &bytes, is_shared.then_some(&bytes), client.room(), memory, rng).1
+    }
+
+    /// Handles the client's END; returns whether the client has missed a cell.
+    fn end(&mut self, stream: u16) -> bool {
+        self.client.slots.remove(&stream);
+        self.client.drop_data(stream, &mut self.memory)
     }
 
     /// Returns the command, the stream and the length of each cell that is sent.
@@ -58,10 +66,29 @@ fn an_ended_stream_leaves_no_data_and_gives_window_and_memory_back() {
         let mut sender = Sender::new(0);
         sender.write(1, 100_000, is_shared);
         sender.client.queue_connected(2, false, &mut sender.memory);
-        assert!(sender.client.drop_data(1, &mut sender.memory));
-        assert!(!sender.client.drop_data(1, &mut sender.memory), "nothing of it is left");
+        assert!(sender.end(1));
+        assert!(!sender.end(1), "nothing of it is left");
         assert_eq!(sender.client.window.room(), WINDOW_CELLS as usize);
         assert_eq!(sender.send(usize::MAX), [(command::CONNECTED, 2, 0)]);
+        assert_eq!(sender.memory.used_bytes, 0);
+    }
+}
+
+#[test]
+fn an_ended_stream_has_no_gap_and_the_last_end_drops_the_data_of_all() {
+    for (is_shared, is_other_ended) in [(false, false), (true, false), (true, true)] {
+        let mut sender = Sender::new(0);
+        // The 51st cell has random padding.
+        sender.write(1, 69 * 498 + PADDED_CELL_DATA_BYTES, is_shared);
+        sender.write(2, 498, is_shared);
+        sender.end(1);
+        let mut expected = vec![(command::DATA, 1, 498); 50];
+        expected.extend([(command::DATA, 1, PADDED_CELL_DATA_BYTES), (command::DATA, 2, 498)]);
+        if is_other_ended {
+            sender.end(2);
+            expected.clear();
+        }
+        assert_eq!(sender.send(usize::MAX), expected);
         assert_eq!(sender.memory.used_bytes, 0);
     }
 }
@@ -79,7 +106,7 @@ fn however_streams_end_the_others_stay_whole_and_each_hundred_cells_have_random_
             let index = rng.random_range(0..streams.len());
             match rng.random_range(0..4) {
                 0 if index > 0 => {
-                    sender.client.drop_data(streams[index], &mut sender.memory);
+                    sender.end(streams[index]);
                     streams[index] += 2;
                 }
                 1 => sent.extend(sender.send(rng.random_range(1..100))),
