@@ -53,11 +53,6 @@ impl LinkPressure {
         record.condition(now)
     }
 
-    /// Whether the link was congested at any time from `since` on.
-    pub fn was_congested(&self, since: Instant) -> bool {
-        self.0.lock().has_report_within(Duration::from_millis(limits::CONGESTED_MS), since)
-    }
-
     /// Returns the answers that were abandoned so far, and the clients that were turned away.
     pub fn abandoned_total(&self) -> u64 {
         self.0.lock().abandoned_total
@@ -151,7 +146,6 @@ mod tests {
         assert_eq!(states(11), (true, false));
         (12..=20).for_each(|second| pressure.note_congested(at(second)));
         assert_eq!([20, 24, 25].map(states), [(true, true), (false, true), (false, false)]);
-        assert!(pressure.was_congested(at(5)) && !pressure.was_congested(at(25)));
     }
 
     #[test]

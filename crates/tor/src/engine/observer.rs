@@ -9,9 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_circuit::LinkPressure;
 use rustbalance_link::group::note_circuit_started;
-use rustbalance_link::shared::SharedLink;
 use rustbalance_runtime::{self as runtime, time};
 
 use super::StackPaths;
@@ -30,10 +28,6 @@ pub(super) struct BuildObserver {
     /// The identities of the stem's relays, the guard first.
     pub(super) relays: PointPath,
     is_trial: bool,
-    /// That of the link to the guard.
-    pressure: Option<Arc<LinkPressure>>,
-    /// Whether the guard has answered the CREATE so late that it has waited in a queue.
-    was_create_queued: bool,
     /// How long a relay may take to answer before the hop counts as overdue.
     late_after: Duration,
     pub(super) started_at: Instant,
@@ -55,13 +49,10 @@ impl BuildObserver {
         let health = &paths.guards.health;
         let last_judged_hop = Some(health.begin_build(&relays[0]).ok_or(NativeError::Guard)?);
         note_circuit_started();
-        let link = SharedLink::find(paths.stack, &relays[0].into());
         Ok(BuildObserver {
             paths: Arc::clone(paths),
             relays,
             is_trial,
-            pressure: link.map(|link| Arc::clone(link.pressure())),
-            was_create_queued: false,
             late_after: health.late_after().min(HOP_TIME_MAX),
             started_at: time::cached_now(),
             is_slow: false,
@@ -72,11 +63,7 @@ impl BuildObserver {
 
     /// Whether the link to the guard was congested at any time during the build.
     pub(super) fn was_congested(&self) -> bool {
-        self.was_create_queued
-            || self
-                .pressure
-                .as_ref()
-                .is_some_and(|pressure| pressure.was_congested(self.started_at))
+        self.paths.guards.health.was_congested(&self.relays[0], self.started_at)
     }
 
     /// Waits for the `answer` to the next CREATE2 or EXTEND2. Returns `None` if no answer comes
@@ -107,8 +94,7 @@ impl BuildObserver {
             answered = runtime::timeout(HOP_TIME_MAX - self.late_after, &mut answer).await;
         }
         if hop == 0 && answered.is_ok() {
-            let queued_after = Duration::from_millis(limits::health::QUEUED_CREATE_MS);
-            self.was_create_queued = self.started_at + queued_after <= time::cached_now();
+            health.note_created(&self.relays[0], self.started_at);
         }
         match &answered {
             Ok(Ok(_)) if hop < last_judged_hop => self.last_judged_hop = Some(last_judged_hop),

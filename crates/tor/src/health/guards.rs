@@ -48,6 +48,8 @@ struct GuardRecord {
     /// While the guard may count two links: its ration, and when the ration ends.
     ration: Option<(TokenBucket, Instant)>,
     is_congested: bool,
+    /// When the link was last found to be congested.
+    congested_at: Option<Instant>,
     /// The link's sent bytes when it last counted as busy, and that time.
     busy: Option<(u64, Instant)>,
     /// A late answer to a CREATE makes the link congested until this time.
@@ -76,6 +78,7 @@ impl GuardRecord {
             next_trial_at: now,
             ration: None,
             is_congested: false,
+            congested_at: None,
             busy: None,
             delayed_until: None,
         }
@@ -111,17 +114,25 @@ impl GuardRecord {
         if self.busy.map_or(0, |(bytes, _)| bytes).abs_diff(sent_bytes) >= health::BUSY_BYTES {
             self.busy = Some((sent_bytes, now));
         }
+        if let Some(asked_at) = hop.asked_at {
+            self.note_create_wait(asked_at, now);
+        }
+        self.is_congested = link.is_congested || Some(now) < self.delayed_until;
+        if self.is_congested {
+            self.congested_at = Some(now);
+        }
+    }
+
+    /// Records that a CREATE has had no answer from `asked_at` until now.
+    fn note_create_wait(&mut self, asked_at: Instant, now: Instant) {
         let is_busy = self.busy.is_some_and(|(_, at)| !has_passed(health::BUSY_MS, at, now));
-        if let Some(asked_at) = hop.asked_at
-            && is_busy
-            && has_passed(health::QUEUED_CREATE_MS, asked_at, now)
-        {
+        if is_busy && has_passed(health::QUEUED_CREATE_MS, asked_at, now) {
             // No CREATE follows while the guard is passed over, so the time has to cover the queue.
             let delay = (now - asked_at).min(Duration::from_millis(health::HOP_MS_MAX));
             let hold = delay * health::QUEUED_CREATE_HOLD_FACTOR;
             self.delayed_until = self.delayed_until.max(Some(now + hold));
+            self.congested_at = Some(now);
         }
-        self.is_congested = link.is_congested || Some(now) < self.delayed_until;
     }
 
     /// Returns the pause between two circuits, which grows while the verdict holds.
@@ -267,6 +278,24 @@ impl GuardRecords {
                 (!record.has_allowance(now)).then(|| finding(RelayVerdict::Rationed, false));
             trouble.into_iter().chain(ration)
         })
+    }
+
+    /// Records that `guard` has just answered a CREATE that was sent at `asked_at`.
+    pub(super) fn note_created(
+        &mut self,
+        guard: &Ed25519Identity,
+        asked_at: Instant,
+        now: Instant,
+    ) {
+        if let Some(record) = self.records.get_mut(guard) {
+            record.note_create_wait(asked_at, now);
+        }
+    }
+
+    /// Whether the link to `guard` was congested at any time from `since` on.
+    pub(super) fn was_congested(&self, guard: &Ed25519Identity, since: Instant) -> bool {
+        let record = self.records.get(guard);
+        record.is_some_and(|record| record.is_congested || record.congested_at >= Some(since))
     }
 
     /// Whether the link to any guard is congested.

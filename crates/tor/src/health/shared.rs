@@ -124,6 +124,17 @@ impl StackHealth {
         record.guards.take_circuit(guard, time::cached_now()).then(|| record.hops.last_judged_hop())
     }
 
+    /// Records that `guard` has just answered a CREATE that was sent at `asked_at`.
+    pub(crate) fn note_created(&self, guard: &Ed25519Identity, asked_at: Instant) {
+        self.state.lock().record.guards.note_created(guard, asked_at, time::cached_now());
+    }
+
+    /// Whether the link to `guard` was congested at any time from `since` on.
+    pub(crate) fn was_congested(&self, guard: &Ed25519Identity, since: Instant) -> bool {
+        self.poll_links_if_due();
+        self.state.lock().record.guards.was_congested(guard, since)
+    }
+
     pub(crate) fn note_drawn_from(&self, guards: Vec<Ed25519Identity>) {
         self.state.lock().record.guards.note_drawn_from(guards);
     }

@@ -464,3 +464,18 @@ fn a_create_that_waits_passes_a_busy_guard_over_for_some_seconds_and_an_idle_one
         assert_eq!([10_000, 100_000, 0].map(&mut passed_over_for), [0, 5, 0]);
     });
 }
+
+#[test]
+fn a_late_created_excuses_the_delay_of_its_build_only_on_a_busy_link() {
+    each_seed(|world| {
+        let mut is_excused = |sent_bytes| {
+            let started_at = world.now;
+            world.links[0].sent_bytes += sent_bytes;
+            world.health.note_links(&world.links, started_at);
+            world.now += Duration::from_millis(1200);
+            world.health.guards.note_created(&id(0), started_at, world.now);
+            world.health.guards.was_congested(&id(0), started_at)
+        };
+        assert_eq!([0, 100_000].map(&mut is_excused), [false, true]);
+    });
+}
