@@ -15,7 +15,8 @@ use rustbalance_circuit::crypto::{self, Backend, RelayLayer, Run, Tag, VirtualHo
 use rustbalance_circuit::handshake::{HandshakeKind, RelayKeys};
 use rustbalance_circuit::message::{DATA_AT, DATA_BYTES_MAX, Message, command};
 use rustbalance_circuit::{
-    Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamError, StreamKey, VegasParameters,
+    ClientArrival, Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamError, StreamKey,
+    VegasParameters,
 };
 use sha2::Sha256;
 
@@ -114,7 +115,8 @@ impl Visit {
         (vegas.xoff_client, vegas.xoff_exit, vegas.xon_rate) = (4, 4, 4);
         let parameters = Parameters { fixed_window: 200, vegas: has_vegas.then_some(vegas) };
         let (cookie, answer, keys) = (&[0; 20], &[0; 64], &[1; 128]);
-        let client = Rendezvous { cookie, answer, keys, parameters, streams_max: 5, effort: 0 };
+        let arrival = ClientArrival { at: now, effort: 0 };
+        let client = Rendezvous { cookie, answer, keys, parameters, streams_max: 5, arrival };
         engine.join_client(circuit, &client, now).expect("a right handshake");
         Visit {
             engine,

@@ -22,13 +22,23 @@ pub enum CircuitPreference {
     Preferred,
 }
 
+/// The facts about a client's introduction that give its first answer a rank.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientArrival {
+    /// When the introduction arrived.
+    pub at: Instant,
+    /// The verified effort of the client's proof of work; 0 without one.
+    pub effort: u32,
+}
+
 /// Orders the answers on an overloaded link, by its fields in turn. The highest is selected first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AnswerRank {
     pub(crate) preference: CircuitPreference,
     /// The verified effort of the client's proof of work.
     pub(crate) effort: u32,
-    /// When the circuit began to send after its last pause. The newest has the most patience left.
+    /// When the client began to wait; the newest has the most patience left. That is the time of
+    /// its introduction until the circuit has data, and afterwards the end of the last pause.
     pub(crate) began_at: Instant,
 }
 
@@ -61,16 +71,19 @@ pub(crate) struct Answer {
     pub(crate) selection: Option<(AnswerSize, u32)>,
     /// The cells that the circuit has sent while it was selected as a large answer.
     selected_cells: u32,
+    /// Whether any answer of the circuit has had data.
+    has_had_data: bool,
 }
 
 impl Answer {
-    pub(crate) fn new(effort: u32, now: Instant) -> Answer {
+    pub(crate) fn new(ClientArrival { at, effort }: ClientArrival) -> Answer {
         Answer {
             stage: AnswerStage::None,
-            rank: AnswerRank { preference: CircuitPreference::Normal, effort, began_at: now },
-            preference_until: now,
+            rank: AnswerRank { preference: CircuitPreference::Normal, effort, began_at: at },
+            preference_until: at,
             selection: None,
             selected_cells: 0,
+            has_had_data: false,
         }
     }
 
@@ -88,6 +101,14 @@ impl Answer {
         self.stage = AnswerStage::Begun;
         self.selection = None;
         self.renew_rank(now);
+    }
+
+    /// Records that the circuit has queued data.
+    pub(crate) fn note_data(&mut self) {
+        self.has_had_data = true;
+        if self.is_open() {
+            self.stage = AnswerStage::HasData;
+        }
     }
 
     /// Records that the link has taken `cells` of the circuit's cells.
@@ -115,7 +136,7 @@ impl Answer {
     }
 
     fn renew_rank(&mut self, now: Instant) {
-        if self.selected_cells < limits::SELECTED_CELLS_MAX {
+        if self.has_had_data && self.selected_cells < limits::SELECTED_CELLS_MAX {
             self.rank.began_at = now;
         }
     }
@@ -125,14 +146,28 @@ impl Answer {
 mod tests {
     use rustbalance_types::clock;
 
-    use super::{Answer, AnswerSize, Duration};
+    use super::{Answer, AnswerSize, ClientArrival, Duration};
     use crate::limits::SELECTED_CELLS_MAX;
+
+    #[test]
+    fn a_first_answer_ranks_by_its_introduction_and_a_later_one_by_its_own_beginning() {
+        let start = clock::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut answer = Answer::new(ClientArrival { at: start, effort: 0 });
+        let mut rank_of_data_at = |second| {
+            answer.resume(Duration::from_secs(10), at(second));
+            answer.note_data();
+            answer.rank.began_at
+        };
+        assert_eq!([10, 20].map(&mut rank_of_data_at), [start, at(20)]);
+    }
 
     #[test]
     fn a_circuit_that_has_had_its_share_rises_neither_by_new_answers_nor_by_its_effort() {
         let start = clock::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let mut answer = Answer::new(8, start);
+        let mut answer = Answer::new(ClientArrival { at: start, effort: 8 });
+        answer.note_data();
         let mut rank_after_half_a_share = |second| {
             answer.selection = Some((AnswerSize::Large, SELECTED_CELLS_MAX));
             answer.note_sent(SELECTED_CELLS_MAX / 2);

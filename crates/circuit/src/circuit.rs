@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use rand::{Rng, RngExt as _};
 
-use crate::answer::Answer;
+use crate::answer::{Answer, ClientArrival};
 use crate::buffer::Memory;
 use crate::cell::{self, COMMAND_AT, Cell};
 use crate::congestion::Window;
@@ -147,14 +147,14 @@ impl Client {
         hop: VirtualHop,
         window: Window,
         streams_max: u32,
-        effort: u32,
+        arrival: ClientArrival,
         now: Instant,
     ) -> Client {
         Client {
             hop: Some(Box::new(hop)),
             window,
             queue: CellQueue::new(circuit_id),
-            answer: Answer::new(effort, now),
+            answer: Answer::new(arrival),
             served_at: now,
             is_scheduled: false,
             last_data_cell: (0, 0),

@@ -31,7 +31,7 @@ mod queue;
 pub mod speed;
 mod stream;
 
-pub use self::answer::CircuitPreference;
+pub use self::answer::{CircuitPreference, ClientArrival};
 pub use self::engine::{Backlog, BuildError, Engine, Hop, LinkBatch, Rendezvous};
 pub use self::event::{CircuitKey, CloseCause, Delivery, Event, LinkKey, StreamError, StreamKey};
 pub use self::parameters::{Parameters, VegasParameters};

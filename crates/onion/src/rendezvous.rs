@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::attempts::{BuildTimes, CircuitAttempts};
 use rustbalance_tor::circuits::CircuitError;
+use rustbalance_tor::engine::ClientArrival;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::stack::native::pool_engine;
 use rustbalance_types::clock;
@@ -221,7 +222,8 @@ async fn connect(
     drop(netdir);
     let streams_max = context.settings.streams_per_circuit_max;
     let RendezvousRequest { client, congestion_control, cookie, effort, .. } = request;
-    Ok(circuit.join_client(client, congestion_control, cookie, streams_max, effort).await?)
+    let arrival = ClientArrival { at: arrived, effort };
+    Ok(circuit.join_client(client, congestion_control, cookie, streams_max, arrival).await?)
 }
 
 /// Wraps an error that occurred before a circuit engine (ours or arti's) was asked to build.

@@ -8,6 +8,7 @@ use std::time::Instant;
 use rand::RngExt as _;
 
 use super::{Engine, Hop};
+use crate::answer::ClientArrival;
 use crate::circuit::{Circuit, Client, PendingHandshake, PointState};
 use crate::congestion::Window;
 use crate::crypto::VirtualHop;
@@ -32,8 +33,8 @@ pub struct Rendezvous<'a> {
     pub parameters: Parameters,
     /// The most streams that the client may have open at once.
     pub streams_max: u32,
-    /// The verified effort of the client's proof of work; 0 without one.
-    pub effort: u32,
+    /// The time and the effort of the client's introduction.
+    pub arrival: ClientArrival,
 }
 
 /// Why a step of building a circuit failed; no cell was sent.
@@ -108,8 +109,8 @@ impl Engine {
             [&rendezvous.cookie[..], &padded_answer(rendezvous.answer, &mut self.rng)].concat();
         let circuit = self.send_to_last_relay(key, command::RENDEZVOUS1, &data)?;
         let window = Window::new(&rendezvous.parameters);
-        let Rendezvous { streams_max, effort, .. } = *rendezvous;
-        let client = Client::new(circuit.id, hop, window, streams_max, effort, now);
+        let Rendezvous { streams_max, arrival, .. } = *rendezvous;
+        let client = Client::new(circuit.id, hop, window, streams_max, arrival, now);
         circuit.client = Some(Box::new(client));
         Ok(())
     }

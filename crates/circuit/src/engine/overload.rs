@@ -2,8 +2,8 @@
 //! counts abandoned and complete [answers](crate::answer), and turns new clients away while their
 //! circuits' handshakes would take the room of the answers.
 //!
-//! A link is reviewed before a batch, at most once a second. So it needs no timer, and a link with
-//! room pays one comparison for each batch.
+//! A link is reviewed before a batch, at most once a second, so it needs no timer. On a link with
+//! room, a review counts the waiting cells and takes one lock.
 
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use rustbalance_types::copy;
 
 use super::{Engine, Timer, client};
-use crate::answer::AnswerStage;
 use crate::circuit::Slot;
 use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
 use crate::limits;
@@ -182,8 +181,8 @@ impl Engine {
             return Err(StreamError::Blocked);
         }
         stream.writer_waits = false;
-        if let Some(answer) = self.schedule(circuit, now).filter(|answer| answer.is_open()) {
-            answer.stage = AnswerStage::HasData;
+        if let Some(answer) = self.schedule(circuit, now) {
+            answer.note_data();
         }
         self.enforce_memory_limit();
         Ok(length)

@@ -15,7 +15,9 @@ use crate::cell::{self, BODY_AT, Cell};
 use crate::crypto::{self, Backend, RelayLayer, Run, Tag, VirtualHop};
 use crate::handshake::{self, HandshakeKind, RelayKeys};
 use crate::message::{Message, command};
-use crate::{Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamKey, VegasParameters};
+use crate::{
+    ClientArrival, Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamKey, VegasParameters,
+};
 
 /// The congestion control parameters of every simulated circuit.
 const VEGAS: VegasParameters = VegasParameters::PUBLIC_NETWORK;
@@ -82,8 +84,9 @@ impl FarCircuit {
         let parameters = Parameters { fixed_window: 1000, vegas: Some(VEGAS) };
         let cookie = &[0; 20];
         let answer = &[0; 64];
+        let arrival = ClientArrival { at: now, effort: 0 };
         let rendezvous =
-            Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1, effort: 0 };
+            Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1, arrival };
         engine.join_client(circuit, &rendezvous, now).ok()?;
         far.decrypt_at_relay(&mut next_cell(engine)?)?;
 

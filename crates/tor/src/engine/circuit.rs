@@ -16,8 +16,8 @@ use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_circuit::handshake::Binding;
 use rustbalance_circuit::message::reason;
 use rustbalance_circuit::{
-    BuildError, CircuitKey, CircuitPreference, CloseCause, Event, Hop, Rendezvous, StreamError,
-    StreamKey,
+    BuildError, CircuitKey, CircuitPreference, ClientArrival, CloseCause, Event, Hop, Rendezvous,
+    StreamError, StreamKey,
 };
 use rustbalance_runtime::time;
 use rustbalance_types::sync::Mutex;
@@ -202,8 +202,7 @@ impl NativeCircuit {
     }
 
     /// Add the virtual hop with the `keys` of the client's handshake, and send RENDEZVOUS1 with the
-    /// client's `cookie` and our handshake `answer`. `streams_max` limits the client's streams,
-    /// and `effort` is that of its verified proof of work.
+    /// client's `cookie` and our handshake `answer`. `streams_max` limits the client's streams.
     ///
     /// # Errors
     /// If the circuit has closed.
@@ -213,10 +212,10 @@ impl NativeCircuit {
         params: &NetParameters,
         congestion_control: bool,
         streams_max: u32,
-        effort: u32,
+        arrival: ClientArrival,
     ) -> Result<(), NativeError> {
         let parameters = relays::parameters(params, congestion_control, self.is_direct);
-        let client = Rendezvous { cookie, answer, keys, parameters, streams_max, effort };
+        let client = Rendezvous { cookie, answer, keys, parameters, streams_max, arrival };
         Ok(self
             .driver
             .with(|state| state.engine.join_client(self.key, &client, time::cached_now()))?)

@@ -41,7 +41,8 @@ fn setting<T: std::str::FromStr>(name: &str, default: T) -> T {
 /// An uplink with a queue of 50 ms.
 fn uplink() -> Uplink {
     let mbit = setting("RUSTBALANCE_TEST_MBIT", 4.0);
-    Uplink { mbit, buffer: Duration::from_millis(50), keeps_equal_shares: false }
+    let buffer = Duration::from_millis(50);
+    Uplink { mbit, buffer, guard_delay: Duration::ZERO, keeps_equal_shares: false }
 }
 
 /// Returns how many visitors who fetch `bytes` the link serves each second.
@@ -121,11 +122,12 @@ fn a_crowd_gets_most_of_the_pages_that_fit_where_equal_shares_finish_none() {
 }
 
 #[test]
-fn so_it_does_behind_a_guard_that_queues_for_a_second() {
-    let guard = Uplink { buffer: Duration::from_secs(1), ..uplink() };
+fn so_it_does_behind_a_guard_that_delays_each_circuit_for_seconds() {
+    let guard_delay = Duration::from_millis(1600);
+    let guard = Uplink { buffer: Duration::from_secs(1), guard_delay, ..uplink() };
     for times in [2.0, 4.0] {
         let (ours, equal) = filled(guard, 300_000, times);
-        assert!(ours >= 50.0 && equal < 10.0, "{ours} beside {equal}");
+        assert!(ours >= 75.0 && equal < 10.0, "{ours} beside {equal}");
     }
 }
 

@@ -23,8 +23,8 @@ use crate::limits::BUILD_CELLS;
 use crate::message::{Message, command, reason};
 use crate::speed::far_side::swap_directions;
 use crate::{
-    CircuitKey, CircuitPreference, Engine, Event, LinkKey, LinkPressure, Parameters, StreamKey,
-    VegasParameters,
+    CircuitKey, CircuitPreference, ClientArrival, Engine, Event, LinkKey, LinkPressure, Parameters,
+    StreamKey, VegasParameters,
 };
 
 const STEP: Duration = Duration::from_millis(10);
@@ -40,6 +40,9 @@ pub(super) struct Uplink {
     pub(super) mbit: f64,
     /// The time for which cells queue after they have left their engine.
     pub(super) buffer: Duration,
+    /// The mean of the further time that a circuit's cells wait in a full guard. It differs between
+    /// circuits, since the guard serves its links unevenly.
+    pub(super) guard_delay: Duration,
     pub(super) keeps_equal_shares: bool,
 }
 
@@ -77,6 +80,9 @@ pub(super) struct Visitor {
 
 enum Action {
     Arrive,
+    Introduce,
+    /// The circuit has reached the rendezvous point.
+    Join(ClientArrival),
     Begin,
     /// The backend produces the part with this number.
     Produce(u32),
@@ -144,12 +150,16 @@ impl World {
 
     pub(super) fn add_visitor(&mut self, visit: Visit, arrival: Duration) {
         self.plan(arrival, self.visitors.len(), Action::Arrive);
+        let mut round_trip = Duration::from_millis(self.rng.random_range(ROUND_TRIP_MS));
+        if !self.uplink.guard_delay.is_zero() {
+            round_trip += self.uplink.guard_delay.mul_f64(-(1.0 - self.rng.random::<f64>()).ln());
+        }
         self.visitors.push(Visitor {
             visit,
             arrival,
             is_served: false,
             received_bytes: 0,
-            round_trip: Duration::from_millis(self.rng.random_range(ROUND_TRIP_MS)),
+            round_trip,
             has_left: false,
             circuit: None,
             has_begun: false,
@@ -180,13 +190,23 @@ impl World {
     fn perform(&mut self, number: usize, action: Action) {
         let now = self.now();
         let visitor = &mut self.visitors[number];
-        let Visit { bytes, parts, patience, .. } = visitor.visit;
+        let Visit { bytes, parts, patience, effort, .. } = visitor.visit;
         let second = Duration::from_secs(1);
         match action {
             Action::Arrive => {
                 self.plan(self.time + patience, number, Action::Expect(1));
-                self.build_circuit(number);
+                self.plan(self.time + 2 * self.uplink.guard_delay, number, Action::Introduce);
             }
+            Action::Introduce if self.uplink.guard_delay.is_zero() => {
+                self.build_circuit(number, ClientArrival { at: now, effort });
+            }
+            // Behind a full guard, the pool of stems is often empty.
+            Action::Introduce => {
+                let hop_time = visitor.round_trip + self.uplink.buffer;
+                let built_at = self.time + hop_time * self.rng.random_range(1..=3);
+                self.plan(built_at, number, Action::Join(ClientArrival { at: now, effort }));
+            }
+            Action::Join(arrival) => self.build_circuit(number, arrival),
             Action::Begin if visitor.has_left => self.plan(self.time, number, Action::Destroy),
             Action::Begin => {
                 visitor.has_begun = true;
@@ -224,7 +244,7 @@ impl World {
     }
 
     /// Gives a visitor a joined circuit, unless its core turns it away.
-    fn build_circuit(&mut self, number: usize) {
+    fn build_circuit(&mut self, number: usize, arrival: ClientArrival) {
         let now = self.now();
         let (engine, link_key) = &mut self.cores[number % 2];
         let visitor = &mut self.visitors[number];
@@ -240,7 +260,7 @@ impl World {
         let keys: [u8; 128] = self.rng.random();
         let window = Window::new(&Parameters { fixed_window: 1000, vegas: Some(VEGAS) });
         let client =
-            Client::new(id, VirtualHop::new(engine.backend, &keys), window, 1, effort, now);
+            Client::new(id, VirtualHop::new(engine.backend, &keys), window, 1, arrival, now);
         let key = CircuitKey(engine.circuits.insert(Circuit {
             link: *link_key,
             id,

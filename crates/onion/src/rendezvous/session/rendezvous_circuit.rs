@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use rustbalance_tor::circuits::{CircuitError, padded_answer};
-use rustbalance_tor::engine::{NativeCircuit, NativeError};
+use rustbalance_tor::engine::{ClientArrival, NativeCircuit, NativeError};
 use rustbalance_tor::load::CountedCircuit;
 use rustbalance_tor::stack::{CircuitPool, native};
 use rustbalance_tor::window_cap::WindowCap;
@@ -155,7 +155,7 @@ impl RendezvousCircuit {
         congestion_control: bool,
         cookie: RendCookie,
         streams_max: u32,
-        effort: u32,
+        arrival: ClientArrival,
     ) -> Result<Session, ClientCircuitError> {
         let (keys, answer) = client.into_parts().ok_or(ClientCircuitError::Handshake)?;
         let answer = answer.first_chunk().ok_or(ClientCircuitError::Handshake)?;
@@ -170,7 +170,7 @@ impl RendezvousCircuit {
                     &params,
                     congestion_control,
                     streams_max,
-                    effort,
+                    arrival,
                 )?;
                 let circuit = Arc::new(circuit);
                 (ClientCircuit::Native(Arc::clone(&circuit)), BegunStreams::Native(circuit))
