@@ -260,6 +260,11 @@ fn an_upgrade_keeps_a_key_open_that_was_sealed_while_it_served() {
     let service =
         Service::start(lab, &Spec { top_lines: "drain_s = 1".to_owned(), ..Spec::default() });
     assert_eq!(vault(&service, Some(PASSPHRASE), &["seal"]).0, 0);
+    // Automation may repeat the commands.
+    assert_eq!(vault(&service, Some(PASSPHRASE), &["seal"]).0, 0);
+    assert_eq!(vault(&service, Some("another passphrase of some length"), &["seal"]).0, 1);
+    assert_eq!(vault(&service, None, &["unlock"]), (0, "main: open\n".to_owned()));
+    assert_eq!(vault(&service, Some("another passphrase of some length"), &["unlock"]).0, 1);
     let upgraded = upgrade(lab, &service);
     let table = vault(&service, None, &["status"]).1;
     let page = client.fetch_fresh(&service.onion, 80, "/");

@@ -315,6 +315,10 @@ fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, V
                 Err(VaultError::WantsPassphrase(_)) => {
                     Ok(VaultAnswer { wants_passphrase: true, ..VaultAnswer::default() })
                 }
+                // The command may be repeated.
+                Err(error @ VaultError::NothingLocked) => {
+                    vault.opened_files().map(answer_with).ok_or_else(|| refused(error))
+                }
                 opened => opened.map(answer_with).map_err(refused),
             }
         }

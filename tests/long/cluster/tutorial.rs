@@ -53,6 +53,9 @@ fn ten_commands_make_a_cluster_and_lose_no_visitor() {
     println!("{} commands; {} of {} visitors lost", typed.len(), lost.len(), requests.len());
     assert!(lost.is_empty(), "{lost:?}");
 
+    let init = typed.iter().find(|line| line.contains(" init ")).expect("a has founded it");
+    machines[0].does(init);
+    assert!(machines[0].run(&format!("{init} --standby 2")).is_err(), "the arguments differ");
     machines[1].does(typed.iter().find(|line| line.contains(" join ")).expect("b has joined"));
     for machine in &machines {
         check_disk(machine, &plain_key[32..64]);

@@ -33,7 +33,8 @@ pub struct SealAnswer {
 /// Has the process whose admin socket is at `path` seal its plain keys. Blocks for seconds.
 ///
 /// # Errors
-/// [`AskError::Refused`] when no key is plain, or the process is of an earlier release.
+/// [`AskError::Refused`] when no key is plain and `passphrase` opens no sealed file, or the process
+/// is of an earlier release.
 pub fn ask(path: &Path, passphrase: Option<&SecretText>) -> Result<SealAnswer, AskError> {
     let passphrase = passphrase.map(|text| text.expose().as_bytes());
     let line = format!("{}\n", json!({ "command": "seal", "bytes": passphrase.map(<[u8]>::len) }));

@@ -453,7 +453,7 @@ impl Vault {
             // from a sealed file, and another node's keys were locked.
             let sealed = self.registry.served().into_iter().filter(|shared| self.is_sealed(shared));
             let open: Vec<String> = sealed.map(|shared| shared.name().to_owned()).collect();
-            if let Some(passphrase) = passphrase.filter(|_| self.observer.get().is_some()) {
+            if let Some(passphrase) = passphrase.filter(|_| !open.is_empty()) {
                 self.check_passphrase(&open, passphrase)?;
             }
             return (!open.is_empty() && notify()).then_some(open).ok_or(VaultError::NothingLocked);
@@ -482,7 +482,24 @@ impl Vault {
         }
     }
 
-    /// Check that `passphrase` opens the file of one of these services, whose keys are open.
+    /// Returns the names of the services with a sealed file, if there are some and none is locked.
+    #[doc(hidden)]
+    pub fn opened_files(&self) -> Option<Vec<String>> {
+        let is_open = self.registry.all().iter().all(|shared| !shared.is_locked());
+        Some(self.services_with_sealed_file()).filter(|names| is_open && !names.is_empty())
+    }
+
+    /// Returns the names of the services whose keys are in a sealed file on this machine.
+    fn services_with_sealed_file(&self) -> Vec<String> {
+        let has_file = |shared: &Arc<ServiceShared>| {
+            self.is_sealed(shared)
+                && self.source(shared.name()).is_some_and(|source| !is_in_memory(source.path()))
+        };
+        let sealed = self.registry.served().into_iter().filter(has_file);
+        sealed.map(|shared| shared.name().to_owned()).collect()
+    }
+
+    /// Check that `passphrase` opens the file of one of these services.
     fn check_passphrase(
         &self,
         services: &[String],

@@ -58,6 +58,11 @@ impl ConfigFile {
         self.document.to_string()
     }
 
+    /// Whether any key has got another value.
+    pub(super) fn has_changes(&self) -> bool {
+        self.original.parse::<toml::Table>().ok() != self.text().parse().ok()
+    }
+
     /// Whether the file has a dotted key, such as `cluster.hydra.mode`.
     pub(super) fn has(&self, key: &str) -> bool {
         key.split('.').try_fold(self.document.as_item(), |item, name| item.get(name)).is_some()

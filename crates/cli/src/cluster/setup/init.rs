@@ -30,6 +30,10 @@ pub(crate) fn run(args: &InitArgs, target: &Target) -> anyhow::Result<()> {
     let config = installation.check_changes()?;
     let Installation { file, user, config: old_config } = installation;
     let path = file.path().display();
+    if !file.has_changes() && user.run(|| is_member(&config, file.path()))? {
+        print_stdout("this node is in a cluster already; nothing was changed\n");
+        return Ok(());
+    }
     user.run(|| {
         check_process(&config, file.path())?;
         check_listen(&config)?;
@@ -73,8 +77,14 @@ fn add_tables(file: &mut ConfigFile, args: &InitArgs) {
     set("cluster.roulette.draw", args.draw.clone(), "auto".into());
 }
 
-/// Checks that a process runs `file`, and is no node yet.
-fn check_process(config: &Config, file: &Path) -> anyhow::Result<()> {
+/// Whether the process that runs `file` is in a cluster, or searches for the other nodes of one.
+fn is_member(config: &Config, file: &Path) -> anyhow::Result<bool> {
+    let status = status_of_process(config, file)?;
+    Ok(status["cluster"]["role"].as_str().is_some_and(|role| role != "outside"))
+}
+
+/// Returns the status of the running process, which must have loaded `file`.
+fn status_of_process(config: &Config, file: &Path) -> anyhow::Result<serde_json::Value> {
     let status = client::status_of_any_version(&config.admin_socket())?;
     let running_file = status["config_file"].as_str();
     ensure!(
@@ -82,9 +92,14 @@ fn check_process(config: &Config, file: &Path) -> anyhow::Result<()> {
         "the running process has not loaded {}; name its configuration with --config",
         file.display()
     );
+    Ok(status)
+}
+
+/// Checks that a process runs `file`, and is no node yet.
+fn check_process(config: &Config, file: &Path) -> anyhow::Result<()> {
     ensure!(
-        status["cluster"].is_null(),
-        "this process is a node already; `rustbalance cluster status` shows its cluster"
+        status_of_process(config, file)?["cluster"].is_null(),
+        "this process is a node already, with other settings; see `rustbalance cluster status`"
     );
     upgrade::check_possible(&config.admin_socket())
 }

@@ -66,7 +66,7 @@ impl Vault {
     /// call it on a core that serves.
     ///
     /// # Errors
-    /// If no key is plain.
+    /// If all keys are sealed already, and `passphrase` opens none of their files.
     pub fn seal(&self, passphrase: Option<&Passphrase>) -> Result<SealAnswer, VaultRefused> {
         let mut answer = SealAnswer::default();
         let failure = |name: &str, error| format!("service {name:?} is NOT SEALED: {error}");
@@ -93,14 +93,31 @@ impl Vault {
             }));
         }
         if answer.sealed.is_empty() && answer.failures.is_empty() {
-            let text = "no key on this machine is plain; no passphrase was changed";
-            return Err(VaultRefused(text.to_owned()));
+            self.confirm_sealed(passphrase, &mut answer)?;
         }
         let peers = self.observer.get().map(|observer| observer.nodes_with_plain_keys());
         answer.warnings.extend(peers.into_iter().flatten().map(|node| {
             format!("node {node:?} may still have plain keys: run `rustbalance vault seal` there")
         }));
         Ok(answer)
+    }
+
+    /// Answers a repeated command. That succeeds only with the passphrase that the files have.
+    fn confirm_sealed(
+        &self,
+        passphrase: Option<&Passphrase>,
+        answer: &mut SealAnswer,
+    ) -> Result<(), VaultRefused> {
+        let with_file = self.services_with_sealed_file();
+        match passphrase {
+            _ if with_file.is_empty() => {}
+            None => answer.wants_passphrase = true,
+            Some(passphrase) => self.check_passphrase(&with_file, passphrase).map_err(|error| {
+                VaultRefused(format!("no key is plain, and no passphrase was changed: {error}"))
+            })?,
+        }
+        answer.warnings.push("no key on this machine is plain; nothing was changed".to_owned());
+        Ok(())
     }
 
     /// Checks that a service's key file may be replaced. Returns `None` if it is sealed already.
