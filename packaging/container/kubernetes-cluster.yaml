@@ -145,7 +145,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       # Longer than drain_s, for which open streams go on.
-      terminationGracePeriodSeconds: 45
+      terminationGracePeriodSeconds: 75
       securityContext:
         runAsNonRoot: true
         # On OpenShift, remove this line, and write the namespace's group as trusted_group.

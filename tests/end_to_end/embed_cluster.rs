@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use rustbalance_lab::wait_until;
+use rustbalance_types::clock;
 use support::embedded::{EmbeddedNode, KeptKey};
 use support::program::Place;
 use support::running::Process;
@@ -39,8 +40,10 @@ fn three_programs_outlive_the_one_that_had_the_key_and_no_disk_has_it() {
 
     // Otherwise a relay may go on acknowledging introductions for a point that has closed.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
-    let ((), visits) = Fetched::during(client, &onion, || {
+    let begun = clock::now();
+    let (outage, visits) = Fetched::during(client, &onion, || {
         served();
+        let killed = clock::since(begun);
         a.kill();
         b.last("event node \"a\" is suspect");
         b.wait_for(|out| {
@@ -50,8 +53,12 @@ fn three_programs_outlive_the_one_that_had_the_key_and_no_disk_has_it() {
         // The client's descriptor may list the dead node alone, so the first visits can fail.
         let in_a_row = || (0..10).all(|_| client.fetch_fresh(&onion, 80, "/").is_ok());
         wait_until("ten pages in a row", 120, || in_a_row().then_some(())).expect("b or c serves");
+        killed..clock::since(begun)
     });
-    println!("{} visits across the kill; failed: {:?}", visits.count, visits.failed);
+    // A kill may lose the visit that is under way, and those that begin until the recovery.
+    let outside = visits.failed.iter().filter(|(at, _)| !outage.contains(at));
+    let outside = Vec::from_iter(outside.map(|(at, _)| *at < outage.start));
+    assert!(matches!(outside[..], [] | [true]), "{outage:?}: {visits:?}");
 
     b.command("attack");
     b.wait_for_state("main: the effort is", "50");

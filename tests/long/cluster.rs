@@ -3,6 +3,8 @@
 
 mod defences;
 mod demo;
+mod differences;
+mod liveness;
 mod lost_tor;
 mod partition;
 pub mod tutorial;

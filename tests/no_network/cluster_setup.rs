@@ -75,6 +75,7 @@ fn first_machine(more: &str) -> Place {
 fn found(place: &Place) -> Process<'_> {
     let process = Process::start(place);
     does(place, "cluster init");
+    assert_eq!(does(place, "cluster init"), "this node is in a cluster already");
     process
 }
 

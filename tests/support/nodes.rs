@@ -21,7 +21,7 @@ const GROUPS: u32 = 20_000;
 const CHECKS: &str = "[service.port.check]\ninterval_s = 1\nfall = 1\n";
 
 /// What the nodes are called.
-pub const NAMES: [&str; 5] = ["node-a", "node-b", "node-c", "node-d", "node-e"];
+pub const NAMES: [&str; 7] = ["node-a", "node-b", "node-c", "node-d", "node-e", "node-f", "node-g"];
 
 /// What a node that listens at this address has beside what all have.
 type More<'a> = &'a dyn Fn(SocketAddr) -> Spec;
@@ -54,7 +54,10 @@ impl Node {
         let spec = Spec {
             instances: 1,
             backends: backends.to_vec(),
-            port_lines: if backends.is_empty() { "" } else { CHECKS }.to_owned(),
+            port_lines: match more.port_lines.as_str() {
+                "" if !backends.is_empty() => CHECKS.to_owned(),
+                lines => lines.to_owned(),
+            },
             service_lines: format!("key = {key:?}\n{}", more.service_lines),
             // Machines have addresses of their own: relays bound the circuits for each.
             turbo_lines: format!(

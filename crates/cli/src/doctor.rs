@@ -6,6 +6,8 @@
 
 use std::process::ExitCode;
 
+use rustbalance_admin::client;
+use rustbalance_admin::status::NodeStatus;
 use rustbalance_config::{Config, ConfigError, FullConfig, Service};
 use rustbalance_host::doctor::{Finding, Grade, capacity, finding, guards, machine};
 use rustbalance_host::{sizing, tune};
@@ -84,6 +86,7 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
     }));
     let cluster = preflight::cluster_warning(&config, &problems);
     findings.extend(cluster.map(|text| finding(Grade::Fail, "cluster", text)));
+    findings.extend(node_findings(&config));
     findings.extend(key_findings(&config));
     let log = crate::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
@@ -93,6 +96,16 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
     let over_tcp = |listen: &ListenConfig| matches!(listen.address, BackendAddress::Tcp(_));
     findings.extend(config.listens.iter().any(over_tcp).then(machine::listeners));
     findings
+}
+
+/// Warns of each node for which the running process of a cluster reports a problem, such as a port
+/// that the node lacks.
+fn node_findings(config: &Config) -> Vec<Finding> {
+    let status = config.cluster.enabled.then(|| client::status(&config.admin_socket()).ok());
+    let cluster = status.flatten().and_then(|status| status.process.cluster);
+    let members = cluster.into_iter().flat_map(|cluster| cluster.members);
+    let text = |member: NodeStatus| Some(format!("node {:?}: {}", member.node, member.reason?));
+    members.filter_map(text).map(|text| finding(Grade::Warn, "cluster", text)).collect()
 }
 
 /// Reports when each service's credentials (keys derived for some time periods) expire. On a

@@ -23,8 +23,8 @@ use sd_notify::NotifyState;
 
 use crate::limits;
 
-/// The time that stopping may take beyond the drain.
-const STOP_MARGIN: Duration = Duration::from_secs(10);
+/// The time that stopping may take beyond the drain. A node of a cluster hands over first.
+const STOP_MARGIN: Duration = Duration::from_secs(crate::limits::DRAIN_SUCCESSOR_SECONDS_MAX + 10);
 
 /// Remembers what systemd has been sent, so that each state is sent only once.
 #[derive(Debug, Default)]

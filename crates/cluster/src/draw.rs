@@ -21,9 +21,9 @@ pub(crate) const MEMBERS_WITHOUT_LEADER: usize = 3;
 ///
 /// The following members are excluded in this order, unless that would leave no candidate:
 ///
-/// 1. the `leader`, if three or more members can publish;
-/// 2. the machine that was the last publisher;
-/// 3. members of weight 0.
+/// 1. members of weight 0;
+/// 2. the `leader`, if three or more members can publish;
+/// 3. the machine that was the last publisher.
 pub fn draw(
     state: &State,
     able: &BTreeSet<MemberId>,
@@ -41,11 +41,11 @@ pub fn draw(
             candidates.retain(|candidate| !is_excluded(candidate));
         }
     };
+    exclude(&|(_, member)| member.weight == 0);
     if able.len() >= MEMBERS_WITHOUT_LEADER {
         exclude(&|(id, _)| *id == leader);
     }
     exclude(&|(_, member)| Some(member.machine) == state.published_before());
-    exclude(&|(_, member)| member.weight == 0);
     let chosen = candidates.choose_weighted(rng, |(_, member)| u32::from(member.weight.max(1)));
     chosen.ok().map(|(id, _)| *id)
 }
@@ -53,11 +53,14 @@ pub fn draw(
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
+    use std::time::Duration;
 
     use rand::SeedableRng as _;
     use rand::rngs::StdRng;
 
     use super::draw;
+    use crate::command::Command;
+    use crate::rotation::{Rotation, Times};
     use crate::state::State;
     use crate::state::tests::{admit, apply, assign};
 
@@ -96,6 +99,26 @@ mod tests {
         let drawn = draws(5, 4000);
         assert!(!drawn.contains_key(&1), "the leader");
         assert!(drawn.len() == 4 && drawn.values().all(|count| (900..1100).contains(count)));
+    }
+
+    #[test]
+    fn the_only_member_with_a_weight_keeps_the_permit_although_it_leads() {
+        let mut state = State::default();
+        for machine in 1..=3 {
+            let mut admission = admit(machine);
+            if let Command::Admit { weight, .. } = &mut admission {
+                *weight = u16::from(machine == 1);
+            }
+            apply(&mut state, machine.into(), &admission);
+        }
+        apply(&mut state, 4, &assign(None, 1));
+        let (able, mut rng) = (BTreeSet::from([1, 2, 3]), StdRng::seed_from_u64(1));
+        assert_eq!(draw(&state, &able, 1, &mut rng), Some(1));
+        let times = Times { lease: Duration::MAX, rotation: Duration::MAX };
+        let members = (&able, &BTreeSet::new());
+        assert!(
+            Rotation::new(times).decide(Duration::ZERO, &state, members, 1, &mut rng).is_none()
+        );
     }
 
     #[test]

@@ -32,6 +32,8 @@ mod candidates;
 mod changes;
 pub mod command;
 mod compat;
+#[cfg(test)]
+mod distance;
 pub mod draw;
 pub mod files;
 #[cfg(any(test, fuzzing))]

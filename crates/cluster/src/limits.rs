@@ -54,10 +54,14 @@ pub const CLUSTER_ROUNDS_KEPT_MAX: usize = 1024;
 
 // Raft.
 
-/// The most members that vote. The other members only replicate the log. One of them becomes a
-/// voter when there are fewer voters than this.
+/// The most members that vote under a leader of release 0.4.0 or earlier.
 pub const CLUSTER_VOTERS_MAX: usize = 5;
-/// A voter that is silent for this long loses its vote, if another member can take its place.
+/// The most members that vote. The other members only replicate the log, until a voter's place is
+/// free. More voters would split more elections.
+pub(crate) const VOTERS_MAX: usize = 15;
+/// Silent voters keep their votes, as far as fewer voters than this would remain.
+pub(crate) const VOTERS_MIN: usize = 3;
+/// A voter that is silent for this long loses its vote, so that the cluster outlives more deaths.
 pub const CLUSTER_VOTER_SILENCE_SECONDS: u64 = 10;
 /// The longest command that a member may ask the leader to write into the log.
 pub const CLUSTER_COMMAND_BYTES_MAX: usize = 64 << 10;
@@ -76,7 +80,7 @@ pub const CLUSTER_SNAPSHOT_MS_MAX: u64 = 10_000;
 // Links.
 
 /// The most incoming links from members at one time; a further link is closed. Each member keeps
-/// two links to every other member, and opens temporary links for some requests.
+/// three links to every other member, and opens temporary links for some requests.
 pub const CLUSTER_LINKS_MAX: usize = 4 * CLUSTER_MEMBERS_MAX;
 /// The most incoming links from non-members at one time; a further link is closed. Before the
 /// handshake, a member is recognized by its IP address. Afterwards, it is recognized by its key.
@@ -87,6 +91,19 @@ pub const CLUSTER_FRAME_BYTES_MAX: u32 = 16 << 20;
 pub const CLUSTER_HANDSHAKE_SECONDS_MAX: u64 = 5;
 /// A link that receives nothing for this long is closed.
 pub const CLUSTER_LINK_IDLE_SECONDS_MAX: u64 = 10;
+/// A link stays open for the answer to a request that was given up, until the request is this old.
+pub(crate) const CLUSTER_LATE_ANSWER_SECONDS_MAX: u64 = 3;
+/// The pause between two requests that keep a link for votes open.
+pub(crate) const CLUSTER_VOTE_LINK_SECONDS: u64 = 3;
+/// The longest round trip between members with which the timeouts work, before [`crate::pace`]
+/// scales them.
+pub(crate) const CLUSTER_ROUND_TRIP_MS_MAX: u64 = 250;
+/// The status warns of a longer round trip than this, which is scaled in the same way.
+pub(crate) const CLUSTER_ROUND_TRIP_WARN_MS: u64 = 150;
+/// A member's round trip is the shortest of this many, because a busy machine lengthens some.
+pub(crate) const CLUSTER_ROUND_TRIPS_KEPT: usize = 8;
+/// The most port ranges of one service that members compare.
+pub(crate) const CLUSTER_PORT_RANGES_MAX: usize = 256;
 
 // Reports and the publish permit.
 
@@ -122,6 +139,9 @@ pub(crate) const CLUSTER_EVICTION_SECONDS_MAX: u64 = 10;
 pub const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;
 /// How often a machine that searches for its former cluster polls that cluster's machines.
 pub const CLUSTER_GATHER_MS: u64 = 500;
+/// How long it waits for each machine. A poll waits for the dead machines too, so a longer time
+/// would let a new cluster give up before its members have found it.
+pub(crate) const CLUSTER_MEET_MS: u64 = 1000;
 /// If more than half of a cluster's machines are searching for their cluster, they wait this long
 /// for the absent voters. Then they found a new cluster without those voters.
 pub(crate) const CLUSTER_MOST_WAITING_MS: u64 = 15_000;
@@ -216,3 +236,9 @@ const _: () = assert!(CLUSTER_LEASE_MS >= 3 * CLUSTER_POLL_MS);
 const _: () = assert!(CLUSTER_ELECTION_MS_MIN > CLUSTER_HEARTBEAT_MS);
 // The publish permit has to outlast the election of a new leader.
 const _: () = assert!(CLUSTER_LEASE_MS > 2 * CLUSTER_ELECTION_MS_MAX);
+// A heartbeat takes one round trip, a renewal of the permit two, and a poll three.
+const _: () = assert!(CLUSTER_ROUND_TRIP_MS_MAX < CLUSTER_HEARTBEAT_MS);
+const _: () = assert!(2 * CLUSTER_ROUND_TRIP_MS_MAX < CLUSTER_LEASE_MS / 3);
+const _: () = assert!(3 * CLUSTER_ROUND_TRIP_MS_MAX < CLUSTER_MEET_MS);
+const _: () = assert!(CLUSTER_ROUND_TRIP_WARN_MS < CLUSTER_ROUND_TRIP_MS_MAX);
+const _: () = assert!(CLUSTER_VOTE_LINK_SECONDS + 1 < CLUSTER_LINK_IDLE_SECONDS_MAX / 2);

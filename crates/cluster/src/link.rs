@@ -421,6 +421,11 @@ impl Link {
     ) -> Result<(Route, T), LinkError> {
         read_frame(&mut self.stream, bytes_max).await
     }
+
+    /// Like [`Link::read`], but leaves the body's JSON unparsed.
+    pub(crate) async fn read_unparsed(&mut self) -> Result<(Route, Vec<u8>), LinkError> {
+        read_unparsed(&mut self.stream, CLUSTER_FRAME_BYTES_MAX).await
+    }
 }
 
 /// Encodes a frame: the header, then `body` as JSON.
@@ -445,6 +450,14 @@ pub(crate) async fn read_frame<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: u32,
 ) -> Result<(Route, T), LinkError> {
+    let (route, body) = read_unparsed(stream, bytes_max).await?;
+    Ok((route, serde_json::from_slice(&body)?))
+}
+
+async fn read_unparsed(
+    stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: u32,
+) -> Result<(Route, Vec<u8>), LinkError> {
     let mut header = [0; HEADER_BYTES];
     stream.read_exact(&mut header).await?;
     let (route, length) = parse_header(&header)?;
@@ -453,7 +466,7 @@ pub(crate) async fn read_frame<T: DeserializeOwned>(
     }
     let mut body = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
     stream.read_exact(&mut body).await?;
-    Ok((route, serde_json::from_slice(&body)?))
+    Ok((route, body))
 }
 
 /// Parses a header into the frame's route and the length of its body.

@@ -11,10 +11,11 @@ pub(crate) mod answers;
 pub mod granted_keys;
 mod referrals;
 mod reports;
-pub mod shared_points;
+mod service_details;
+mod shared_points;
 mod tokens;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -25,19 +26,20 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use self::shared_points::{AddressPoints, ClosingReports};
+use self::shared_points::ClosingReports;
 use self::tokens::MemberToken;
 use crate::command::{Command, MemberId, Name32, NamedMachine, Outcome, Rejection, Written};
 use crate::keys::join::HostServices;
 use crate::limits::{
-    CLUSTER_GATHER_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX, CLUSTER_TICKET_BYTES_MAX,
+    CLUSTER_MEET_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX, CLUSTER_TICKET_BYTES_MAX,
 };
 use crate::link::{ClusterId, Identity, LinkError};
 use crate::pace::Pace;
+use crate::point_closing::store::SharedPoints;
 use crate::protections::ServiceProtections;
 use crate::protocol::{
     AcceptedPointNames, Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, Request,
-    Served, Welcome,
+    Served, ServicePorts, Welcome,
 };
 use crate::raft::Peer;
 use crate::raft::engine::{EngineError, RaftLog, Wrote};
@@ -47,6 +49,9 @@ use crate::ticket::{PeerEndpoint, TicketError};
 
 /// The timeout of a request between members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The timeout of a request of a joining machine, whose answer waits for several commits.
+const JOIN_REQUEST_MS: u64 = 10_000;
 
 /// The pause before a failed request is repeated.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -151,7 +156,7 @@ impl Host {
     pub(crate) async fn send_addresses(&self, endpoint: &PeerEndpoint) {
         let moved = Request::Moved(self.arrival.addresses.clone());
         // Ignore a failure: the caller polls, and sends the addresses again.
-        let _ = self.client_for(endpoint).ask::<()>(&moved, self.pace.ms(CLUSTER_GATHER_MS)).await;
+        let _ = self.client_for(endpoint).ask::<()>(&moved, self.pace.ms(CLUSTER_MEET_MS)).await;
     }
 
     /// Undoes this machine's admission after its member has failed to start. Only the leader can
@@ -181,7 +186,7 @@ impl Host {
 
     /// Asks a peer which cluster it is in.
     pub(crate) async fn meet(&self, endpoint: &PeerEndpoint) -> Result<MeetAnswer, LinkError> {
-        let timeout = self.pace.ms(CLUSTER_GATHER_MS);
+        let timeout = self.pace.ms(CLUSTER_MEET_MS);
         self.client_for(endpoint).ask(&Request::Meet, timeout).await
     }
 }
@@ -216,6 +221,8 @@ pub struct Member {
     ended_members: Arc<Mutex<BTreeSet<MemberId>>>,
     /// When each other member last answered a request of this member.
     answered_at: Arc<Mutex<BTreeMap<MemberId, Duration>>>,
+    /// The latest round trips to each other member.
+    round_trips: Arc<Mutex<BTreeMap<MemberId, VecDeque<Duration>>>>,
     /// The onion addresses and introduction points of each other member.
     served: Arc<watch::Sender<BTreeMap<MemberId, Serves>>>,
     /// The *protections* of each member, including this one: its use of proof of work, client
@@ -224,8 +231,10 @@ pub struct Member {
     /// For each member, including this one: the introduction points in the descriptors that it has
     /// uploaded and that HSDirs have accepted.
     accepted_points: Arc<Mutex<BTreeMap<MemberId, Arc<AcceptedPointNames>>>>,
-    /// The points that this member and the other machines share, by onion address.
-    shared_points: Arc<Mutex<BTreeMap<String, AddressPoints>>>,
+    /// The ports of each member's services, including this member's.
+    ports: Arc<Mutex<BTreeMap<MemberId, Arc<ServicePorts>>>>,
+    /// The points that this machine and the other machines share.
+    shared_points: SharedPoints,
     /// Each other member's view of the absent machines and their points.
     closing_reports: Arc<Mutex<BTreeMap<MemberId, Arc<ClosingReports>>>>,
     /// The random token by which each other member's process identifies itself on its connections.
@@ -237,7 +246,7 @@ pub struct Member {
     /// Bytes per second from and to this member's clients.
     traffic: Arc<Mutex<Option<(u64, u64)>>>,
     /// The connection by which the last command went to the leader.
-    to_leader: Arc<Mutex<Option<(MemberId, MemberClient)>>>,
+    to_leader: Arc<tokio::sync::Mutex<Option<(MemberId, MemberClient)>>>,
     /// Connections on which this member asks other members to serve some of its onion clients.
     referral_links: Arc<tokio::sync::Mutex<BTreeMap<MemberId, MemberClient>>>,
     /// The same counter as [`Host::wrong_frames`].
@@ -257,10 +266,16 @@ impl Member {
             last_reports: Arc::default(),
             ended_members: Arc::default(),
             answered_at: Arc::default(),
+            round_trips: Arc::default(),
             served: Arc::default(),
             protections: Arc::default(),
             accepted_points: Arc::default(),
-            shared_points: Arc::default(),
+            ports: Arc::default(),
+            shared_points: host
+                .keeper
+                .vault()
+                .map(|vault| vault.shared_points())
+                .unwrap_or_default(),
             closing_reports: Arc::default(),
             tokens: Arc::default(),
             listener_task: Arc::default(),
@@ -324,7 +339,7 @@ impl Member {
         let others = endpoints.iter().filter(|endpoint| endpoint.machine != host.identity.public());
         for endpoint in others {
             let request = Request::Join(host.arrival.clone());
-            match host.client_for(endpoint).ask(&request, REQUEST_TIMEOUT * 2).await {
+            match host.client_for(endpoint).ask(&request, host.pace.ms(JOIN_REQUEST_MS)).await {
                 Ok(JoinAnswer::Welcome(welcome)) => {
                     let started = Member::start_admitted(&host, endpoint, &welcome, listener).await;
                     if started.is_err() {
@@ -380,7 +395,7 @@ impl Member {
         // The log may be long, and the leader far away.
         let timeout = self.pace.ms(CLUSTER_SNAPSHOT_MS_MAX) * 3;
         while clock::boot_time().saturating_sub(begun) < timeout {
-            if client.ask(&ready, REQUEST_TIMEOUT * 2).await? {
+            if client.ask(&ready, self.pace.ms(JOIN_REQUEST_MS)).await? {
                 return Ok(());
             }
             tokio::time::sleep(RETRY_PAUSE * 2).await;
@@ -421,59 +436,21 @@ impl Member {
         &self.log
     }
 
-    /// Whether a majority of the voters has reported recently. A leader also needs a recent Raft
-    /// acknowledgement from a majority.
+    /// Whether a majority of the voters has reported recently, and has had a leader.
     pub fn has_quorum(&self) -> bool {
         let voters = self.log.voters();
         let max_age = self.pace.ms(CLUSTER_POINTS_SILENCE_MS);
         let reports = self.recent_reports(max_age);
         let present = voters.iter().filter(|id| **id == self.id() || reports.contains_key(id));
         // A single voter needs no acknowledgement.
-        let is_acknowledged = voters.len() < 2 || self.log.is_answered(max_age);
-        present.count() * 2 > voters.len() && is_acknowledged
+        let is_led = voters.len() < 2 || self.log.has_had_leader(max_age);
+        present.count() * 2 > voters.len() && is_led
     }
 
     /// Returns a watch on the onion addresses and introduction points of each other member,
     /// including members that have stopped answering.
     pub fn served(&self) -> watch::Receiver<BTreeMap<MemberId, Serves>> {
         self.served.subscribe()
-    }
-
-    /// Returns the protections that member `id`, which may be this member, has reported last.
-    pub fn protections(&self, id: MemberId) -> Arc<ServiceProtections> {
-        self.protections.lock().get(&id).cloned().unwrap_or_default()
-    }
-
-    /// Records a member's protections. Returns whether they have changed.
-    pub(crate) fn note_protections(&self, id: MemberId, protections: ServiceProtections) -> bool {
-        self.set_member_entry(&self.protections, id, protections)
-    }
-
-    /// Returns the introduction points that HSDirs have accepted from member `id`, which may be
-    /// this member. The result is empty for a member of an earlier release.
-    #[doc(hidden)]
-    pub fn accepted_points(&self, id: MemberId) -> Arc<AcceptedPointNames> {
-        self.accepted_points.lock().get(&id).cloned().unwrap_or_default()
-    }
-
-    /// Records a member's [`Member::accepted_points`]. Returns whether they have changed.
-    pub(crate) fn note_accepted_points(&self, id: MemberId, names: AcceptedPointNames) -> bool {
-        self.set_member_entry(&self.accepted_points, id, names)
-    }
-
-    /// Sets a member's entry, and drops the entries of removed members. Returns whether the entry
-    /// has changed.
-    fn set_member_entry<T: Default + PartialEq>(
-        &self,
-        entries: &Mutex<BTreeMap<MemberId, Arc<T>>>,
-        id: MemberId,
-        value: T,
-    ) -> bool {
-        let state = self.log.current();
-        let mut entries = entries.lock();
-        entries.retain(|id, _| !state.has_removed(*id));
-        let value = Arc::new(value);
-        entries.insert(id, Arc::clone(&value)).unwrap_or_default() != value
     }
 
     /// Returns a client for requests to member `id`.
@@ -529,13 +506,13 @@ impl Member {
             Wrote::Committed(index, outcome) => Some((index, outcome)),
             Wrote::Elsewhere(Some((leader, peer))) => {
                 // Reuse the connection to the leader, unless a concurrent command has taken it.
-                let cached = self.to_leader.lock().take().filter(|(id, _)| *id == leader);
-                let (_, mut client) =
-                    cached.unwrap_or_else(|| (leader, self.client_for(leader, peer)));
-                let request = Request::Propose(written);
-                let committed = client.ask::<Option<Committed>>(&request, REQUEST_TIMEOUT).await?;
-                *self.to_leader.lock() = Some((leader, client));
-                committed
+                let mut spare = None;
+                let mut kept = self.to_leader.try_lock();
+                let slot = kept.as_deref_mut().unwrap_or(&mut spare);
+                slot.take_if(|(id, _)| *id != leader);
+                let (_, client) =
+                    slot.get_or_insert_with(|| (leader, self.client_for(leader, peer)));
+                client.ask::<Option<Committed>>(&Request::Propose(written), REQUEST_TIMEOUT).await?
             }
             Wrote::Elsewhere(None) => None,
         };

@@ -34,7 +34,7 @@ use crate::limits::{
     CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT, CLUSTER_ROTATION_SECONDS_DEFAULT,
 };
 use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
-use crate::protocol::{Report, Served, Unable};
+use crate::protocol::{Report, Served, ServicePorts, Unable};
 use crate::rotation::{HeldLease, Times};
 use crate::state::State;
 
@@ -280,6 +280,49 @@ impl Node {
     /// machine may be in another cluster, and may be publishing.
     pub fn has_lost_machines(&self) -> bool {
         !self.member.current().lost().is_empty()
+    }
+
+    /// Whether a known machine is silent, away or lost.
+    #[doc(hidden)]
+    pub fn misses_machines(&self) -> bool {
+        let (heard, known) = self.count_machines();
+        heard < known
+    }
+
+    /// Whether half of the machines or more may be a cluster of their own. This member may have a
+    /// quorum all the same, because silent machines lose their votes, and lost ones have none.
+    #[doc(hidden)]
+    pub fn may_be_minority(&self) -> bool {
+        if self.has_lost_machines() {
+            let (heard, known) = self.count_machines();
+            return 2 * heard <= known;
+        }
+        let state = self.member.current();
+        let long = Duration::from_secs(crate::limits::CLUSTER_VOTER_SILENCE_SECONDS);
+        let is_silent =
+            |id| id != self.member.id() && self.member.silence(id).is_some_and(|time| time >= long);
+        let present = state.members().iter().filter(|(id, _)| !is_silent(**id));
+        let present = BTreeSet::from_iter(present.map(|(_, member)| member.machine));
+        let all = BTreeSet::from_iter(state.members().values().map(|member| member.machine));
+        2 * present.len() <= all.len()
+    }
+
+    /// Returns the number of machines that this member hears, and the number of all.
+    fn count_machines(&self) -> (usize, usize) {
+        let state = self.member.current();
+        let live = self.member.live_reports().into_keys();
+        let heard = live.filter_map(|id| Some(state.members().get(&id)?.machine));
+        let heard = BTreeSet::from_iter(heard.chain([self.member.machine()]));
+        let lost = state.lost().iter().map(|lost| lost.machine);
+        (heard.len(), BTreeSet::from_iter(state.known().chain(lost)).len())
+    }
+
+    /// Report the ports of this member's configured services.
+    #[doc(hidden)]
+    pub fn note_ports(&self, ports: ServicePorts) {
+        if self.member.note_ports(self.member.id(), ports) {
+            self.resend_services();
+        }
     }
 
     /// Record descriptors in the log before they are uploaded. The revision `counter` must exceed

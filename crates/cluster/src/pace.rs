@@ -9,9 +9,9 @@ use crate::limits::CLUSTER_LEASE_MS;
 pub struct Pace(u32);
 
 impl Pace {
-    /// For members in one data centre, or near each other.
+    /// For round trips of up to 250 ms between members.
     pub const LAN: Pace = Pace(1);
-    /// For members on several continents, where answers may take half a second.
+    /// For round trips of up to a second.
     pub const WAN: Pace = Pace(4);
 
     /// Returns the scaled duration of a timeout that lasts `lan_ms` milliseconds in a LAN.

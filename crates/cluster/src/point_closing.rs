@@ -1,5 +1,5 @@
 //! Decides when this member closes the introduction points of another machine, their *owner*.
-//! `Member` keeps one `PointClosing` for each onion address. This module does no I/O.
+//! `SharedPoints` keeps one `PointClosing` for each onion address. This module does no I/O.
 //!
 //! The relays of a machine without power go on acknowledging introductions, so its clients never
 //! fetch the new descriptor. Each owner therefore shares the keys that close its published points.
@@ -10,7 +10,11 @@
 //!      ^                         |  +------------------------------------------------> closing
 //!      +------- heard again -----+--------------------------------------------------------+
 //! ```
+//!
+//! A machine that has taken the address over after visits needs no majority: its visits have
+//! *confirmed* the absence.
 
+pub mod store;
 #[cfg(test)]
 mod tests;
 
@@ -97,6 +101,8 @@ struct OwnerRecord {
 struct Absence {
     /// Whether HSDirs have accepted descriptors without the owner's points.
     is_replaced: bool,
+    /// Whether this member's visits have shown that the owner gives no sign of life.
+    is_confirmed: bool,
     /// Whether this member closes the points.
     is_closing: bool,
     /// The points that any member has closed.
@@ -125,9 +131,11 @@ impl PointClosing {
         for machine in view.peers.keys() {
             self.owners.entry(*machine).or_insert_with(|| OwnerRecord::new(now));
         }
-        // The operator may evict a dead machine before its points are closed.
+        // A dead machine may be evicted, or the cluster lost, before its points are closed.
         self.owners.retain(|machine, owner| {
-            view.peers.contains_key(machine) || now < owner.heard_at + REPEAT
+            view.peers.contains_key(machine)
+                || now < owner.heard_at + REPEAT
+                || owner.remaining().next().is_some()
         });
         for (machine, owner) in &mut self.owners {
             owner.points.retain(|point| is_open && now < point.expires);
@@ -149,6 +157,22 @@ impl PointClosing {
                 self.report.closed.entry(*machine).or_default().insert(*id);
             }
         }
+    }
+
+    /// Confirms the absences that have begun.
+    pub(crate) fn confirm_absences(&mut self) {
+        for absence in self.owners.values_mut().filter_map(|owner| owner.absence.as_mut()) {
+            absence.is_confirmed = true;
+        }
+    }
+
+    /// Returns the owner and the text of the point with this ID, if that owner is absent.
+    pub(crate) fn text(&self, id: u32) -> Option<(Name32, Arc<SecretText>)> {
+        let mut absent = self.owners.iter().filter(|(_, owner)| owner.absence.is_some());
+        absent.find_map(|(machine, owner)| {
+            let point = owner.points.iter().find(|point| point.id == id)?;
+            Some((*machine, Arc::clone(&point.text)))
+        })
     }
 
     /// Returns the report for the other members, as of the last poll.
@@ -240,7 +264,8 @@ impl OwnerRecord {
             absence.is_replaced =
                 !self.points.iter().any(|point| view.accepted.contains(&point.id));
         }
-        absence.is_closing = is_first && absence.is_replaced && 2 * votes > machines;
+        absence.is_closing =
+            absence.is_confirmed || (is_first && absence.is_replaced && 2 * votes > machines);
     }
 
     fn is_closing(&self) -> bool {

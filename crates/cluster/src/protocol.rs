@@ -115,6 +115,10 @@ impl Served {
 #[doc(hidden)]
 pub type AcceptedPointNames = BTreeMap<String, Vec<u32>>;
 
+/// For each onion address, the first and the last port of each of its ranges of ports.
+#[doc(hidden)]
+pub type ServicePorts = BTreeMap<String, Vec<(u16, u16)>>;
+
 /// [`Served`] as it is sent. Earlier releases neither send nor read the additional fields.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ServedOnWire {
@@ -126,6 +130,9 @@ pub(crate) struct ServedOnWire {
     /// publishes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accepted_points: Option<Vec<u32>>,
+    /// This address's entry of the sender's [`ServicePorts`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ports: Option<Vec<(u16, u16)>>,
     /// The data for closing the points of an absent machine. Differs from receiver to receiver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sharing: Option<SharingOnWire>,

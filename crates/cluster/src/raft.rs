@@ -13,6 +13,7 @@ pub mod network;
 mod released;
 #[cfg(test)]
 mod simulation;
+pub(crate) mod vote_links;
 
 use openraft::impls::{Vote, leader_id_adv};
 #[cfg(any(test, fuzzing))]

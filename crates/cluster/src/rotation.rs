@@ -79,7 +79,9 @@ impl Rotation {
             // With enough able members the leader should not publish, so that one crash never takes
             // both roles. The leader can have the permit nevertheless, if it founded the cluster or
             // was elected while it published.
-            let is_on_leader = holder == leader && able.len() >= MEMBERS_WITHOUT_LEADER;
+            let is_on_leader = holder == leader
+                && able.len() >= MEMBERS_WITHOUT_LEADER
+                && draw(state, able, leader, rng) != Some(leader);
             let has_expired = now.saturating_sub(observed.renewed_at) >= self.times.lease;
             unable.contains(&holder) || has_expired || is_time_to_rotate || is_on_leader
         });

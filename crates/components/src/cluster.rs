@@ -56,7 +56,9 @@ use crate::listeners::Listeners;
 use crate::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
 
 mod commands;
+mod differences;
 mod fence;
+mod hand_over;
 mod local_node;
 mod peers;
 mod point_recipients;
@@ -156,6 +158,7 @@ impl Cluster {
             membership,
             listen,
             should_be_member: watch::Sender::new(false),
+            hands_over: AtomicBool::new(false),
             is_stopped: watch::Sender::new(true),
             thread: OnceLock::new(),
             history: Default::default(),
@@ -241,6 +244,8 @@ impl Cluster {
                     sampled_bytes = (bytes_in, bytes_out);
                 }
                 local_node.report_services(&node, &registry.cluster_wide(), hydra);
+            } else {
+                local_node.keep_shared_points(&registry.cluster_wide());
             }
             runtime::sleep(ticks::until_next(POLL)).await;
         }
@@ -248,10 +253,10 @@ impl Cluster {
 
     /// Returns the check that a service's publisher must pass before each upload. Also withholds
     /// the service's publish permit, until the cluster makes this node the publisher.
-    pub fn fence(&self, service: &ServiceShared) -> Option<Arc<dyn Fence>> {
+    pub fn fence(&self, service: &Arc<ServiceShared>) -> Option<Arc<dyn Fence>> {
         let local_node = self.0.as_ref().filter(|_| is_cluster_wide(service))?;
         local_node.set_permit(service);
-        let service = Arc::clone(&service.service);
+        let service = Arc::downgrade(service);
         Some(Arc::new(NodeFence { local_node: Arc::clone(local_node), service }))
     }
 
@@ -296,10 +301,11 @@ impl Cluster {
         self.0.as_ref().and_then(|node| node.vault.unlock_deadline(&service.onion)).is_some()
     }
 
-    /// Returns a message if the nodes differ in the protections of a service: anonymity, client
-    /// authorization or proof of work.
-    pub fn protection_difference(&self, service: &ServiceShared) -> Option<String> {
-        self.0.as_ref().filter(|_| is_cluster_wide(service))?.protection_difference(service)
+    /// Returns a message if the nodes differ in whether they have a service, in its ports, or in
+    /// its protections: anonymity, client authorization or proof of work.
+    pub fn difference(&self, service: &ServiceShared) -> Option<String> {
+        let local_node = self.0.as_ref().filter(|_| is_cluster_wide(service))?;
+        local_node.protection_difference(service).or_else(|| local_node.port_difference(service))
     }
 
     /// How many instances of a service run on nodes that are selected for the descriptors, but do
@@ -428,7 +434,7 @@ impl LocalNode {
             let node = self.membership.node().ok();
             let lease = node.as_ref().map(|node| node.watch_lease());
             self.set_permit(service);
-            let is_cut_off = |node: &Arc<Node>| !node.has_quorum() || node.has_lost_machines();
+            let is_cut_off = |node: &Arc<Node>| !node.has_quorum() || node.may_be_minority();
             service.peer_state.note_cut_off(node.as_ref().is_some_and(is_cut_off));
             // `follow_peers` reads the replicated state too, and tells the service which nodes are
             // selected. Read `state` first, so that the service's view is never older than `state`.

@@ -12,6 +12,7 @@
 //! | `control-died` | the control core panics at its start |
 //! | `memory:BYTES` | the first data core holds `BYTES` more memory |
 //! | `leak:FILE` | the unpublished points of standby instances are written to `FILE` |
+//! | `silent:FILE` | all introductions are dropped once `FILE` exists, as in a flood |
 //! | `epoch:SECONDS` | at Roulette's level `calm`, the published nodes change every `SECONDS` |
 //! | `unready:FILE` | the new process of an upgrade does not take over while `FILE` exists |
 //! | `no-ring:THREAD` | that thread gets no io_uring; read by `rustbalance_runtime::driver` |
@@ -87,6 +88,13 @@ pub(crate) fn leak(service: &Service) {
     let texts: Vec<String> = points.iter().filter_map(point_text::write).collect();
     // An error is ignored: the test waits for the file.
     let _ = whole_file::replace(&path, texts.join("\n").as_bytes());
+}
+
+/// With the fault `silent`, drop all introductions from now on if its file exists.
+pub(crate) fn silence(service: &Service) {
+    if argument::<PathBuf>("silent").is_some_and(|file| file.exists()) {
+        service.drop_introductions();
+    }
 }
 
 /// With the fault `unready`, wait until its file no longer exists.

@@ -123,6 +123,8 @@ impl Hydra {
         loop {
             #[cfg(feature = "fault-injection")]
             crate::fault::leak(&service.service);
+            #[cfg(feature = "fault-injection")]
+            crate::fault::silence(&service.service);
             let rules = *self.rules.lock();
             let state = self.with_watch(service, |watch| {
                 watch.poll(service, &self.cores, &rules, clock::now());

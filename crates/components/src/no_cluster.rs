@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     /// Returns `None`: no other machine publishes, so descriptor uploads need no check (fence).
-    pub fn fence(&self, _: &ServiceShared) -> Option<Arc<dyn Fence>> {
+    pub fn fence(&self, _: &Arc<ServiceShared>) -> Option<Arc<dyn Fence>> {
         None
     }
 
@@ -126,10 +126,18 @@ impl Cluster {
         false
     }
 
-    /// Returns `None`: there are no other nodes with which to compare the service's protections.
-    pub fn protection_difference(&self, _: &ServiceShared) -> Option<String> {
+    /// Returns `None`: there are no other nodes with which to compare the service.
+    pub fn difference(&self, _: &ServiceShared) -> Option<String> {
         None
     }
+
+    /// Returns `false`: there are no other nodes.
+    pub fn can_hand_over(&self) -> bool {
+        false
+    }
+
+    /// Returns at once.
+    pub async fn hand_over(&self) {}
 
     /// Returns 0: there are no other nodes whose instances could fail to answer.
     pub fn silent_instances(&self, _: &ServiceShared) -> usize {

@@ -280,7 +280,7 @@ impl ServiceShared {
         waits.then_some(
             "the change is not published: other nodes do not answer, and may publish without this \
              one. It is published when they are back, or within a minute if the HSDirs have this \
-             node's own descriptor or the other nodes' introduction points are gone",
+             node's own descriptor, or once no visitor gets through to the other nodes",
         )
     }
 

@@ -26,6 +26,11 @@ pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 /// first response. It is kept short, because in a restart the service is unavailable meanwhile.
 pub(crate) const DRAIN_LAST_CLIENTS_MS: u64 = 2_000;
 
+/// Longest time that a stopping node of a cluster serves on, until the HSDirs list only other
+/// nodes.
+#[doc(hidden)]
+pub const DRAIN_SUCCESSOR_SECONDS_MAX: u64 = 20;
+
 // Upgrade: a new process takes over from an old one. The limits are in the order of the steps.
 
 /// A new process that cannot use the old process's links begins the upgrade a second time. It

@@ -242,8 +242,7 @@ fn service_state(
     if !matches!(state, ServiceState::Ready | ServiceState::Degraded) {
         return (state, reason);
     }
-    // A message if the cluster's nodes differ in anonymity, client authorization or proof of work.
-    let mismatch = components.cluster.protection_difference(shared);
+    let mismatch = components.cluster.difference(shared);
     let cause = answer.cause.clone().filter(|cause| reason.as_ref() != Some(cause));
     let reasons = [advice.or(reason), cause, missing_nodes.cloned(), mismatch];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();

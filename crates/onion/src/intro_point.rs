@@ -70,6 +70,8 @@ pub(crate) struct PointKeys {
     pub(crate) worn_out: Notify,
     /// Whether a descriptor has ever listed the point.
     is_published: AtomicBool,
+    /// Whether the next introduction may be this process's own, and so shows no leak.
+    pub(crate) expects_own_visit: AtomicBool,
     /// Set when the point is *retired*: the time from which the point drops every INTRODUCE2. The
     /// circuit closes later.
     ends_at: Mutex<Option<Instant>>,
@@ -106,6 +108,7 @@ impl PointKeys {
             nearly_worn_out: Notify::new(),
             worn_out: Notify::new(),
             is_published: AtomicBool::new(false),
+            expects_own_visit: AtomicBool::new(false),
             ends_at: Mutex::new(None),
         })
     }
@@ -234,7 +237,7 @@ pub(crate) async fn establish(
             let backlog = current_backlog.borrow();
             let counters = backlog.counters();
             counters.note_introduction();
-            if !keys.is_published() {
+            if !keys.is_published() && !keys.expects_own_visit.swap(false, Ordering::Relaxed) {
                 // "Unnamed": the message came to a point that no descriptor has listed.
                 counters.note_introduction_unnamed();
             }

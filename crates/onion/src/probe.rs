@@ -1,6 +1,6 @@
 //! Visits an onion service as a client does, and reports each step: the work of
 //! `rustbalance probe`. `rustbalance_node` calls [`run`], on the control core of a running process
-//! or with a Tor stack of the command's own. No component starts a probe by itself.
+//! or with a Tor stack of the command's own. The publisher uses only its steps (`take_over`).
 //!
 //! ```text
 //!   directory --> all HSDirs --> puzzle --> rendezvous point --> introduction --> rendezvous
@@ -16,7 +16,9 @@ mod hsdirs;
 mod rendezvous;
 mod report;
 mod stream;
+pub(crate) mod take_over;
 mod target;
+mod visit;
 
 use std::time::{Duration, Instant};
 
@@ -72,7 +74,7 @@ pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions
         Ok(fetched) => fetched,
         Err(failure) => return log.report(target, clock::since(began), Err(failure)),
     };
-    let service = ProbedService { pool, descriptor: &descriptor, keys: &keys, may_compile };
+    let service = ProbedService { pool, descriptor: Some(&descriptor), keys: &keys, may_compile };
     let mut points: Vec<NumberedPoint<'_>> =
         (1..=usize::from(limits::INTRO_POINTS_MAX)).zip(descriptor.intro_points()).collect();
     points.shuffle(&mut rand::rng());

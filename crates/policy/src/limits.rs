@@ -131,7 +131,7 @@ pub const CLUSTER_ISLAND_SECONDS_DEFAULT: u64 = 10;
 pub const CLUSTER_EVICT_SECONDS_DEFAULT: u64 = 3600;
 /// How long rediscovery may find no majority before the machines create the cluster anew, unless
 /// configured.
-pub const CLUSTER_REFOUND_SECONDS_DEFAULT: u64 = 600;
+pub const CLUSTER_REFOUND_SECONDS_DEFAULT: u64 = 60;
 /// The longest validity of a ticket, the one-time text that admits a machine to a cluster.
 pub const CLUSTER_TICKET_SECONDS_MAX: u64 = 3600;
 /// The maximum size of a ticket.

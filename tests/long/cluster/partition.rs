@@ -14,7 +14,7 @@ use support::nodes::{Node, taken};
 const LAPSE: Duration = Duration::from_millis(2 * CLUSTER_LEASE_MS);
 
 /// The port at which other nodes reach this one.
-fn port(node: &Node) -> u16 {
+pub fn port(node: &Node) -> u16 {
     let mut lines = node.spec.turbo_lines.lines();
     let listen = lines.find_map(|line| line.strip_prefix("listen = \"127.0.0.1:"));
     listen.and_then(|rest| rest.trim_end_matches('"').parse().ok()).expect("it has one")
@@ -23,14 +23,28 @@ fn port(node: &Node) -> u16 {
 /// Let no packet through from the first node of each pair to the port of the second. Takes the
 /// place of what was said before.
 pub fn cut(nodes: &[Node], pairs: &[(usize, usize)]) {
+    drop_packets(&between_ports(nodes, pairs));
+}
+
+/// Returns the matches of nftables for the packets that [`cut`] drops.
+pub fn between_ports(nodes: &[Node], pairs: &[(usize, usize)]) -> Vec<String> {
     let rule = |(from, to): &(usize, usize)| {
-        let (group, port) = (nodes[*from].spec.group.expect("root runs this"), port(&nodes[*to]));
-        format!("  meta skgid {group} tcp dport {port} drop\n")
+        format!("{} tcp dport {}", sent_by(&nodes[*from]), port(&nodes[*to]))
     };
+    pairs.iter().map(rule).collect()
+}
+
+/// Returns the match of nftables for all packets of a node.
+pub fn sent_by(node: &Node) -> String {
+    format!("meta skgid {}", node.spec.group.expect("root runs this"))
+}
+
+/// Drops the packets of these `matches`, and no others.
+pub fn drop_packets(matches: &[String]) {
     let rules = format!(
         "table inet nodes\ndelete table inet nodes\ntable inet nodes {{\n chain out {{\n  type \
          filter hook output priority 0;\n{} }}\n}}\n",
-        pairs.iter().map(rule).collect::<String>()
+        matches.iter().map(|packets| format!("  {packets} drop\n")).collect::<String>()
     );
     let mut nft = Command::new("nft");
     let mut nft = nft.args(["-f", "-"]).stdin(Stdio::piped()).spawn().expect("nft is installed");

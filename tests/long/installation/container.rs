@@ -68,7 +68,8 @@ fn the_examples_have_a_right_configuration_and_stop_later_than_it_drains() {
         let (_, seconds) = example.split_once(patience).expect("it has one");
         let seconds: String = seconds.chars().take_while(char::is_ascii_digit).collect();
         let seconds: u64 = seconds.parse().expect("it is in seconds");
-        assert!(seconds >= config.drain.as_secs() + 10, "{name}: {seconds} s");
+        let hand_over = if config.cluster.enabled { 20 } else { 0 };
+        assert!(seconds >= hand_over + config.drain.as_secs() + 10, "{name}: {seconds} s");
     }
 }
 

@@ -166,7 +166,7 @@ pub(crate) enum ClusterSubcommand {
     /// upgrades its process without a gap. If that fails, it restores the file.
     ///
     /// A node that has lost more than half of the others looks for them, and goes on without them
-    /// after some minutes (`refound_after_s`). With --refound it does so at once.
+    /// after a minute (`refound_after_s`). With --refound it does so at once.
     Init {
         /// Re-create the cluster without the lost nodes. They may still be running, so until they
         /// return or are evicted, this node publishes only where clients find no descriptor

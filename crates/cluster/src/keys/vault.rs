@@ -60,6 +60,7 @@ use crate::files::{MembershipFile, StoredMembership};
 use crate::keys::{Handed, NotGiven};
 use crate::limits::{VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS};
 use crate::link::Identity;
+use crate::point_closing::store::SharedPoints;
 use crate::protections::{ComparedNode, PointSupply, ServiceProtections};
 use crate::protocol::vault::{
     DiskReport, GrantTerms, KeysRefusal, VaultKeyRequest, VaultReport, WriteState,
@@ -157,6 +158,8 @@ pub struct ClusterVault {
     state: Mutex<VaultState>,
     /// The cluster's machines, as `Membership` keeps them.
     pub(crate) membership: Arc<MembershipFile>,
+    /// The keys that close introduction points. They outlive this machine's members.
+    shared_points: SharedPoints,
     /// Held while the record is written.
     writing: Mutex<()>,
     /// Rate-limits the warning about a failed write, because each poll tries the write again.
@@ -303,11 +306,18 @@ impl ClusterVault {
             host,
             keys,
             state: Mutex::new(VaultState { record, stored, started_at, ..VaultState::default() }),
+            shared_points: SharedPoints::default(),
             writing: Mutex::default(),
             store_failures: Repeats::new(),
             poll_again: Notify::new(),
             report_arrived: watch::Sender::default(),
         })
+    }
+
+    /// Returns a handle to the points that this machine and the other machines share.
+    #[doc(hidden)]
+    pub fn shared_points(&self) -> SharedPoints {
+        self.shared_points.clone()
     }
 
     fn state(&self) -> MutexGuard<'_, VaultState> {

@@ -251,9 +251,13 @@ impl Member {
         }
         let mut protections = BTreeMap::new();
         let mut accepted = BTreeMap::new();
+        let mut ports = BTreeMap::new();
         for service in services.iter().take(SERVICES_MAX) {
             if let Some(reported) = service.protections {
                 protections.insert(service.served.onion.clone(), reported);
+            }
+            if let Some(ranges) = &service.ports {
+                ports.insert(service.served.onion.clone(), ranges.clone());
             }
             if let Some(points) = &service.accepted_points
                 && points.len() <= CLUSTER_ACCEPTED_POINTS_MAX
@@ -263,6 +267,7 @@ impl Member {
         }
         self.note_protections(id, protections);
         self.note_accepted_points(id, accepted);
+        self.note_ports(id, ports);
         self.note_sharing(id, &mut services);
         let served = services.into_iter().map(|service| service.served).collect();
         let state = self.log.current();

@@ -3,6 +3,7 @@
 //! each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,8 +15,13 @@ use tokio::sync::watch;
 use super::shared_points::OutgoingSharing;
 use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves};
 use crate::command::MemberId;
-use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS, CLUSTER_SILENCE_MS};
+use crate::limits::{
+    CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS, CLUSTER_ROUND_TRIP_MS_MAX,
+    CLUSTER_ROUND_TRIP_WARN_MS, CLUSTER_ROUND_TRIPS_KEPT, CLUSTER_SILENCE_MS,
+    CLUSTER_VOTE_LINK_SECONDS,
+};
 use crate::link::LinkError;
+use crate::pace::Pace;
 use crate::protocol::{Report, ReportAnswer, Request, Served, ServedOnWire};
 
 impl Member {
@@ -26,6 +32,37 @@ impl Member {
     /// was removed, and `false` if member `id` was removed.
     pub(crate) async fn send_reports(
         self,
+        id: MemberId,
+        report: watch::Receiver<Report>,
+        serves: watch::Receiver<Serves>,
+    ) -> bool {
+        let is_removed = tokio::select! {
+            is_removed = self.repeat_reports(id, report, serves) => is_removed,
+            never = self.keep_vote_link(id) => match never {},
+        };
+        self.round_trips.lock().remove(&id);
+        is_removed
+    }
+
+    /// Keeps a link to member `id` open while both members vote.
+    async fn keep_vote_link(&self, id: MemberId) -> Infallible {
+        let Some(client) = self.client_for_member(id) else { return std::future::pending().await };
+        let link = self.log.vote_links.insert(id, client);
+        loop {
+            let is_needed = self.log.votes(id) && self.log.votes(self.id()) && self.can_reach(id);
+            let is_open = is_needed
+                && link.lock().await.ask::<()>(&Request::Lives, REQUEST_TIMEOUT).await.is_ok();
+            let pause = if is_open {
+                Duration::from_secs(CLUSTER_VOTE_LINK_SECONDS)
+            } else {
+                Duration::from_millis(CLUSTER_REPORT_MS)
+            };
+            tokio::time::sleep(crate::ticks::until_next(pause)).await;
+        }
+    }
+
+    async fn repeat_reports(
+        &self,
         id: MemberId,
         mut report: watch::Receiver<Report>,
         mut serves: watch::Receiver<Serves>,
@@ -55,6 +92,7 @@ impl Member {
                 Err(_) => sent_services = None,
             }
             if !has_failed {
+                self.note_round_trip(id, client.round_trip());
                 // The token distinguishes the peer's process from others with the same machine key.
                 self.confirm_token(id, &mut client).await;
             }
@@ -92,9 +130,11 @@ impl Member {
     ) -> Request {
         let protections = self.protections(self.id());
         let accepted = self.accepted_points(self.id());
+        let ports = self.ports(self.id());
         let for_wire = |served: &Served| ServedOnWire {
             protections: protections.get(&served.onion).copied(),
             accepted_points: accepted.get(&served.onion).cloned(),
+            ports: ports.get(&served.onion).cloned(),
             sharing: sharing.get(&served.onion).map(OutgoingSharing::for_wire),
             served: served.clone(),
         };
@@ -116,6 +156,34 @@ impl Member {
             }
             Some(_) => {}
         }
+    }
+
+    fn note_round_trip(&self, id: MemberId, round_trip: Option<Duration>) {
+        let mut round_trips = self.round_trips.lock();
+        let latest = round_trips.entry(id).or_default();
+        latest.extend(round_trip);
+        if latest.len() > CLUSTER_ROUND_TRIPS_KEPT {
+            latest.pop_front();
+        }
+    }
+
+    /// Returns a sentence for the operator if the round trip to member `id` is near the longest
+    /// with which the cluster works.
+    #[doc(hidden)]
+    pub fn round_trip_warning(&self, id: MemberId) -> Option<String> {
+        let round_trip = *self.round_trips.lock().get(&id)?.iter().min()?;
+        let advice = if self.pace == Pace::LAN {
+            "write profile = \"wan\" in [cluster] on all nodes"
+        } else {
+            "give the nodes a shorter route"
+        };
+        (round_trip > self.pace.ms(CLUSTER_ROUND_TRIP_WARN_MS)).then(|| {
+            format!(
+                "a round trip to it takes {} ms, and the cluster fails above {} ms: {advice}",
+                round_trip.as_millis(),
+                self.pace.ms(CLUSTER_ROUND_TRIP_MS_MAX).as_millis()
+            )
+        })
     }
 
     /// Returns the other members' reports that have arrived within the last `max_age`.

@@ -12,40 +12,15 @@ use rustbalance_types::clock;
 use rustbalance_types::secret::SecretText;
 
 use super::Member;
-use crate::command::{MemberId, Name32};
-use crate::limits::{SERVICES_MAX, SHARED_POINTS_MAX, SHARED_POINTS_PER_SERVICE_MAX};
-use crate::point_closing::{ClosingRole, ClosingView, PeerPresence, PointClosing, SharedPoint};
+use crate::command::MemberId;
+use crate::limits::SERVICES_MAX;
+use crate::point_closing::store::{AddressPoints, SharingService};
+use crate::point_closing::{ClosingRole, ClosingView, PeerPresence, SharedPoint};
 use crate::protocol::shared_points::{ClosingReport, PointOnWire, SharingOnWire};
 use crate::protocol::{ServedOnWire, Unable};
 
-/// A service of this member, as the input of [`Member::share_points`].
-pub struct SharingService {
-    /// The address, with `.onion`.
-    pub onion: String,
-    /// The part that this member can take in closing other machines' points.
-    pub role: ClosingRole,
-    /// This member's points that are or were published, the most important first.
-    pub points: Vec<SharedPoint>,
-}
-
-/// An attempt to close one point. Ends with [`Member::finish_closing`].
-pub struct ClosingAttempt {
-    onion: String,
-    /// The machine that has established the point.
-    pub owner: Name32,
-    /// The point.
-    pub point: SharedPoint,
-}
-
 /// One member's reports, by onion address.
 pub(super) type ClosingReports = BTreeMap<String, ClosingReport>;
-
-/// The shared points of one onion address.
-#[derive(Default)]
-pub(super) struct AddressPoints {
-    own: Arc<[SharedPoint]>,
-    of_peers: PointClosing,
-}
 
 /// The message that is due to one member about one onion address. A change makes it due again.
 #[derive(PartialEq)]
@@ -71,54 +46,14 @@ impl OutgoingSharing {
     }
 }
 
-#[doc(hidden)]
 impl Member {
     /// Sets the points that this member shares, and decides whose points it closes. Call it at
     /// every poll, with all services.
+    #[doc(hidden)]
     pub fn share_points(&self, services: Vec<SharingService>) {
-        let points_max =
-            (SHARED_POINTS_MAX / services.len().max(1)).min(SHARED_POINTS_PER_SERVICE_MAX);
-        let onions = BTreeSet::from_iter(services.iter().map(|service| &service.onion));
-        self.shared_points.lock().retain(|onion, _| onions.contains(onion));
-        for SharingService { onion, role, points } in services {
-            let mut addresses = self.shared_points.lock();
-            // Under the lock, so that no points arrive from a member that the view lacks.
-            let view = self.closing_view(&onion, role);
-            let address = addresses.entry(onion).or_default();
-            address.own = points.into_iter().take(points_max).collect();
-            address.of_peers.poll(&view, clock::now());
-        }
+        self.shared_points.poll(services, |onion, role| self.closing_view(onion, role));
     }
 
-    /// Returns the number of points that this member still has to close.
-    pub fn points_to_close(&self) -> usize {
-        self.shared_points.lock().values().map(|address| address.of_peers.remaining()).sum()
-    }
-
-    /// Begins an attempt for the next point that is due.
-    pub fn begin_closing(&self) -> Option<ClosingAttempt> {
-        self.shared_points.lock().iter_mut().find_map(|(onion, address)| {
-            let (owner, point) = address.of_peers.begin(clock::now())?;
-            Some(ClosingAttempt { onion: onion.clone(), owner, point })
-        })
-    }
-
-    /// Whether an attempt may go on.
-    pub fn is_closing(&self, attempt: &ClosingAttempt) -> bool {
-        let addresses = self.shared_points.lock();
-        let address = addresses.get(&attempt.onion);
-        address.is_some_and(|address| address.of_peers.is_closing(attempt.owner))
-    }
-
-    /// Records the end of an attempt.
-    pub fn finish_closing(&self, attempt: &ClosingAttempt, is_closed: bool) {
-        if let Some(address) = self.shared_points.lock().get_mut(&attempt.onion) {
-            address.of_peers.finish(attempt.owner, attempt.point.id, is_closed, clock::now());
-        }
-    }
-}
-
-impl Member {
     /// Returns the message for member `id` about each onion address.
     pub(crate) fn sharing_for(&self, id: MemberId) -> BTreeMap<String, OutgoingSharing> {
         let granted = self.granted_onions(id).unwrap_or_default();
@@ -132,7 +67,7 @@ impl Member {
             };
             (onion.clone(), outgoing)
         };
-        self.shared_points.lock().iter().map(outgoing).collect()
+        self.shared_points.0.lock().iter().map(outgoing).collect()
     }
 
     /// Takes the reports and the points out of the `services` that member `id` has sent.
@@ -150,7 +85,7 @@ impl Member {
             reports.insert(served.onion.clone(), report);
             if let Some(points) = points
                 && let Some(owner) = state.members().get(&id)
-                && let Some(address) = self.shared_points.lock().get_mut(&served.onion)
+                && let Some(address) = self.shared_points.0.lock().get_mut(&served.onion)
             {
                 let points = points.into_iter().map(from_wire).collect();
                 address.of_peers.set_points(owner.machine, points, now);
@@ -189,6 +124,11 @@ impl Member {
                 };
                 view.peers.insert(member.machine, peer);
             }
+        }
+        // They count against a majority.
+        for lost in self.current().lost() {
+            let peer = PeerPresence { silence: None, is_leaving: false, report: None };
+            view.peers.entry(lost.machine).or_insert(peer);
         }
         view
     }

@@ -81,6 +81,16 @@ pub(super) fn away_machines(file: &MembershipFile, state: &State) -> Vec<String>
         .collect()
 }
 
+impl super::Membership {
+    /// Returns the stored name of a machine, or else its identity.
+    #[doc(hidden)]
+    pub fn name_of(&self, machine: Name32) -> String {
+        let names = self.file.get().ok().flatten().map(|stored| stored.names).unwrap_or_default();
+        let named = names.into_iter().find(|named| named.machine == machine);
+        named.map_or_else(|| String::from(machine), |named| named.name)
+    }
+}
+
 /// Stores the membership once more when this member ends, because the Raft voters may have changed
 /// since the last write.
 pub(super) fn store_at_end(node: &Node, file: &MembershipFile) {

@@ -34,7 +34,7 @@ impl Node {
             }
             let mut reports = self.member.fresh_reports();
             reports.insert(me, self.report.borrow().clone());
-            self.update_voters(&reports).await;
+            self.update_voters(&reports, &silent).await;
             if let Some(successor) = self.successor_if_unreachable() {
                 self.member.log().hand_over(successor).await;
                 continue;
@@ -81,13 +81,19 @@ impl Node {
         }
     }
 
-    /// Make reachable members voters, if necessary in place of voters that have long been silent.
-    async fn update_voters(&self, reports: &BTreeMap<MemberId, Report>) {
+    /// Make reachable members voters, and take the votes of those that have long been `silent`.
+    async fn update_voters(
+        &self,
+        reports: &BTreeMap<MemberId, Report>,
+        silent: &BTreeMap<MemberId, Duration>,
+    ) {
         let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
-        let alive = self.member.recent_reports(silence);
-        let is_silent = |id: &MemberId| !alive.contains_key(id) && !reports.contains_key(id);
-        let state = self.member.current();
-        let silent = state.members().keys().copied().filter(is_silent).collect();
+        let is_long = |id: &&MemberId| {
+            !reports.contains_key(id) && clock::boot_time().saturating_sub(silent[id]) >= silence
+        };
+        // Without a quorum, the change would stay in the log, and bind the next majority.
+        let has_quorum = self.has_quorum();
+        let silent = silent.keys().filter(|id| has_quorum && is_long(id)).copied().collect();
         // A member whose reports arrive, but which does not answer requests, gets no vote.
         let reached = reports.keys().copied().filter(|id| self.member.can_reach(*id)).collect();
         self.member.log().settle_voters(&reached, &silent).await;

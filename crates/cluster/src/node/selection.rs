@@ -21,11 +21,11 @@ use rustbalance_types::clock;
 use super::{Node, POLL};
 use crate::candidates::MachineSets;
 use crate::changes::ChangeNote;
-use crate::command::{Command, MemberId, Rejection, Written};
+use crate::command::{Command, MemberId, Name32, Rejection, Written};
 use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
 use crate::link::LinkError;
 use crate::member::{MemberError, Serves};
-use crate::protocol::Served;
+use crate::protocol::{Served, Unable};
 use crate::reasons::DecisionInputs;
 use crate::state::State;
 
@@ -85,8 +85,30 @@ impl Node {
     fn poll_failure_timers(&self, state: &State) -> MachineSets {
         let sets = self.machine_sets(state);
         let mut timers = self.failure_timers.lock();
-        let able = timers.poll(clock::boot_time(), state.selection(), sets.pool());
+        let mut able = timers.poll(clock::boot_time(), state.selection(), sets.pool());
+        // A machine that stops needs a successor at once, unless another published machine serves.
+        let named = &state.selection().named;
+        let is_served = named.iter().any(|machine| sets.able.contains(machine));
+        for machine in self.stopping_machines(state).filter(|machine| named.contains(machine)) {
+            if is_served {
+                able.insert(machine);
+            } else {
+                able.remove(&machine);
+            }
+        }
         MachineSets { able, ..sets }
+    }
+
+    /// Returns the machines that leave and want no more clients. One that is upgraded leaves too,
+    /// but keeps its clients.
+    fn stopping_machines(&self, state: &State) -> impl Iterator<Item = Name32> {
+        let stops = |(id, serves): &(MemberId, Serves)| {
+            self.report(*id).cannot_publish == Some(Unable::Leaves)
+                && !serves.is_empty()
+                && serves.iter().all(|served| served.percent == 0)
+        };
+        let stopping = self.services_by_member().into_iter().filter(stops);
+        stopping.filter_map(|(id, _)| Some(state.members().get(&id)?.machine))
     }
 
     /// As a follower, keeps the timers that this member would need as the next leader.

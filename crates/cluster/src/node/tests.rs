@@ -1,5 +1,7 @@
 //! Members in one process, on loopback.
 
+mod majority;
+
 use std::sync::Arc;
 use std::time::Duration;
 

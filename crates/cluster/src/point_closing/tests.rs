@@ -217,3 +217,21 @@ fn a_list_of_points_is_bounded_and_a_point_has_one_attempt_at_a_time() {
     let begun = std::iter::from_fn(|| closing.begin(now)).map(|(_, point)| point.id);
     assert!(begun.eq((1001..2000).take(limits::SHARED_POINTS_PER_SERVICE_MAX)));
 }
+
+#[test]
+fn a_lone_machine_keeps_the_points_and_closes_them_only_once_its_visits_confirm_the_absence() {
+    let start = clock::now();
+    let (role, peers, accepted) = (ClosingRole::Published, BTreeMap::new(), BTreeSet::new());
+    let alone = ClosingView { me: machine(1), role, peers, accepted };
+    let mut closing = PointClosing::default();
+    closing.poll(&alone, start);
+    closing.set_points(OWNER, vec![point(7, 1, start)], start);
+    let later = start + 2 * REPEAT;
+    closing.poll(&alone, later);
+    assert!(closing.text(7).is_some() && closing.begin(later).is_none());
+    closing.confirm_absences();
+    closing.poll(&alone, later);
+    assert_eq!(closing.begin(later).map(|(owner, point)| (owner, point.id)), Some((OWNER, 7)));
+    closing.poll(&ClosingView { role: ClosingRole::Locked, ..alone }, later);
+    assert!(closing.text(7).is_none());
+}

@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
+use openraft::raft::AppendEntriesResponse;
 use openraft::{ChangeMembers, Config, Instant as _, Raft, RaftMetrics, SnapshotPolicy};
+use rustbalance_types::clock;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use super::log::MemoryLog;
 use super::machine::StateMachine;
-use super::network::{Asker, MemberClients, RaftQuestion};
+use super::network::{Asker, MemberClients, RaftQuestion, reply};
+use super::vote_links::{VoteLinks, VotingClients};
 use super::{Peer, Types};
 use crate::command::{MemberId, Outcome, Written};
 use crate::limits::{
     CLUSTER_ELECTION_MS_MAX, CLUSTER_ELECTION_MS_MIN, CLUSTER_ENTRIES_MAX, CLUSTER_HEARTBEAT_MS,
-    CLUSTER_SNAPSHOT_MS_MAX, CLUSTER_VOTERS_MAX,
+    CLUSTER_SNAPSHOT_MS_MAX, VOTERS_MAX, VOTERS_MIN,
 };
 use crate::link::{Link, LinkError, Route};
 use crate::pace::Pace;
@@ -69,6 +73,11 @@ pub enum Wrote {
 pub struct RaftLog {
     raft: Raft<Types, StateMachine<Types>>,
     state: watch::Receiver<Arc<State>>,
+    pub(crate) vote_links: VoteLinks,
+    /// When this member last accepted a leader's request to append.
+    appended_at: Arc<Mutex<Option<Duration>>>,
+    /// Held during a change of voters.
+    changing_voters: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl RaftLog {
@@ -79,9 +88,16 @@ impl RaftLog {
     pub async fn start(asker: &Arc<Asker>, pace: Pace) -> Result<RaftLog, EngineError> {
         let config = Arc::new(config(pace).validate().map_err(|error| EngineError::new(&error))?);
         let (machine, state) = StateMachine::new();
-        let network = MemberClients(Arc::clone(asker));
+        let vote_links = VoteLinks::default();
+        let network = VotingClients(MemberClients(Arc::clone(asker)), vote_links.clone());
         let raft = Raft::new(asker.id, config, network, MemoryLog::default(), machine).await;
-        Ok(RaftLog { raft: raft.map_err(|error| EngineError::new(&error))?, state })
+        Ok(RaftLog {
+            raft: raft.map_err(|error| EngineError::new(&error))?,
+            state,
+            vote_links,
+            appended_at: Arc::default(),
+            changing_voters: Arc::default(),
+        })
     }
 
     /// Founds a new cluster, with this member (`id`) as its only voter.
@@ -139,7 +155,14 @@ impl RaftLog {
         link: &mut Link,
         route: Route,
     ) -> Result<(), LinkError> {
-        question.answer(&self.raft, link, route).await
+        let RaftQuestion::Append(request) = question else {
+            return question.answer(&self.raft, link, route).await;
+        };
+        let answer = self.raft.append_entries(request).await;
+        if !matches!(answer, Ok(AppendEntriesResponse::HigherVote(_)) | Err(_)) {
+            *self.appended_at.lock() = Some(clock::boot_time());
+        }
+        reply(link, route, answer).await
     }
 
     /// Whether this member leads.
@@ -153,6 +176,15 @@ impl RaftLog {
         let metrics = self.raft.metrics();
         let last = metrics.borrow_watched().last_quorum_acked;
         !self.is_leader() || last.is_none_or(|at| at.elapsed() < max_age)
+    }
+
+    /// Whether the cluster has had a leader within the last `max_age`: this member has followed
+    /// one, or a majority of the voters has acknowledged this member as theirs.
+    pub(crate) fn has_had_leader(&self, max_age: Duration) -> bool {
+        let acknowledged_at = self.raft.metrics().borrow_watched().last_quorum_acked;
+        let appended_at = *self.appended_at.lock();
+        acknowledged_at.is_some_and(|at| at.elapsed() < max_age)
+            || appended_at.is_some_and(|at| clock::boot_time().saturating_sub(at) < max_age)
     }
 
     /// Whether member `id` is a voter, as far as this member knows.
@@ -191,6 +223,14 @@ impl RaftLog {
         self.raft.metrics().borrow_watched().membership_config.get_joint_config().len() > 1
     }
 
+    /// Whether an entry of the current term is committed. Before that, a change of voters could
+    /// compete with one of an earlier leader.
+    fn has_committed_in_term(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.last_applied.as_ref().is_some_and(|id| id.leader_id.term == metrics.current_term)
+    }
+
     /// Transfers the leadership to member `to`, if this member is the leader.
     pub async fn hand_over(&self, to: MemberId) {
         // Raft may have stopped already.
@@ -199,13 +239,17 @@ impl RaftLog {
 
     /// As the leader, updates the set of voters, and returns whether that succeeded.
     ///
-    /// Removed members lose their votes. `reachable` members become voters, up to the maximum
-    /// number. A `silent` member keeps its vote until a reachable member needs its place.
+    /// Removed members lose their votes, and so do `silent` ones while three voters remain.
+    /// `reachable` members become voters, up to the maximum number.
     pub async fn settle_voters(
         &self,
         reachable: &BTreeSet<MemberId>,
         silent: &BTreeSet<MemberId>,
     ) -> bool {
+        let _changing = self.changing_voters.lock().await;
+        if !self.has_committed_in_term() {
+            return false;
+        }
         if self.is_joint() {
             // Finish the interrupted change: an empty change makes Raft exit joint consensus.
             let finish = ChangeMembers::AddVoterIds(BTreeSet::new());
@@ -215,18 +259,9 @@ impl RaftLog {
         }
         let members: BTreeSet<MemberId> = self.state.borrow().members().keys().copied().collect();
         let before: BTreeSet<MemberId> = self.raft.voter_ids().collect();
-        let mut voters: BTreeSet<MemberId> = before.intersection(&members).copied().collect();
         let learners: BTreeSet<MemberId> = self.raft.learner_ids().collect();
-        let is_candidate = |id: &&MemberId| members.contains(id) && reachable.contains(id);
-        let candidates: Vec<MemberId> = learners.iter().filter(is_candidate).copied().collect();
-        if voters.len() >= CLUSTER_VOTERS_MAX
-            && !candidates.is_empty()
-            && let Some(silent_voter) = voters.intersection(silent).next().copied()
-        {
-            voters.remove(&silent_voter);
-        }
-        let vacancies = CLUSTER_VOTERS_MAX.saturating_sub(voters.len());
-        voters.extend(candidates.into_iter().take(vacancies));
+        let voters =
+            next_voters(&before & &members, &(&(&learners & &members) & reachable), silent);
         if !voters.is_empty() && voters != before {
             let change = ChangeMembers::ReplaceAllVoters(voters);
             // `true` keeps a removed voter as a learner, so that the log informs it of its removal.
@@ -239,6 +274,12 @@ impl RaftLog {
             || self.raft.change_membership(ChangeMembers::RemoveNodes(gone), false).await.is_ok()
     }
 
+    /// Keeps this member from ever becoming a candidate.
+    #[cfg(test)]
+    pub(crate) fn stop_elections(&self) {
+        self.raft.runtime_config().elect(false);
+    }
+
     /// Shuts Raft down. This member answers no Raft request afterwards.
     pub async fn end(&self) {
         // Raft may have stopped already.
@@ -246,15 +287,40 @@ impl RaftLog {
     }
 }
 
+/// Returns the `voters` without the `silent` ones and with the `candidates`, within the bounds.
+pub(crate) fn next_voters(
+    mut voters: BTreeSet<MemberId>,
+    candidates: &BTreeSet<MemberId>,
+    silent: &BTreeSet<MemberId>,
+) -> BTreeSet<MemberId> {
+    let demoted = Vec::from_iter(voters.extract_if(.., |id| silent.contains(id)));
+    voters.extend(candidates.iter().take(VOTERS_MAX.saturating_sub(voters.len())));
+    voters.extend(demoted.iter().take(VOTERS_MIN.saturating_sub(voters.len())));
+    voters
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::ops::Range;
     use std::time::Duration;
 
     use futures::FutureExt as _;
     use openraft::ChangeMembers;
 
+    use super::next_voters;
     use crate::member::tests::{founder, join, run, ticket};
+
+    #[test]
+    fn up_to_fifteen_members_vote_and_silent_ones_only_to_make_three() {
+        let next = |voters: Range<u64>, candidates: Range<u64>, silent: Range<u64>| {
+            Vec::from_iter(next_voters(voters.collect(), &candidates.collect(), &silent.collect()))
+        };
+        assert_eq!(next(0..5, 5..20, 0..0), Vec::from_iter(0..15));
+        assert_eq!(next(0..7, 0..0, 0..3), [3, 4, 5, 6]);
+        assert_eq!(next(0..4, 0..0, 0..2), [0, 2, 3]);
+        assert_eq!(next(0..3, 3..4, 0..1), [1, 2, 3]);
+    }
 
     #[test]
     fn a_change_of_voters_that_was_interrupted_is_finished() {

@@ -2,6 +2,9 @@
 //!
 //! A [`MemberClient`] sends requests to one member, one at a time, on a [`Link`] (a TLS connection)
 //! of its own. The rest of the crate uses the same client for its other requests.
+//!
+//! A new link takes two round trips, which may be longer than a request's timeout. So a request
+//! that is given up never closes its link, and the next request takes the link over.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,9 +24,10 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use super::machine::StateMachine;
+use super::vote_links::VoteLink;
 use super::{Peer, Types};
 use crate::command::MemberId;
-use crate::limits::CLUSTER_LINK_IDLE_SECONDS_MAX;
+use crate::limits::{CLUSTER_LATE_ANSWER_SECONDS_MAX, CLUSTER_LINK_IDLE_SECONDS_MAX};
 use crate::link::{ClusterId, Identity, Link, LinkError, Route};
 
 /// A link that was idle for longer than this is not reused, because the other side will soon close
@@ -81,7 +85,7 @@ impl RaftQuestion {
 }
 
 /// Write Raft's answer. An `Err` in `answer` means that Raft has stopped.
-async fn reply<T: Serialize, E>(
+pub(super) async fn reply<T: Serialize, E>(
     link: &mut Link,
     route: Route,
     answer: Result<T, E>,
@@ -116,26 +120,48 @@ pub struct MemberClient {
     link: Option<(Link, Duration)>,
     /// A connection attempt under way. If its request is cancelled, the next request takes it over.
     connecting: Option<JoinHandle<Result<Link, LinkError>>>,
+    /// The wait for an answer. If its request is cancelled, the next request discards that answer.
+    reading: Option<JoinHandle<Result<LinkAnswer, LinkError>>>,
+    /// The time that the last answer has taken, without the time to connect.
+    round_trip: Option<Duration>,
+    /// The open link that Raft's votes take in place of this client's own.
+    pub(super) vote_link: Option<VoteLink>,
+}
+
+/// An answer, and the link that it has freed.
+struct LinkAnswer {
+    link: Link,
+    asked_at: Duration,
+    route: Route,
+    body: Vec<u8>,
 }
 
 impl Drop for MemberClient {
     fn drop(&mut self) {
-        if let Some(attempt) = &self.connecting {
-            attempt.abort();
-        }
+        self.connecting.iter().for_each(JoinHandle::abort);
+        self.reading.iter().for_each(JoinHandle::abort);
     }
 }
 
 impl MemberClient {
     /// Create a client, which connects at its first request.
     pub fn new(asker: Arc<Asker>, to: MemberId, peer: Peer) -> MemberClient {
-        MemberClient { asker, to, peer, link: None, connecting: None }
+        MemberClient {
+            asker,
+            to,
+            peer,
+            link: None,
+            connecting: None,
+            reading: None,
+            round_trip: None,
+            vote_link: None,
+        }
     }
 
     /// Send a request and read its answer, on the existing link or on a new one.
     ///
     /// # Errors
-    /// [`LinkError`]. The next request uses a new link.
+    /// [`LinkError`].
     pub async fn ask<T: DeserializeOwned>(
         &mut self,
         question: &impl Serialize,
@@ -144,36 +170,62 @@ impl MemberClient {
         let Asker { cluster, id, .. } = &*self.asker;
         let request_route = Route { cluster: *cluster, from: *id, to: self.to };
         let answer_route = Route { cluster: *cluster, from: self.to, to: *id };
-        // Take the link out of `self`, so that cancelling this request closes it. Otherwise the
-        // next request would read this request's answer.
-        let cached = self.link.take();
-        // The other side closes a link that was idle for long.
-        let cached =
-            cached.filter(|(_, used)| clock::boot_time().saturating_sub(*used) <= LINK_IDLE_MAX);
         let exchange = async {
-            let mut link = match cached {
-                Some((link, _)) => link,
-                None => {
-                    let attempt = self.connecting.get_or_insert_with(|| {
-                        let peer = self.peer.clone();
-                        let asker = Arc::clone(&self.asker);
-                        tokio::spawn(async move { connect(&peer, &asker).await })
-                    });
-                    let connected = attempt.await;
-                    self.connecting = None;
-                    connected.map_err(|error| LinkError::Io(error.into()))??
-                }
-            };
-            let begun = clock::boot_time();
+            let mut link = self.take_link().await?;
+            let asked_at = clock::boot_time();
             link.write(request_route, question).await?;
-            let (route, answer) = link.read().await?;
+            let time_max = timeout.max(Duration::from_secs(CLUSTER_LATE_ANSWER_SECONDS_MAX));
+            self.reading = Some(tokio::spawn(async move {
+                let read = tokio::time::timeout(time_max, link.read_unparsed()).await;
+                let (route, body) = read.unwrap_or(Err(LinkError::Silent))?;
+                Ok(LinkAnswer { link, asked_at, route, body })
+            }));
+            let LinkAnswer { link, route, body, .. } = finish(&mut self.reading).await?;
+            let answer = serde_json::from_slice(&body)?;
             if route != answer_route {
                 return Err(LinkError::Astray);
             }
-            self.link = Some((link, begun));
+            self.link = Some((link, asked_at));
+            self.round_trip = Some(clock::boot_time().saturating_sub(asked_at));
             Ok(answer)
         };
         tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(LinkError::Silent))
+    }
+
+    /// Returns the time that the last answer has taken on its open link.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        self.round_trip
+    }
+
+    /// Returns a link on which no answer is due.
+    async fn take_link(&mut self) -> Result<Link, LinkError> {
+        if let Ok(late) = finish(&mut self.reading).await {
+            self.link = Some((late.link, late.asked_at));
+        }
+        // The other side closes a link that was idle for long.
+        if let Some((link, used_at)) = self.link.take()
+            && clock::boot_time().saturating_sub(used_at) <= LINK_IDLE_MAX
+        {
+            return Ok(link);
+        }
+        self.connecting.get_or_insert_with(|| {
+            let peer = self.peer.clone();
+            let asker = Arc::clone(&self.asker);
+            tokio::spawn(async move { connect(&peer, &asker).await })
+        });
+        finish(&mut self.connecting).await
+    }
+
+    /// Like [`Self::ask_raft`], on the link that is kept open for votes.
+    async fn ask_for_vote<T: DeserializeOwned>(
+        &mut self,
+        question: RaftQuestion,
+        timeout: Duration,
+    ) -> Result<T, Unreachable<Types>> {
+        match self.vote_link.clone() {
+            Some(vote_link) => vote_link.lock().await.ask_raft(question, timeout).await,
+            None => self.ask_raft(question, timeout).await,
+        }
     }
 
     /// Like [`Self::ask`] for a Raft request, but returns the error type that `openraft` expects.
@@ -185,6 +237,13 @@ impl MemberClient {
         let asked = self.ask(&RaftRequest::Raft(question), timeout).await;
         asked.map_err(|error| Unreachable::new(&error))
     }
+}
+
+/// Waits for a task, and removes it once it has ended. Fails at once if there is none.
+async fn finish<T>(task: &mut Option<JoinHandle<Result<T, LinkError>>>) -> Result<T, LinkError> {
+    let ended = task.as_mut().ok_or_else(LinkError::not_connected)?.await;
+    *task = None;
+    ended.map_err(|error| LinkError::Io(error.into()))?
 }
 
 /// Connect to the first address at which the machine answers.
@@ -234,7 +293,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_raft(RaftQuestion::Vote(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_vote(RaftQuestion::Vote(request), option.hard_ttl()).await?)
     }
 
     async fn pre_vote(
@@ -242,7 +301,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_raft(RaftQuestion::PreVote(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_vote(RaftQuestion::PreVote(request), option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
@@ -264,7 +323,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_raft(RaftQuestion::Transfer(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_vote(RaftQuestion::Transfer(request), option.hard_ttl()).await?)
     }
 }
 

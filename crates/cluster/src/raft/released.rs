@@ -294,6 +294,7 @@ fn requests_are_those_of_the_release() {
                 served,
                 protections: None,
                 accepted_points: None,
+                ports: None,
                 sharing: None,
             }]),
         ),

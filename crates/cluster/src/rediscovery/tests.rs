@@ -13,11 +13,12 @@ use crate::command::{Command, MemberId, Name32, Outcome, Written};
 use crate::files::StoredMembership;
 use crate::limits::{
     CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_MOST_WAITING_MS, CLUSTER_OTHERS_SECONDS,
-    CLUSTER_VOTER_SILENCE_SECONDS, CLUSTER_VOTERS_MAX,
+    CLUSTER_VOTER_SILENCE_SECONDS, VOTERS_MAX,
 };
 use crate::link::ClusterId;
 use crate::member::Founding;
 use crate::protocol::MeetAnswer;
+use crate::raft::engine::next_voters;
 use crate::state::{MemberRecord, State};
 use crate::ticket::PeerEndpoint;
 
@@ -106,7 +107,7 @@ impl World {
             changed: 0,
             doors: names.iter().map(endpoint).collect(),
             known: Vec::new(),
-            voters: names.iter().take(CLUSTER_VOTERS_MAX).copied().collect(),
+            voters: names.iter().take(VOTERS_MAX).copied().collect(),
             names: Vec::new(),
             lost: Vec::new(),
         };
@@ -319,20 +320,14 @@ impl World {
             cluster.commit(&Command::Remove { member });
             self.story.push(format!("{now}: {} without member {member}", id[0]));
         }
-        // As `RaftLog::settle_voters` does it.
         let mut voters = cluster.voters.clone();
         voters.retain(|voter| cluster.state.members().contains_key(voter));
-        let mut able = heard.iter().filter(|member| !cluster.voters.contains(member)).peekable();
+        let able = heard.iter().filter(|member| !voters.contains(member)).copied().collect();
         let is_silent = |voter: &&MemberId| {
             now >= cluster.heard.get(*voter).map_or(0, |at| at + CLUSTER_VOTER_SILENCE_SECONDS)
         };
-        if voters.len() >= CLUSTER_VOTERS_MAX
-            && able.peek().is_some()
-            && let Some(silent) = voters.iter().find(is_silent).copied()
-        {
-            voters.remove(&silent);
-        }
-        voters.extend(able.take(CLUSTER_VOTERS_MAX.saturating_sub(voters.len())));
+        let silent = voters.iter().filter(is_silent).copied().collect();
+        let voters = next_voters(voters, &able, &silent);
         if voters != cluster.voters {
             cluster.index += 1;
             (cluster.voters, cluster.votes_since) = (voters, cluster.index);

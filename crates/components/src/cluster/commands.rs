@@ -114,7 +114,10 @@ impl LocalNode {
             return Err(CommandError::Member(MemberError::NotLetIn(why)).into());
         }
         let text = match command {
-            ClusterCommand::Init => self.membership.found_cluster().await.map(|()| None)?,
+            ClusterCommand::Init => match self.membership.found_cluster().await {
+                Err(CommandError::Inside) => Some("this node is in a cluster already".to_owned()),
+                founded => founded.map(|()| None)?,
+            },
             ClusterCommand::Refound => self.membership.refound_cluster().await.map(|()| None)?,
             ClusterCommand::Identity => Some(String::from(self.membership.identity())),
             ClusterCommand::Ticket { holder, seconds, grant } => {

@@ -2,8 +2,8 @@
 //! implements [`Fence`], the check that a publisher passes before each upload: this node must be
 //! allowed to publish, and the revision counter must be new to the cluster.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -11,35 +11,45 @@ use rustbalance_cluster::command::{Name32, Rejection};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::membership::MembershipStage;
 use rustbalance_cluster::node::Node;
-use rustbalance_onion::Service;
-use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced};
+use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced, Partition, PartitionRole};
 use rustbalance_onion::service::permit::Reason;
+use rustbalance_proxy::BackendAvailability;
+use rustbalance_types::secret::SecretText;
+use rustbalance_types::serving::ServingStep;
 
 use super::local_node::LocalNode;
 use crate::registry::ServiceShared;
 
+/// Why a side that cannot serve publishes nothing.
+const UNABLE_SIDE: &str =
+    "no node that answers can serve, so the descriptor is left to the nodes that do not answer";
+
 /// The fence of one service's publisher on this node.
 pub(super) struct NodeFence {
     pub(super) local_node: Arc<LocalNode>,
-    pub(super) service: Arc<Service>,
+    pub(super) service: Weak<ServiceShared>,
 }
 
 impl NodeFence {
+    /// Returns why this node may not publish the service; `None` if it may.
+    fn why_closed(&self) -> Option<Reason> {
+        let Some(service) = self.service.upgrade() else { return Some(Reason::Replaced) };
+        self.local_node.why_no_permit(&service)
+    }
+
     /// Whether this node must publish without its cluster: it is still searching for the other
-    /// nodes (`Gathering`), and the HSDirs show that no node publishes the service.
+    /// nodes (`Gathering`), and the partition probe has called for a round.
     fn must_publish_alone(&self) -> bool {
         let is_alone =
             matches!(*self.local_node.membership.stage().borrow(), MembershipStage::Gathering);
-        is_alone && self.service.publish_right.is_unpublished()
+        is_alone && self.is_open()
     }
 }
 
 impl Fence for NodeFence {
     /// Whether this node may upload descriptors now.
     fn is_open(&self) -> bool {
-        let may_publish =
-            |node: Arc<Node>| node.is_publisher() && LocalNode::may_publish(&node, &self.service);
-        self.local_node.membership.node().is_ok_and(may_publish) || self.must_publish_alone()
+        self.why_closed().is_none()
     }
 
     /// Whether all nodes answer, so that this node knows every descriptor of the cluster.
@@ -100,44 +110,94 @@ impl Fence for NodeFence {
         }
         .boxed()
     }
+
+    fn partition(&self) -> Option<Partition> {
+        let service = self.service.upgrade()?;
+        let role = self.local_node.partition_role(&service)?;
+        let ports = service.proxy.port_states();
+        let open = ports.iter().find(|(_, state)| *state == BackendAvailability::Open);
+        let port = open.or(ports.first()).map(|(port, _)| *port);
+        Some(Partition { role, can_serve: can_side_serve(&service), port })
+    }
+
+    fn shared_point(&self, id: u32) -> Option<([u8; 32], Arc<SecretText>)> {
+        let points = self.local_node.vault.shared_points();
+        let (owner, text) = points.text(&self.service.upgrade()?.onion, id)?;
+        Some((owner.0, text))
+    }
+
+    fn close_absent_points(&self) {
+        if let Some(service) = self.service.upgrade() {
+            self.local_node.vault.shared_points().confirm_absences(&service.onion);
+        }
+    }
+}
+
+/// Whether this node, or an instance elsewhere that it hears, can serve a client.
+pub(super) fn can_side_serve(service: &ServiceShared) -> bool {
+    let fails_here = {
+        let state = service.serving.lock();
+        state.stops_all(ServingStep::Backend) || state.stops_all(ServingStep::Guards)
+    };
+    !fails_here || service.service.best_percent_elsewhere() > 0
+}
+
+/// Returns the part of `node` on its side, if it misses a machine.
+fn role_of_member(node: &Node, service: &ServiceShared) -> Option<PartitionRole> {
+    node.misses_machines().then(|| match node.is_publisher() {
+        false => PartitionRole::Follower,
+        true if node.may_be_minority() || !can_side_serve(service) => PartitionRole::Prober,
+        true => PartitionRole::Publisher,
+    })
 }
 
 impl LocalNode {
+    /// Whether this process is about to end, or has left the cluster to the next process.
+    pub(super) fn is_ending(&self) -> bool {
+        self.hands_over.load(Ordering::Relaxed) || !*self.should_be_member.borrow()
+    }
+
+    fn partition_role(&self, service: &ServiceShared) -> Option<PartitionRole> {
+        let stage = self.membership.stage().borrow().clone();
+        match stage {
+            _ if self.is_ending() => None,
+            MembershipStage::Outside => None,
+            MembershipStage::Gathering => Some(PartitionRole::Prober),
+            MembershipStage::Member(node) => role_of_member(&node, service),
+        }
+    }
+
+    /// Returns why the cluster does not let this node publish a service; `None` if it does.
+    fn why_no_permit(&self, service: &ServiceShared) -> Option<Reason> {
+        let stage = self.membership.stage().borrow().clone();
+        let needs_probe = match stage {
+            MembershipStage::Outside => return Some(Reason::NotJoined),
+            _ if self.is_ending() => return Some(Reason::NotDrawn),
+            MembershipStage::Gathering => true,
+            MembershipStage::Member(node) if !node.is_publisher() => return Some(Reason::NotDrawn),
+            MembershipStage::Member(node) => {
+                role_of_member(&node, service) == Some(PartitionRole::Prober)
+            }
+        };
+        (needs_probe && !service.service.publish_right.is_unpublished()).then_some(Reason::Alone)
+    }
+
     /// Grant a service's publish permit if the cluster lets this node publish. Otherwise withhold
     /// the permit, and record why.
     pub(super) fn set_permit(&self, service: &ServiceShared) {
-        let reason = match &*self.membership.stage().borrow() {
-            MembershipStage::Outside => Some(Reason::NotJoined),
-            // While the node searches for the other nodes (`Gathering`), it publishes only if the
-            // HSDirs have no usable descriptor.
-            MembershipStage::Gathering if service.service.publish_right.is_unpublished() => None,
-            MembershipStage::Gathering => Some(Reason::Alone),
-            MembershipStage::Member(node)
-                if node.is_publisher() && LocalNode::may_publish(node, &service.service) =>
-            {
-                None
-            }
-            // This node is the publisher, but the cluster was founded again without some nodes.
-            // Those nodes may be publishing too.
-            MembershipStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
-            MembershipStage::Member(_) => Some(Reason::NotDrawn),
-        };
+        let reason = self.why_no_permit(service);
         let permit = &service.service.publish_right;
         // Withhold for the new reason first, so that the permit is never granted in between.
         if let Some(reason) = reason {
-            permit.withhold_with(reason, self.rejoining_message(reason));
+            let is_unable = reason == Reason::Alone && !can_side_serve(service);
+            let message =
+                is_unable.then_some(UNABLE_SIDE).or_else(|| self.rejoining_message(reason));
+            permit.withhold_with(reason, message);
         }
         let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
         // Clear each of these reasons, except the one that applies now.
         let cleared = reasons.into_iter().filter(|candidate| Some(*candidate) != reason);
         cleared.for_each(|reason| permit.give_back(reason));
-    }
-
-    /// Whether `node`, which the cluster has made the publisher, may upload descriptors. If the
-    /// cluster was founded again without some nodes, those may be publishing too. Then `node` may
-    /// upload only if the HSDirs have no usable descriptor.
-    fn may_publish(node: &Node, service: &Service) -> bool {
-        !node.has_lost_machines() || service.publish_right.is_unpublished()
     }
 
     /// Returns the message for a process that is about to rejoin its cluster. The usual message of

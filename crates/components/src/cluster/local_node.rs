@@ -33,6 +33,8 @@ pub(super) struct LocalNode {
     /// Whether this process should be a member. The cluster's thread starts and stops the
     /// membership accordingly.
     pub(super) should_be_member: watch::Sender<bool>,
+    /// Whether this process is about to stop, and leaves its clients to the other nodes.
+    pub(super) hands_over: AtomicBool,
     /// Whether the membership has stopped, and the listen address is free.
     pub(super) is_stopped: watch::Sender<bool>,
     /// The runtime of the cluster's thread.

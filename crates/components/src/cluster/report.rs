@@ -3,6 +3,7 @@
 //! calls `report_services` at every poll.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use rustbalance_cluster::node::Node;
@@ -40,19 +41,22 @@ impl LocalNode {
         };
         node.note_accepted_points(services.iter().map(accepted_points).collect());
         self.point_recipients.lock().follow(&self.vault.known_machines(), services);
-        let sharing = |service: &Arc<ServiceShared>| {
-            let reaches_tor = why_unable_to_publish(service) != Some(Unable::Offline);
-            shared_points::sharing(service, reaches_tor)
-        };
-        node.member().share_points(services.iter().map(sharing).collect());
+        node.member().share_points(shared_points::sharing(services));
+        node.note_ports(self.own_ports());
+        let hands_over = self.hands_over.load(Ordering::Relaxed);
         let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
-        node.note_serves(
-            services.iter().map(|service| report(service, hydra, bytes_max)).collect(),
-        );
+        let mut serves =
+            Vec::from_iter(services.iter().map(|shared| report(shared, hydra, bytes_max)));
+        if hands_over {
+            serves.iter_mut().for_each(|served| served.percent = 0);
+        }
+        node.note_serves(serves);
         let clients = services.iter().map(|shared| shared.service.open_circuits() as u64);
         node.member().note_clients(clients.sum());
         let lacks_keys = !self.keys.services_without_keys().is_empty();
-        let unable = if lacks_keys {
+        let unable = if hands_over {
+            Some(Unable::Leaves)
+        } else if lacks_keys {
             Some(Unable::NoKeys)
         } else {
             let of_service = services.iter().find_map(|service| why_unable_to_publish(service));
@@ -83,7 +87,7 @@ pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
 }
 
 /// Returns why this node cannot publish a service's descriptors; `None` if it can.
-fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
+pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
     let state = service.serving.lock().clone();
     let publisher = service.publisher.borrow();
     // The last check can be a second old. For a service that has just started, it would still say

@@ -266,8 +266,9 @@ impl LocalNode {
             state: match level {
                 Level::Off => RouletteState::Off,
                 _ if selection.named.is_empty() => RouletteState::PoolTooSmall,
-                // The next epoch is postponed until enough nodes can be drawn.
-                _ if node.is_put_off() => RouletteState::PutOff,
+                // The next epoch is postponed until enough nodes can be drawn, and can agree on
+                // that.
+                _ if node.is_put_off() || !node.has_quorum() => RouletteState::PutOff,
                 _ => RouletteState::Running,
             },
             epoch: selection.epoch,

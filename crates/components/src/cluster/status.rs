@@ -29,10 +29,11 @@ use super::selection;
 use crate::registry::ServiceShared;
 
 /// Returns the name of the node that the cluster has chosen to publish descriptors. Returns `None`
-/// if there is no such node, or if that node lacks the keys to sign for any service.
+/// if there is no such node, if that node lacks the keys to sign for any service, or if there is no
+/// quorum that could renew its permit.
 pub(super) fn publisher(node: &Node) -> Option<String> {
     let state = node.member().current();
-    let holder = state.publisher()?.holder;
+    let holder = state.publisher().filter(|_| node.has_quorum())?.holder;
     let report = node.report(holder);
     let lacks_keys = matches!(report.cannot_publish, Some(Unable::NoCredentials | Unable::NoKeys));
     let member = state.members().get(&holder).filter(|_| !lacks_keys || report.signs > 0);
@@ -78,7 +79,7 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
 }
 
 /// Returns the status text that says why a node cannot publish or serve; `None` without a problem.
-/// `shortfall` is the text about a protection, such as proof of work, that the node lacks.
+/// `shortfall` is the text about a protection, a service or a port that the node lacks.
 fn problem_text<'a>(
     unable: Option<Unable>,
     is_locked: bool,
@@ -200,7 +201,8 @@ impl LocalNode {
             matches!(*local.keys, ServiceKeys::Locked(_))
                 && !local.keys.has_borrowed_credentials(clock::wall())
         });
-        let shortfalls = self.missing_protections(node);
+        let mut shortfalls = self.missing_ports(node);
+        shortfalls.extend(self.missing_protections(node));
         let status_of = |(id, record): (&MemberId, &MemberRecord)| {
             let served = serves.get(id);
             let report = node.report(*id);
@@ -234,7 +236,7 @@ impl LocalNode {
                     (_, Some(Unable::NoKeys | Unable::NoCredentials)) => Some(KeysState::Missing),
                     (is_locked, _) => is_locked.map(|_| KeysState::Open),
                 },
-                reason: reason.map(str::to_owned),
+                reason: reason.map(str::to_owned).or_else(|| member.round_trip_warning(*id)),
                 bytes_in_per_second: traffic.map(|(from_clients, _)| from_clients),
                 bytes_out_per_second: traffic.map(|(_, to_clients)| to_clients),
             }

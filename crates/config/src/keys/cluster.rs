@@ -51,8 +51,8 @@ table! {
         advertise: Text = unset("`listen`", "\"198.51.100.7:7400\""), Restart,
             |config| config.cluster.advertise.map(|address| address.to_string());
 
-        /// `"lan"` for round trips of a few milliseconds between nodes; `"wan"` for up to half a
-        /// second, which detects a dead publisher four times later. The same on all nodes.
+        /// `"lan"` for round trips of up to 250 ms between nodes; `"wan"` for up to a second,
+        /// which detects a dead publisher four times later. The same on all nodes.
         profile: Text = text("lan"), Restart, |config| word(&PROFILES, &config.cluster.pace);
 
         /// This node's weight in the draw for the publisher, 0 to 100; 0: it publishes only if no
@@ -70,9 +70,7 @@ table! {
             |config| config.cluster.island_after;
 
         /// Seconds that rediscovery lasts, 60 to 86400. Then the node continues with the nodes that
-        /// it has found. It publishes only if clients find no descriptor, until the others return
-        /// or `rustbalance cluster evict` removes them.
-        /// With more than half of all nodes, it continues after 15 s.
+        /// it has found. With more than half of all nodes, it continues after 15 s.
         refound_after_s: Number = number(CLUSTER_REFOUND_SECONDS_DEFAULT), Restart,
             |config| config.cluster.refound_after;
 

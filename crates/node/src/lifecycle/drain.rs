@@ -10,13 +10,11 @@
 //! | SIGTERM | no step | `Clients`: `drain_s` |
 //! | SIGTERM with `drain_serves_new` | `OpenStreams`: `drain_s` | `LastClients`: 2 s |
 //! | an upgrade | `OldDescriptors`: `drain_s` | `Clients`: `drain_s` |
-//!
-//! A node whose services all run on another node too ends as in the first row.
+//! | SIGTERM, while other nodes serve all services | `Successor`: 20 s | `Clients`: `drain_s` |
 
 use std::time::Duration;
 
 use rustbalance_components::command::RunCommand;
-use rustbalance_config::DASHBOARD_SERVICE;
 use rustbalance_types::clock;
 use tokio::time::{sleep, timeout};
 
@@ -61,7 +59,7 @@ impl ProcessContext {
             }
             let facts = DrainFacts {
                 is_node: self.is_node(),
-                other_nodes_serve: self.do_other_nodes_serve(),
+                other_nodes_serve: self.components.cluster.can_hand_over(),
             };
             for action in self.lifecycle.update(|machine| machine.drain_step_ended(facts)) {
                 self.act(*action);
@@ -73,6 +71,10 @@ impl ProcessContext {
         let time_max = self.options.drain;
         match step {
             DrainStep::NotBegun | DrainStep::Finished => std::future::pending().await,
+            DrainStep::Successor => {
+                let time_max = Duration::from_secs(limits::DRAIN_SUCCESSOR_SECONDS_MAX);
+                at_most(time_max, self.components.cluster.hand_over()).await;
+            }
             DrainStep::OpenStreams => at_most(time_max, self.wait_for_open_streams()).await,
             DrainStep::OldDescriptors => at_most(time_max, self.wait_for_points_taken()).await,
             DrainStep::LastClients => {
@@ -104,13 +106,6 @@ impl ProcessContext {
                 registry.all().iter().for_each(|shared| shared.service.drop_introductions());
             }
         }
-    }
-
-    /// Whether each service of this node has another machine that serves every port.
-    fn do_other_nodes_serve(&self) -> bool {
-        let services = self.components.registry.configured();
-        let mut cluster_wide = services.iter().filter(|shared| shared.name() != DASHBOARD_SERVICE);
-        self.is_node() && cluster_wide.all(|shared| shared.service.best_percent_elsewhere() == 100)
     }
 
     /// Waits until the streams that were open when the drain began have ended, and their cells are

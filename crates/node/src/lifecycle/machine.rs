@@ -307,7 +307,7 @@ impl LifecycleMachine {
         self.command == RunCommand::Serve
     }
 
-    /// Begins an orderly end. `serves_new` is the configuration key `drain_serves_new`.
+    /// Begins an orderly end. With `serves_new`, new clients are accepted during its first steps.
     pub(crate) fn drain(&mut self, serves_new: bool) {
         // While this process is still taking over, the old process serves the new clients.
         if serves_new && self.command <= RunCommand::ServeLast && !self.is_taking_over() {
@@ -330,7 +330,7 @@ impl LifecycleMachine {
     pub(crate) fn is_drain_step_overtaken(&self) -> bool {
         match self.drain {
             DrainStep::NotBegun => self.command >= RunCommand::ServeLast,
-            DrainStep::OpenStreams => self.command >= RunCommand::HandedOver,
+            DrainStep::Successor | DrainStep::OpenStreams => self.command >= RunCommand::HandedOver,
             DrainStep::OldDescriptors => self.command >= RunCommand::Drain,
             _ => false,
         }
@@ -344,11 +344,14 @@ impl LifecycleMachine {
 
         let (next, command, actions): (_, _, &'static [DrainAction]) =
             match (self.drain, self.command) {
-                // New clients go to the other nodes, so no stream begins that the end would cut.
                 (Step::NotBegun, ServeLast) if facts.other_nodes_serve => {
-                    (Step::OpenStreams, Drain, &[MarkOpenStreams])
+                    (Step::Successor, ServeLast, &[])
                 }
-                (Step::NotBegun, command) => (Step::OpenStreams, command, &[MarkOpenStreams]),
+                // New clients go to the other nodes, so no stream begins that the end would cut.
+                (Step::Successor, ServeLast) => (Step::OpenStreams, Drain, &[MarkOpenStreams]),
+                (Step::NotBegun | Step::Successor, command) => {
+                    (Step::OpenStreams, command, &[MarkOpenStreams])
+                }
                 (Step::OpenStreams, HandedOver) => {
                     (Step::OldDescriptors, HandedOver, &[CloseListeners, ReportHandedOver])
                 }

@@ -137,6 +137,8 @@ pub(crate) enum HandOverAction {
 pub(crate) enum DrainStep {
     /// Wait for the command to end.
     NotBegun,
+    /// On a node of a cluster: accept new clients until the HSDirs list only other nodes.
+    Successor,
     /// Accept new clients until the streams that were open at the command have ended.
     OpenStreams,
     /// After an upgrade: accept the clients that hold this process's descriptors, until the new

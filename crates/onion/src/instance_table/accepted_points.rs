@@ -72,6 +72,15 @@ impl InstanceTable {
         !lists.own.is_empty() || !lists.of_peers.is_empty()
     }
 
+    /// Whether HSDirs have descriptors without any point of this machine.
+    #[doc(hidden)]
+    pub fn have_hsdirs_dropped_machine(&self) -> bool {
+        let own = short_ids(&self.own_points().points);
+        let is_accepted = self.is_accepted();
+        let lists = self.accepted.lock();
+        is_accepted && !own.iter().any(|id| lists.own.contains(id) || lists.of_peers.contains(id))
+    }
+
     /// Whether HSDirs have descriptors without the points of this instance.
     #[doc(hidden)]
     pub fn have_hsdirs_dropped(&self, local: &LocalInstance) -> bool {

@@ -144,6 +144,15 @@ impl InstanceTable {
         }
     }
 
+    /// Excuses one introduction at each of `points` that is unpublished: this process may visit it.
+    pub(crate) fn expect_own_visits(&self, points: &[IntroPointDesc]) {
+        for keys in self.unpublished.lock().iter().filter_map(|weak| weak.upgrade()) {
+            if points.iter().any(|point| *point.ipt_sid_key() == keys.session_id()) {
+                keys.expects_own_visit.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
     /// Marks the keys of `points` as published, and removes them from the list of unpublished
     /// points.
     pub(crate) fn note_published_points<'a>(

@@ -1,10 +1,9 @@
 //! Limits for a service that runs on several nodes of a cluster.
 //!
-//! The `PARTITION_*` constants belong to the *partition probe*. A node that has lost contact with
-//! most of the cluster runs this probe to learn whether the other nodes still serve clients. It
-//! downloads their descriptor from HSDirs, and asks the relays that the descriptor lists whether
-//! the introduction points still exist. If the descriptor or the points are gone, or the descriptor
-//! is its own and outdated, the node publishes a descriptor itself.
+//! The `PARTITION_*`, `VISIT_*` and `CONTEST_*` constants belong to the *partition probe*, with
+//! which a node learns whether the nodes that it misses still serve clients.
+
+use std::ops::{Range, RangeInclusive};
 
 use super::{
     DESCRIPTOR_LIFETIME_MINUTES, DOCUMENTS_PER_PERIOD_MAX, INTRO_POINTS_MAX, POINTS_LINGERING_MAX,
@@ -31,23 +30,49 @@ pub const ANNOUNCE_REFUSED_SECONDS: u64 = 5;
 /// node of a lower rank.
 pub const PARTITION_RANK_SECONDS: u64 = 4;
 
-/// After a node has published because the other nodes' points were gone, it does not ask about
-/// their points for this long. The pause applies only while the descriptor on the HSDirs lists a
-/// point of this node, or of a node that it still reaches.
+/// A higher rank waits no longer than this one.
+pub(crate) const PARTITION_RANK_MAX: u64 = 2;
+
+/// Unused; kept for programs that were written against a release.
 pub const PARTITION_LEFT_OUT_SECONDS: u64 = 3600;
 
-/// The pause before the relays of the other nodes' points are asked again. The pause grows by this
-/// much each time, until the next partition probe. Asking again is needed because a relay may take
-/// a minute to notice that a point is gone.
-///
-/// Also the first pause before other HSDirs are tried, if none has answered.
+/// The first pause before other HSDirs are tried, if none has answered. It then doubles.
 pub const PARTITION_PROBE_SECONDS: u64 = 5;
 
-/// The most relays that are asked about the other nodes' points at the same time.
+/// Unused; kept for programs that were written against a release.
 pub const PARTITION_PROBES_MAX: usize = 4;
 
-/// The shortest time between two regular partition probes. A random extra of up to 50 % is added.
+/// The pause between two partition probes.
+pub(crate) const PARTITION_WATCH_SECONDS: RangeInclusive<u64> = 50..=60;
+
+/// The time between two regular partition probes that ask the HSDirs of all time periods.
 pub const PARTITION_POLL_SECONDS: u64 = 600;
+
+/// How long a partition probe waits for an HSDir.
+pub(crate) const PARTITION_FETCH_SECONDS_MAX: u64 = 10;
+
+/// The points that are visited at the same time.
+pub(crate) const VISIT_POINTS_MAX: usize = 3;
+
+/// How long a visit may take until the rendezvous, and then until the stream is open.
+pub(crate) const VISIT_SECONDS_MAX: u64 = 20;
+
+/// The two rounds of visits begin at least this far apart, so that a backend may restart. Points
+/// that their relays do not know are asked for again at once.
+pub(crate) const VISIT_GAP_SECONDS_MIN: u64 = 10;
+
+/// How long it may take to establish another node's point, and how long that node then has to take
+/// the point back.
+pub(crate) const CONTEST_SECONDS: u64 = 15;
+
+/// How often the circuit of such a point is checked.
+pub(crate) const CONTEST_POLL_MS: u64 = 250;
+
+/// The shortest time between two contests for one point.
+pub(crate) const CONTEST_REPEAT_SECONDS: u64 = 600;
+
+/// The pause between two take-overs by one node. It doubles until a visit is served.
+pub(crate) const TAKE_OVER_PAUSE_SECONDS: Range<u64> = 60..600;
 
 /// When the content of the descriptors changes, the next partition probe is brought forward. It
 /// begins no sooner than this after the last one.
@@ -61,7 +86,7 @@ pub(crate) const PARTITION_OWN_DESCRIPTORS_MAX: usize = 4 * 2 * DOCUMENTS_PER_PE
 /// By then a restarted node is back, or the leader has selected as many standbys as it needs.
 pub(crate) const STANDBY_FALLBACK_SECONDS: u64 = 10;
 
-/// The number of HSDirs that a partition probe asks for each time period.
+/// The number of HSDirs of each time period that a partition probe asks before an upload.
 pub const PARTITION_HSDIRS_ASKED: usize = 2;
 
 /// If a partition probe finds only a descriptor that is older than this, the node publishes its
@@ -101,3 +126,5 @@ const _: () = assert!(
         < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60
 );
 const _: () = assert!(PARTITION_DESCRIPTOR_AGE_SECONDS > REPUBLISH_SECONDS_MAX);
+// An owner that lives leaves a relay at which it has lost points before they were steady.
+const _: () = assert!(CONTEST_REPEAT_SECONDS > super::POINT_STEADY_SECONDS);

@@ -40,7 +40,8 @@ pub(super) type NumberedPoint<'a> = (usize, &'a IntroPointDesc);
 /// The service whose descriptor a probe has read.
 pub(super) struct ProbedService<'a> {
     pub(super) pool: &'a CircuitPool,
-    pub(super) descriptor: &'a HsDesc,
+    /// Only a puzzle needs it.
+    pub(super) descriptor: Option<&'a HsDesc>,
     pub(super) keys: &'a ReadKeys,
     /// Whether a puzzle may be compiled to machine code.
     pub(super) may_compile: bool,
@@ -97,11 +98,9 @@ impl ProbedService<'_> {
     ) -> Result<ClientOnionServiceDataTunnel, StepFailure> {
         let proof = match effort {
             0 => None,
-            _ => {
-                Some(log.run(ProbeStepKind::Puzzle, None, self.solve(effort).boxed_local()).await?)
-            }
+            _ => Some(log.run(ProbeStepKind::Puzzle, None, self.solve(effort).boxed()).await?),
         };
-        let establish = self.establish().boxed_local();
+        let establish = self.establish().boxed();
         let circuit = log.run(ProbeStepKind::RendezvousPoint, None, establish).await?;
         let payload = IntroduceHandshakePayload::new(
             circuit.cookie,
@@ -109,9 +108,9 @@ impl ProbedService<'_> {
             circuit.specifiers.clone(),
             proof,
         );
-        let introduce = self.introduce(point, payload).boxed_local();
+        let introduce = self.introduce(point, payload).boxed();
         let handshake = log.run(ProbeStepKind::IntroductionPoint, Some(number), introduce).await?;
-        let complete = self.complete(circuit, handshake).boxed_local();
+        let complete = self.complete(circuit, handshake).boxed();
         log.run(ProbeStepKind::Rendezvous, None, complete).await
     }
 
@@ -119,7 +118,7 @@ impl ProbedService<'_> {
     /// caller's pinning: in a running process it stays on the control core's CPU.
     async fn solve(&self, effort: u32) -> StepResult<ProofOfWork> {
         let _solving = SOLVING.lock().await;
-        let descriptor = self.descriptor.clone();
+        let descriptor = self.descriptor.ok_or(ProbeStepError::Unsolved)?.clone();
         let blinded = self.keys.blinded;
         let may_compile = self.may_compile;
         let (sender, solution) = oneshot::channel::<Option<ProofOfWork>>();

@@ -1,14 +1,13 @@
 //! Times the steps of a probe, and collects them into the report that `rustbalance probe` prints.
 //! `docs/reference/probe.md` describes the report's fields.
 
-use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-use futures::future::LocalBoxFuture;
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock;
 pub use rustbalance_types::probe_report::{ProbeReport, ProbeStep, ProbeStepKind};
 use rustbalance_types::redact::scrub;
+use rustbalance_types::sync::Mutex;
 use tor_cell::relaycell::hs::IntroduceAckStatus;
 use tor_cell::relaycell::msg::EndReason;
 
@@ -68,17 +67,17 @@ pub(super) type StepResult<T> = Result<(T, String), ProbeStepError>;
 pub(super) struct StepLog {
     pub(super) began: Instant,
     deadline: Instant,
-    steps: RefCell<Vec<ProbeStep>>,
+    steps: Mutex<Vec<ProbeStep>>,
 }
 
 impl StepLog {
     pub(super) fn new(began: Instant, time_limit: Duration) -> StepLog {
-        StepLog { began, deadline: began + time_limit, steps: RefCell::default() }
+        StepLog { began, deadline: began + time_limit, steps: Mutex::default() }
     }
 
     /// Returns an empty log with the same deadline as this log.
     pub(super) fn with_same_deadline(&self) -> StepLog {
-        StepLog { began: self.began, deadline: self.deadline, steps: RefCell::default() }
+        StepLog { began: self.began, deadline: self.deadline, steps: Mutex::default() }
     }
 
     /// Whether the probe's time limit has passed.
@@ -91,7 +90,7 @@ impl StepLog {
         &self,
         step: ProbeStepKind,
         number: Option<usize>,
-        work: LocalBoxFuture<'_, StepResult<T>>,
+        work: impl Future<Output = StepResult<T>>,
     ) -> Result<T, StepFailure> {
         let began = clock::now();
         let left = self.deadline.saturating_duration_since(began);
@@ -119,7 +118,7 @@ impl StepLog {
         };
         let time_ms = milliseconds(clock::since(began));
         let noted = ProbeStep { step, number, ok: result.is_ok(), time_ms, detail };
-        self.steps.borrow_mut().push(noted);
+        self.steps.lock().push(noted);
         result.map(|(value, _)| value).map_err(|error| StepFailure { step, error })
     }
 
@@ -138,7 +137,7 @@ impl StepLog {
             failed_step: failure.map(|failure| failure.step),
             cause: failure.map(|failure| printable(&failure.error.to_string())),
             http_status: outcome.as_ref().ok().copied().flatten(),
-            steps: self.steps.take(),
+            steps: std::mem::take(&mut self.steps.lock()),
         }
     }
 }
@@ -165,7 +164,6 @@ fn milliseconds(time: Duration) -> u64 {
 mod tests {
     use std::time::Duration;
 
-    use futures::FutureExt as _;
     use rustbalance_runtime::Driver;
     use rustbalance_types::clock;
 
@@ -174,12 +172,12 @@ mod tests {
     #[test]
     fn a_step_that_never_ends_fails_at_the_time_limit_of_the_probe() {
         let log = StepLog::new(clock::now(), Duration::from_millis(10));
-        let never = std::future::pending::<StepResult<()>>().boxed_local();
+        let never = std::future::pending::<StepResult<()>>();
         let driver = Driver::new().expect("a driver can be made");
         let result = driver.block_on(log.run(ProbeStepKind::Rendezvous, Some(2), never));
         let failure = result.expect_err("the step never ends");
         assert!(matches!(failure.error, ProbeStepError::OutOfTime), "{failure:?}");
-        let steps = log.steps.take();
+        let steps = log.steps.lock();
         assert_eq!(steps.len(), 1);
         assert_eq!((steps[0].number, steps[0].ok), (Some(2), false));
     }

@@ -24,7 +24,10 @@ pub(super) async fn request(
     log.run(ProbeStepKind::FirstByte, None, first_byte(stream, request).boxed_local()).await
 }
 
-async fn open(tunnel: &ClientOnionServiceDataTunnel, port: u16) -> StepResult<DataStream> {
+pub(super) async fn open(
+    tunnel: &ClientOnionServiceDataTunnel,
+    port: u16,
+) -> StepResult<DataStream> {
     let mut parameters = StreamParameters::new();
     // Send only the port in BEGIN, as every Tor client does for an onion service.
     parameters.suppress_hostname().suppress_begin_flags().optimistic(false);

@@ -14,7 +14,10 @@
 //! The [`Fence`] keeps a machine that has lost the permit from uploading, even if that machine has
 //! not noticed the loss yet. The crate `components` implements the trait.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
+use rustbalance_types::secret::SecretText;
 
 use super::history::Digest;
 
@@ -36,6 +39,31 @@ pub enum NotAnnounced {
     /// A temporary failure: retry while this machine has the permit.
     #[error("{0}")]
     NotNow(String),
+}
+
+/// The situation of a machine while some machines of its cluster do not answer. Its *side* is the
+/// machines that still work with it, itself included.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Partition {
+    /// This machine's part on its side.
+    pub role: PartitionRole,
+    /// Whether a machine of this side reaches Tor and a backend.
+    pub can_serve: bool,
+    /// The port to which visits open a stream.
+    pub port: Option<u16>,
+}
+
+/// A machine's part on its side of a [`Partition`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartitionRole {
+    /// It publishes as usual.
+    Publisher,
+    /// It acts for a side that may publish only when the partition probe says so.
+    Prober,
+    /// Another machine acts for the side.
+    Follower,
 }
 
 /// Coordinates the publisher with the other machines that have the key. Called on the control core.
@@ -64,6 +92,23 @@ pub trait Fence: Send + Sync {
         counter: u64,
         documents: Vec<u128>,
     ) -> BoxFuture<'static, Result<(), NotAnnounced>>;
+
+    /// Returns `None` while all machines answer, and while this machine stops.
+    #[doc(hidden)]
+    fn partition(&self) -> Option<Partition> {
+        None
+    }
+
+    /// Returns the owner of an absent machine's point, and the text with which it can be
+    /// established.
+    #[doc(hidden)]
+    fn shared_point(&self, _id: u32) -> Option<([u8; 32], Arc<SecretText>)> {
+        None
+    }
+
+    /// Begins to close the points of the machines that do not answer.
+    #[doc(hidden)]
+    fn close_absent_points(&self) {}
 }
 
 impl From<Digest> for u128 {

@@ -84,6 +84,8 @@ pub struct HeldDescriptor {
     pub(crate) revision: Option<u64>,
     /// The introduction points; empty if the inner layers cannot be decrypted or are not valid now.
     pub(crate) points: Vec<IntroPointDesc>,
+    /// The whole descriptor, if it has those layers.
+    pub(crate) decrypted: Option<Arc<HsDesc>>,
 }
 
 /// Parses, verifies and decrypts a document that came from an HSDir.
@@ -102,8 +104,14 @@ pub fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> Held {
             digest,
             revision: Some(decrypted.revision().into()),
             points: decrypted.intro_points().to_vec(),
+            decrypted: Some(Arc::new(decrypted)),
         },
-        Err(_) => HeldDescriptor { digest, revision: outer_revision(text), points: Vec::new() },
+        Err(_) => HeldDescriptor {
+            digest,
+            revision: outer_revision(text),
+            points: Vec::new(),
+            decrypted: None,
+        },
     })
 }
 

@@ -126,7 +126,7 @@ pub struct Publisher {
     published: DescriptorHistory,
     /// Checks which descriptors the HSDirs hold, and raises the alarm about a stolen key.
     verifier: Verifier,
-    /// Checks whether other nodes still publish, while most of the cluster does not answer.
+    /// Checks whether clients get through, while other nodes do not answer.
     partition_probe: PartitionProbe,
     /// Set while only standby nodes could be published. From this time on, the publisher no longer
     /// waits for the cluster's selection, and lists the standby nodes.
@@ -150,7 +150,7 @@ enum PublisherEvent {
     UploadEnded(UploadDone),
     /// An HSDir has answered the verifier.
     Answer(HsdirAnswer),
-    /// An HSDir or a relay has answered the partition probe.
+    /// A request of the partition probe has ended.
     ProbeResult(ProbeResult),
     /// A timer has fired, the operator has requested a check, or the permit has changed.
     Tick,
@@ -281,6 +281,7 @@ impl Publisher {
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
         let instant = now.instant;
+        let mut actions = Vec::new();
         match event {
             PublisherEvent::Points => self.note_points(instant),
             PublisherEvent::Directory => self.note_directory(view, instant),
@@ -288,7 +289,9 @@ impl Publisher {
             PublisherEvent::Announced(done) => self.note_announced(&done, now),
             PublisherEvent::UploadEnded(done) => self.note_done(done, now, rng),
             PublisherEvent::Answer(answer) => self.note_answer(answer, now, rng),
-            PublisherEvent::ProbeResult(probe_result) => self.note_probe_result(&probe_result, now),
+            PublisherEvent::ProbeResult(result) => {
+                actions.extend(self.note_probe_result(result, now, rng))
+            }
             PublisherEvent::Tick => {}
         }
         self.periods.poll(now);
@@ -305,7 +308,7 @@ impl Publisher {
             self.begin_rounds(view, now, rng);
         }
         self.note_obstacle(obstacle.or_else(|| self.service.publish_right.why_not()));
-        let mut actions = self.take_announcements(instant);
+        actions.extend(self.take_announcements(instant));
         actions.extend(self.take_uploads(instant));
         actions.extend(self.take_questions(view, now, rng));
         actions.extend(self.poll_partition_probe(view, now, rng));

@@ -7,7 +7,7 @@
 //! | [`Reason::HandedOver`] | another process takes over | `node::lifecycle` |
 //! | [`Reason::Replaced`] | a newer generation of the service takes over | `components` |
 //! | [`Reason::NotJoined`] | the process has not joined its cluster | `components::cluster` |
-//! | [`Reason::Alone`] | more than half of the cluster does not answer | `components::cluster` |
+//! | [`Reason::Alone`] | absent nodes may be the ones that serve | `components::cluster` |
 //! | [`Reason::NotDrawn`] | another node of the cluster publishes | `components::cluster` |
 //! | [`Reason::Clock`] | our clock is proven to be fast | the publisher |
 //! | [`Reason::Offline`] | there is no valid Tor directory | the publisher |
@@ -34,8 +34,8 @@ pub enum Reason {
     Replaced,
     /// The process is configured for a cluster, but has not joined one.
     NotJoined,
-    /// More than half of the cluster's nodes do not answer. They may be publishing without this
-    /// node.
+    /// Nodes that do not answer may be publishing without this node. They are half of the cluster
+    /// or more, or the nodes that answer cannot serve.
     Alone,
     /// The cluster has chosen (*drawn*) another node to publish.
     NotDrawn,

@@ -5,7 +5,7 @@ use rustbalance_types::secret::SecretText;
 
 use super::*;
 use crate::keys::vault::LocalKeys as _;
-use crate::member::shared_points::SharingService;
+use crate::point_closing::store::SharingService;
 use crate::point_closing::{ClosingRole, SharedPoint};
 
 #[test]

@@ -63,7 +63,7 @@ fn drain_steps(mut machine: LifecycleMachine, facts: DrainFacts) -> Vec<(DrainSt
 
 #[test]
 fn each_cause_of_an_end_has_its_steps() {
-    use DrainStep::{Clients, LastClients, OldDescriptors, OpenStreams};
+    use DrainStep::{Clients, LastClients, OldDescriptors, OpenStreams, Successor};
     use RunCommand::{Drain, HandedOver, ServeLast};
 
     let commanded = |serves_new| {
@@ -79,7 +79,8 @@ fn each_cause_of_an_end_has_its_steps() {
     let steps = drain_steps(commanded(true), last_node);
     assert_eq!(steps, [(OpenStreams, ServeLast), (LastClients, Drain)]);
     let one_of_several = DrainFacts { is_node: true, other_nodes_serve: true };
-    assert_eq!(drain_steps(commanded(true), one_of_several), [(Clients, Drain)]);
+    let steps = drain_steps(commanded(true), one_of_several);
+    assert_eq!(steps, [(Successor, ServeLast), (Clients, Drain)]);
 
     let mut replaced = LifecycleMachine::new();
     replaced.offer(OfferFacts::default()).expect("the process serves");

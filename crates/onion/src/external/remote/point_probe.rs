@@ -1,7 +1,6 @@
 //! Probes whether an introduction point of another instance still exists. A probe acts like a
 //! client: it builds a circuit to the point's relay and sends an INTRODUCE1, but with a random body
-//! that no key decrypts. Used for remote instances, and by the publisher for the points of other
-//! nodes.
+//! that no key decrypts. Used for remote instances.
 //!
 //! The relay looks up the point by its key and answers at once (rend-spec-v3, section 3.3): either
 //! it has no such point, or it has passed the message on. The instance cannot decrypt the message,

@@ -13,8 +13,7 @@ use super::verifier::QuestionId;
 pub(super) enum PublisherAction {
     /// Announce new descriptors to the other nodes of the cluster, before they are uploaded.
     Announce(Announcement),
-    /// Ask an HSDir or some relays whether nodes that are unreachable from here still serve
-    /// clients.
+    /// Find out whether nodes that are unreachable from here still serve clients.
     Probe(ProbeRequest),
     /// Upload a descriptor to an HSDir. The semaphore permit is released when the upload ends.
     Upload(QueuedUpload, OwnedSemaphorePermit),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
 use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::stack::{CircuitPool, TorStack};
 use rustbalance_types::clock;
@@ -30,12 +30,13 @@ use super::verifier::HsdirAnswer;
 use super::{Publisher, PublisherEvent, SparePool};
 use crate::descriptor::download::download;
 use crate::descriptor::period::ReadKeys;
-use crate::external::remote::point_probe::{Presence, probe};
 use crate::limits;
+use crate::probe::take_over;
 use crate::publish::fence::Fence;
 use crate::publish::hsdir::{self, Held, UploadError};
 use crate::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use crate::service::Service;
+use crate::service::permit::Reason;
 
 /// The longest that the loop sleeps. Changes of the clock and of the links to relays cause no
 /// event, so they have to be polled.
@@ -189,26 +190,23 @@ impl Network {
     }
 
     async fn probe(&self, probe_request: ProbeRequest) -> ProbeResult {
-        // The semaphore is never closed.
-        let _permit = self.questions.acquire().await;
         match probe_request {
             ProbeRequest::Hsdir { number, hsdir, keys } => {
-                let held = self.ask_hsdir(hsdir, &keys).await;
+                // The semaphore is never closed.
+                let _permit = self.questions.acquire().await;
+                let asked = Box::pin(self.ask_hsdir(hsdir, &keys));
+                let time_max = Duration::from_secs(limits::PARTITION_FETCH_SECONDS_MAX);
+                let held = runtime::timeout(time_max, asked).await;
+                let held = held.unwrap_or_else(|_| Held::Unreachable("no answer".to_owned()));
                 ProbeResult::Hsdir { number, key: keys.blinded, held }
             }
-            ProbeRequest::Points { number, points } => {
-                // With `intro_dos`, a relay limits the rate of introductions, and may refuse the
-                // probe of a point that exists. The points belong to other nodes, but all nodes of
-                // a cluster have the same `intro_dos`.
-                let may_limit = self.service.settings.intro_dos.is_some();
-                let presences = stream::iter(points).map(|point| {
-                    let pool = self.pool.clone();
-                    async move { probe(&pool, &point, may_limit).await }
-                });
-                let presences = presences.buffer_unordered(limits::PARTITION_PROBES_MAX);
-                // Stop at the first point that still exists, or whose relay does not answer.
-                let are_gone = presences.all(async |presence| presence == Presence::Gone).await;
-                ProbeResult::Points { number, are_gone }
+            ProbeRequest::Visits { number, request } => {
+                let is_wanted = || {
+                    self.fence.as_ref().is_some_and(|fence| fence.partition().is_some())
+                        || self.service.publish_right.is_withheld(Reason::Alone)
+                };
+                let result = Box::pin(take_over::run(&self.pool, &request, is_wanted)).await;
+                ProbeResult::Visits { number, result }
             }
         }
     }

@@ -1,89 +1,113 @@
-//! The partition probe, which runs while this machine is *alone*: more than half of the cluster
-//! does not answer. The other nodes may still publish, so this machine does not replace their
-//! descriptor for as long as the HSDirs show that clients find a working one.
+//! The partition probe, which runs while machines of the cluster do not answer. They may be dead,
+//! or cut off and serving. So this machine asks the HSDirs what clients find, about once a minute.
 //!
-//! 1. This machine waits for a time that grows with its index (*rank*) among the machines. It then
-//!    downloads each time period's descriptor from two of the HSDirs that clients use.
-//! 2. If a period has no descriptor, or only one that is about to expire, this machine publishes.
-//!    It also publishes if the descriptors are its *own* and lack its latest change. A descriptor
-//!    counts as its own if it was built here, or lists only points of machines that this one
-//!    reaches.
-//! 3. Otherwise it takes the other machines' introduction points from those descriptors, and asks
-//!    their relays whether the points still exist. If all are gone, this machine publishes. If one
-//!    exists or its relay is silent, it probes again later.
+//! | the HSDirs have | this machine |
+//! |---|---|
+//! | no descriptor, or one that is about to expire | publishes |
+//! | its side's *own* descriptor | publishes its changes |
+//! | absent machines' points | visits them, and may [take over](crate::probe::take_over) |
 //!
-//! A change of the points, the clients or the puzzle brings the next probe forward.
+//! A descriptor is its side's own if it lists only points of machines that this one reaches, or was
+//! built here and has no point that an absent machine has shared. A side that cannot serve replaces
+//! no descriptor that lists an absent machine.
 //!
-//! To publish, this machine calls `set_unpublished(true)` on its publish permit. It then gets the
-//! permit for a single *round* (one build and upload of the descriptors), with a revision counter
-//! above all that it has seen. Two machines that cannot reach each other therefore publish
-//! alternately, and never compete. When they reconnect, the cluster chooses one publisher.
+//! Most probes ask one HSDir of the time period that clients use. A *full* probe asks two of each
+//! period, and is needed before any upload. A change of the points, the clients or the puzzle
+//! brings one forward. To publish, this machine calls `set_unpublished(true)` on its publish
+//! permit, and then gets the permit for one *round*: one build and upload of the descriptors.
 //!
-//! A *live* period is a time period for which descriptors are published now.
+//! A publisher that has the permit anyway uses only the last row. It so notices a minority that has
+//! published and then died.
 
+mod findings;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rand::seq::IndexedRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{CryptoRng, RngExt as _};
 use tor_hscrypto::pk::HsBlindId;
 use tor_linkspec::OwnedCircTarget;
+use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
+use self::findings::{HsdirFinding, HsdirFindings};
 use super::Publisher;
 use super::action::PublisherAction;
 use super::network_view::NetworkView;
 use super::now::Now;
 use super::probe_request::{ProbeRequest, ProbeResult};
 use super::round::Round;
+use super::timetable::Urgency;
 use crate::descriptor::hash_ring::ring_position;
+use crate::descriptor::short_point_id;
 use crate::limits;
-use crate::publish::fence::Fence;
+use crate::probe::take_over::{ContestedPoints, VisitRequest, VisitResult, VisitVerdict};
+use crate::publish::fence::{Partition, PartitionRole};
 use crate::publish::hsdir::Held;
 use crate::service::permit::Reason;
 
-/// The state of the probes while this machine is alone.
+/// The state of the probes.
 #[derive(Default)]
 pub(super) struct PartitionProbe {
     /// The number of the last probe.
     number: u64,
-    /// When the next probe is due.
-    due: Option<Instant>,
-    /// The number of answers that the last probe still waits for.
-    pending_answers: usize,
-    /// When the last probe began.
-    began_at: Option<Instant>,
     /// When the content of this machine's descriptors last changed.
     changed_at: Option<Instant>,
     /// Whether that change has not caused a probe yet.
     has_new_change: bool,
-    /// An entry for each HSDir that has answered.
-    hsdir_results: Vec<HsdirFinding>,
-    /// Other machines' points in the downloaded descriptors. Their relays are asked next.
-    other_points: Vec<IntroPointDesc>,
-    /// How many times the relays of `other_points` were asked.
-    point_requests: u32,
-    /// When those relays may be asked again.
-    ask_points_at: Option<Instant>,
-    /// The number of consecutive probes that no HSDir has answered.
-    unanswered: u32,
-    /// When this machine began to publish because clients found no working descriptor.
-    publishes_since: Option<Instant>,
-    /// When this machine decided to publish because the points of all other machines were gone.
-    /// Cleared if a later request does not find all points gone.
-    others_gone_at: Option<Instant>,
+    /// When each point of another machine was last contested in vain, by its short ID.
+    contested_at: BTreeMap<u32, Instant>,
+    /// The round that a probe has called for.
+    publishing: Option<ProbeRound>,
+    /// `None` while all machines answer.
+    watch: Option<PartitionWatch>,
 }
 
-/// The answer of one HSDir.
-struct HsdirFinding {
-    /// The blinded key that was requested.
-    key: HsBlindId,
-    /// The descriptor's revision counter; 0 without a descriptor.
-    revision: u64,
-    /// Whether there is a descriptor, and it is not about to expire.
-    is_recent: bool,
-    /// Whether there is a descriptor, and it is this machine's own.
-    is_own: bool,
+struct ProbeRound {
+    since: Instant,
+    /// Whether the absent machines' points are still to be closed, once HSDirs have the round.
+    closes_points: bool,
 }
+
+/// The state of the probes during one absence of other machines.
+struct PartitionWatch {
+    role: PartitionRole,
+    stage: ProbeStage,
+    /// When the next probe is due. During a probe: when that probe is given up.
+    due: Instant,
+    /// A probe from this time on is full.
+    full_due: Instant,
+    /// When the last probe began.
+    began_at: Instant,
+    /// The number of consecutive probes that no HSDir has answered.
+    unanswered: u32,
+    /// The earliest time of further visits after a take-over, and the pause after the next one.
+    back_off: (Instant, Duration),
+}
+
+enum ProbeStage {
+    Idle,
+    /// The next probe is to confirm that the descriptor which has failed is still the newest.
+    Failed(FailedVisits),
+    Fetching {
+        pending: usize,
+        is_full: bool,
+        findings: HsdirFindings,
+        failed: Option<FailedVisits>,
+    },
+    /// The descriptor with this revision counter is being visited.
+    Visiting(u64),
+}
+
+#[derive(Clone, Copy)]
+struct FailedVisits {
+    revision: u64,
+    are_owners_dead: bool,
+}
+
+const TAKE_OVER_PAUSE: Duration = Duration::from_secs(limits::TAKE_OVER_PAUSE_SECONDS.start);
 
 impl PartitionProbe {
     /// Records that the descriptors should change.
@@ -92,298 +116,405 @@ impl PartitionProbe {
         self.has_new_change = true;
     }
 
-    /// Whether there is a period for which HSDirs have answered, but none with a recent descriptor.
-    fn lacks_descriptor(&self) -> bool {
-        let findings = &self.hsdir_results;
-        let has_recent =
-            |key: HsBlindId| findings.iter().any(|found| found.key == key && found.is_recent);
-        !findings.iter().all(|found| has_recent(found.key))
-    }
-
-    /// Whether, for each period, the newest descriptor that was found is this machine's own.
-    fn has_found_own(&self) -> bool {
-        let findings = &self.hsdir_results;
-        let has_newer_own = |found: &HsdirFinding| {
-            findings
-                .iter()
-                .any(|own| own.is_own && own.key == found.key && own.revision > found.revision)
-        };
-        !findings.is_empty() && findings.iter().all(|found| found.is_own || has_newer_own(found))
-    }
-
     pub(super) fn next_due(&self) -> Option<Instant> {
-        if let Some(since) = self.publishes_since {
-            return Some(since + Duration::from_secs(limits::PARTITION_ROUND_SECONDS_MAX));
+        match &self.publishing {
+            Some(round) => {
+                Some(round.since + Duration::from_secs(limits::PARTITION_ROUND_SECONDS_MAX))
+            }
+            None => self.watch.as_ref().map(|watch| watch.due),
         }
-        let ask_points_at = self.ask_points_at.filter(|_| self.has_points_to_ask());
-        self.due.into_iter().chain(ask_points_at).min()
-    }
-
-    /// Whether all HSDirs have answered, and their descriptors list points of other machines.
-    fn has_points_to_ask(&self) -> bool {
-        self.pending_answers == 0 && !self.other_points.is_empty()
-    }
-
-    /// Step 1: begins a probe if its time has come, and returns whether it has begun. The first
-    /// probe waits according to this machine's rank in the cluster.
-    fn begin_if_due(
-        &mut self,
-        fence: Option<&dyn Fence>,
-        now: Instant,
-        rng: &mut dyn CryptoRng,
-    ) -> bool {
-        let due = *self.due.get_or_insert_with(|| {
-            let rank = fence.map_or(0, |fence| fence.rank());
-            let wait = [rank, rank + 1].map(|rank| rank * limits::PARTITION_RANK_SECONDS);
-            now + random_seconds(rng, wait) + pause_after(self.unanswered)
-        });
-        if due > now {
-            return false;
-        }
-        let pause = [limits::PARTITION_POLL_SECONDS, limits::PARTITION_POLL_SECONDS * 3 / 2];
-        self.due = Some(now + random_seconds(rng, pause));
-        self.number += 1;
-        self.began_at = Some(now);
-        self.has_new_change = false;
-        self.hsdir_results.clear();
-        self.other_points.clear();
-        self.point_requests = 0;
-        self.ask_points_at = None;
-        true
-    }
-
-    /// Step 3: returns the request to the relays of the other machines' points, if it is due.
-    fn take_points_request(&mut self, now: Instant) -> Option<ProbeRequest> {
-        if !self.has_points_to_ask() || self.ask_points_at.is_some_and(|at| now < at) {
-            return None;
-        }
-        self.point_requests += 1;
-        self.ask_points_at = None;
-        self.pending_answers = 1;
-        Some(ProbeRequest::Points { number: self.number, points: self.other_points.clone() })
     }
 }
 
-fn is_among(point: &IntroPointDesc, list: &[IntroPointDesc]) -> bool {
-    list.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
+impl PartitionWatch {
+    fn new(now: Instant) -> PartitionWatch {
+        PartitionWatch {
+            role: PartitionRole::Follower,
+            stage: ProbeStage::Idle,
+            due: now + Duration::from_secs(*limits::PARTITION_WATCH_SECONDS.end()),
+            full_due: now,
+            began_at: now,
+            unanswered: 0,
+            back_off: (now, TAKE_OVER_PAUSE),
+        }
+    }
+
+    /// Makes the next probe a full one, which begins by `at`.
+    fn want_full_probe(&mut self, at: Instant) {
+        self.due = self.due.min(at);
+        self.full_due = self.full_due.min(self.due);
+    }
 }
 
-fn random_seconds(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration {
-    Duration::from_secs(rng.random_range(least..=most))
-}
-
-/// Returns the extra pause after `unanswered` consecutive probes that no HSDir has answered. The
-/// pause starts at zero, and roughly doubles each time, up to the regular interval between probes.
-fn pause_after(unanswered: u32) -> Duration {
-    let doubled = 1_u64.checked_shl(unanswered).unwrap_or(u64::MAX).saturating_sub(1);
-    let seconds = doubled.saturating_mul(limits::PARTITION_PROBE_SECONDS);
-    Duration::from_secs(seconds.min(limits::PARTITION_POLL_SECONDS))
+/// Returns the wait before the first probe of a machine with this `rank`.
+fn first_wait(rank: u64, rng: &mut dyn CryptoRng) -> Duration {
+    let least = rank.min(limits::PARTITION_RANK_MAX) * limits::PARTITION_RANK_SECONDS;
+    Duration::from_secs(rng.random_range(least..=least + limits::PARTITION_RANK_SECONDS))
 }
 
 impl Publisher {
-    /// Returns the probe's requests that are due, to HSDirs or to the relays of introduction
-    /// points. If an earlier probe has made this machine publish, returns no request. This machine
-    /// then stops publishing once the round is uploaded, or has taken too long.
+    /// Returns the requests of the probe that is due, if any.
     pub(super) fn poll_partition_probe(
         &mut self,
         view: &NetworkView,
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
-        let permit = &self.service.publish_right;
-        // An earlier probe has found that no node publishes, so this machine is publishing.
-        if permit.is_unpublished() {
-            let since = *self.partition_probe.publishes_since.get_or_insert(now.instant);
-            if self.is_uploaded(since)
-                || self.partition_probe.next_due().is_some_and(|at| at <= now.instant)
-            {
-                permit.set_unpublished(false);
-                self.partition_probe.publishes_since = None;
-                // The uploads may have failed. If so, `hasten_probe` brings the next probe forward.
-                self.partition_probe.has_new_change = true;
-            }
+        let now = now.instant;
+        if self.poll_probe_round(now) {
             return Vec::new();
         }
-        let netdir = view.netdir.as_ref().filter(|_| permit.is_withheld(Reason::Alone));
-        let Some(netdir) = netdir else {
-            // This machine is not alone, or has no Tor directory, so the probe ends.
-            let PartitionProbe { number, changed_at, others_gone_at, .. } = self.partition_probe;
-            self.partition_probe =
-                PartitionProbe { number, changed_at, others_gone_at, ..PartitionProbe::default() };
+        let Some((partition, netdir)) = self.partition().zip(view.netdir.as_ref()) else {
+            self.partition_probe.watch = None;
             self.service.own_descriptors.set_at_hsdirs(false);
             return Vec::new();
         };
-        if let Some(request) = self.partition_probe.take_points_request(now.instant) {
-            return vec![PublisherAction::Probe(request)];
+        let rank = self.rank();
+        let is_prober = partition.role == PartitionRole::Prober;
+        let has_change = self.has_unpublished_change();
+        let probe = &mut self.partition_probe;
+        let watch = probe.watch.get_or_insert_with(|| PartitionWatch::new(now));
+        // A probe that runs is left to end, so that frequent changes cannot keep all from ending.
+        if matches!(watch.stage, ProbeStage::Idle) {
+            let role_before = std::mem::replace(&mut watch.role, partition.role);
+            let has_new_change = std::mem::take(&mut probe.has_new_change);
+            if is_prober && role_before != partition.role {
+                watch.want_full_probe(now + first_wait(rank, rng));
+            } else if is_prober && has_new_change && has_change {
+                let pause = Duration::from_secs(limits::PARTITION_CHANGE_SECONDS);
+                watch.want_full_probe(watch.began_at + pause);
+            }
         }
-        self.hasten_probe();
-        if !self.partition_probe.begin_if_due(self.fence.as_deref(), now.instant, rng) {
+        if now < watch.due {
             return Vec::new();
         }
-        let number = self.partition_probe.number;
+        self.begin_probe(partition, netdir, now, rng)
+    }
+
+    /// Handles the result of a request, and returns the request that follows from it, if any.
+    pub(super) fn note_probe_result(
+        &mut self,
+        result: ProbeResult,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) -> Option<PublisherAction> {
+        let (ProbeResult::Hsdir { number, .. } | ProbeResult::Visits { number, .. }) = result;
+        let partition = self.partition().filter(|_| number == self.partition_probe.number)?;
+        let mut watch = self.partition_probe.watch.take()?;
+        let mut request = None;
+        let pause = Duration::from_secs(rng.random_range(limits::PARTITION_WATCH_SECONDS));
+        match (std::mem::replace(&mut watch.stage, ProbeStage::Idle), result) {
+            (
+                ProbeStage::Fetching { pending, is_full, mut findings, failed },
+                ProbeResult::Hsdir { key, held, .. },
+            ) => {
+                findings.0.extend(self.note_held(key, held, now));
+                if pending > 1 {
+                    let pending = pending - 1;
+                    watch.stage = ProbeStage::Fetching { pending, is_full, findings, failed };
+                } else {
+                    watch.due = now.instant + pause;
+                    let now = now.instant;
+                    if !self.judge(&mut watch, partition, &findings, is_full, failed, now) {
+                        request = self.begin_visits(&mut watch, partition, &findings, now, rng);
+                    }
+                }
+            }
+            (ProbeStage::Visiting(revision), ProbeResult::Visits { result, .. }) => {
+                watch.due = now.instant + pause;
+                self.note_visits(&mut watch, revision, result, now.instant);
+            }
+            (stage, _) => watch.stage = stage,
+        }
+        self.partition_probe.watch = Some(watch);
+        request.map(|request| PublisherAction::Probe(ProbeRequest::Visits { number, request }))
+    }
+
+    /// Returns this machine's situation, unless it has nothing to probe for.
+    fn partition(&self) -> Option<Partition> {
+        let permit = &self.service.publish_right;
+        // A program's own fence says only through the permit that the machine is alone.
+        let alone = Partition { role: PartitionRole::Prober, can_serve: true, port: None };
+        let partition = self.fence.as_ref().and_then(|fence| fence.partition());
+        let has_successor =
+            permit.is_withheld(Reason::HandedOver) || permit.is_withheld(Reason::Replaced);
+        partition.or(permit.is_withheld(Reason::Alone).then_some(alone)).filter(|_| !has_successor)
+    }
+
+    fn rank(&self) -> u64 {
+        self.fence.as_ref().map_or(0, |fence| fence.rank())
+    }
+
+    /// Follows the round that a probe has called for, and returns whether it still goes on. The
+    /// permit ends once the round is uploaded, or has taken too long.
+    fn poll_probe_round(&mut self, now: Instant) -> bool {
+        let is_overdue = self.partition_probe.next_due().is_some_and(|at| at <= now);
+        let Some(mut round) = self.partition_probe.publishing.take() else { return false };
+        if round.closes_points && self.have_rounds(round.since, |new| new.status().is_accepted()) {
+            round.closes_points = false;
+            self.fence.iter().for_each(|fence| fence.close_absent_points());
+        }
+        if is_overdue || self.have_rounds(round.since, Round::is_done) {
+            self.service.publish_right.set_unpublished(false);
+            // The uploads may have failed.
+            self.partition_probe.has_new_change = true;
+            return false;
+        }
+        self.partition_probe.publishing = Some(round);
+        true
+    }
+
+    fn begin_probe(
+        &mut self,
+        partition: Partition,
+        netdir: &Arc<NetDir>,
+        now: Instant,
+        rng: &mut dyn CryptoRng,
+    ) -> Vec<PublisherAction> {
+        let probe = &mut self.partition_probe;
+        let Some(watch) = &mut probe.watch else { return Vec::new() };
+        let failed = match std::mem::replace(&mut watch.stage, ProbeStage::Idle) {
+            ProbeStage::Failed(failed) => Some(failed),
+            _ => None,
+        };
+        watch.due = now + Duration::from_secs(rng.random_range(limits::PARTITION_WATCH_SECONDS));
+        // A follower probes only to learn whether it should close its own points.
+        let may_close = !partition.can_serve && self.service.is_selected_here();
+        if partition.role == PartitionRole::Follower && !may_close && failed.is_none() {
+            return Vec::new();
+        }
+        let is_prober = partition.role == PartitionRole::Prober;
+        let is_full = failed.is_some() || (is_prober && watch.full_due <= now);
+        probe.number += 1;
+        let current = self.periods.current().map(|live| live.period.blinded_id());
         let mut actions = Vec::new();
         for live in self.periods.publishable() {
-            let Ok(hsdirs) = live.period.hsdirs(netdir) else { continue };
+            let is_asked = is_full || Some(live.period.blinded_id()) == current;
+            let Some(hsdirs) = live.period.hsdirs(netdir).ok().filter(|_| is_asked) else {
+                continue;
+            };
             // Keep the HSDirs that clients ask.
             let hsdirs = hsdirs.into_iter().enumerate();
             let hsdirs = hsdirs.filter(|(index, hsdir)| ring_position(*index, hsdir, netdir).asked);
             let hsdirs: Vec<OwnedCircTarget> = hsdirs.map(|(_, hsdir)| hsdir).collect();
             let keys = live.period.keys.read_keys();
-            let chosen = hsdirs.sample(rng, limits::PARTITION_HSDIRS_ASKED).cloned();
-            actions.extend(chosen.map(|hsdir| {
+            let count = if is_full { limits::PARTITION_HSDIRS_ASKED } else { 1 };
+            actions.extend(hsdirs.sample(rng, count).cloned().map(|hsdir| {
+                let number = probe.number;
                 PublisherAction::Probe(ProbeRequest::Hsdir { number, hsdir, keys: keys.clone() })
             }));
         }
-        self.partition_probe.pending_answers = actions.len();
+        if !actions.is_empty() {
+            let findings = HsdirFindings::default();
+            watch.stage =
+                ProbeStage::Fetching { pending: actions.len(), is_full, findings, failed };
+            watch.began_at = now;
+            watch.due = now + Duration::from_secs(limits::PARTITION_POLL_SECONDS);
+            if is_full {
+                watch.full_due = watch.due;
+                probe.has_new_change = false;
+            }
+        }
         actions
     }
 
-    /// Brings the next probe forward after a change that the HSDirs lack. Lets a running probe end
-    /// first, so that frequent changes cannot keep every probe from ending.
-    fn hasten_probe(&mut self) {
-        if self.partition_probe.pending_answers > 0
-            || !std::mem::take(&mut self.partition_probe.has_new_change)
-            || !self.has_unpublished_change()
-        {
-            return;
+    /// Classifies `held`, an HSDir's response to the request for the descriptor of `key`, and
+    /// raises our next revision counter above its counter. Returns `None` without a response.
+    fn note_held(&mut self, key: HsBlindId, held: Held, now: Now) -> Option<HsdirFinding> {
+        let descriptor = match held {
+            Held::Unreachable(_) => return None,
+            Held::Nothing | Held::Unreadable(_) => return Some(HsdirFinding::empty(key)),
+            Held::Descriptor(descriptor) => descriptor,
+        };
+        let revision = descriptor.revision.unwrap_or_default();
+        self.revisions.note_seen(key, revision, now.seconds());
+        let is_recent = !self.is_counter_expiring(key, revision, now);
+        let fence = self.fence.as_deref();
+        Some(HsdirFinding::new(key, descriptor, is_recent, &self.service, &self.published, fence))
+    }
+
+    /// Acts on the answers of all HSDirs that a probe has asked. Returns whether that ends the
+    /// probe.
+    fn judge(
+        &mut self,
+        watch: &mut PartitionWatch,
+        partition: Partition,
+        findings: &HsdirFindings,
+        is_full: bool,
+        failed: Option<FailedVisits>,
+        now: Instant,
+    ) -> bool {
+        let is_prober = partition.role == PartitionRole::Prober;
+        let newest =
+            self.periods.current().and_then(|live| findings.newest(live.period.blinded_id()));
+        if findings.0.is_empty() || (newest.is_none() && !findings.lack_descriptor()) {
+            // Try other HSDirs soon.
+            let pause = limits::PARTITION_PROBE_SECONDS << watch.unanswered.min(8);
+            watch.unanswered += 1;
+            watch.due = watch.due.min(now + Duration::from_secs(pause));
+            watch.full_due = if is_full { now } else { watch.full_due };
+            watch.stage = failed.map_or(ProbeStage::Idle, ProbeStage::Failed);
+            return true;
         }
-        let probe = &mut self.partition_probe;
-        if let Some((due, began_at)) = probe.due.zip(probe.began_at) {
-            probe.due =
-                Some(due.min(began_at + Duration::from_secs(limits::PARTITION_CHANGE_SECONDS)));
+        watch.unanswered = 0;
+        let is_no_worse = partition.can_serve || !findings.list_others();
+        let may_replace = findings.are_own() && is_no_worse;
+        self.service.own_descriptors.set_at_hsdirs(is_prober && may_replace);
+        let failed =
+            failed.filter(|failed| newest.is_some_and(|new| new.revision <= failed.revision));
+        let reason = if let Some(failed) = failed {
+            let (_, pause) = watch.back_off;
+            let pause_max = Duration::from_secs(limits::TAKE_OVER_PAUSE_SECONDS.end);
+            watch.back_off = (now + pause, (2 * pause).min(pause_max));
+            if failed.are_owners_dead { "they give no sign of life" } else { "they refuse clients" }
+        } else if is_prober && is_no_worse && findings.lack_descriptor() {
+            "clients find no descriptor"
+        } else if is_prober && may_replace && self.has_unpublished_change() {
+            "the HSDirs have this node's own descriptor, without its last change"
+        } else {
+            if !partition.can_serve && newest.is_some_and(|new| !new.is_known && !new.is_own) {
+                // A client whose stream is refused here would not fetch the other side's
+                // descriptor.
+                self.service.retire_points(now);
+                self.service.close_circuits();
+            }
+            return false;
+        };
+        if !is_full {
+            watch.want_full_probe(now);
+            return true;
+        }
+        tracing::warn!(
+            service = self.service.settings.name,
+            "the other nodes do not answer, and {reason}: this node publishes"
+        );
+        let closes_points = failed.is_some_and(|failed| failed.are_owners_dead);
+        self.partition_probe.publishing = Some(ProbeRound { since: now, closes_points });
+        self.service.own_descriptors.set_at_hsdirs(true);
+        self.service.publish_right.set_unpublished(true);
+        if partition.role == PartitionRole::Publisher {
+            self.periods.request_rounds(Urgency::Takeover, now);
+        }
+        true
+    }
+
+    /// Returns the request for visits, if the descriptor that clients get calls for them.
+    fn begin_visits(
+        &self,
+        watch: &mut PartitionWatch,
+        partition: Partition,
+        findings: &HsdirFindings,
+        now: Instant,
+        rng: &mut dyn CryptoRng,
+    ) -> Option<Box<VisitRequest>> {
+        let live = self.periods.current()?;
+        let newest = findings.newest(live.period.blinded_id())?;
+        let is_foreign = match partition.role {
+            PartitionRole::Publisher => !newest.is_known && !newest.is_own,
+            PartitionRole::Prober => !newest.is_own,
+            PartitionRole::Follower => false,
+        };
+        let (not_before, _) = watch.back_off;
+        if !is_foreign || newest.others.is_empty() || !partition.can_serve || now < not_before {
+            return None;
+        }
+        let contested = self.choose_contested(&newest.others, now);
+        let mut first = newest.others.clone();
+        first.shuffle(rng);
+        let mut second = Vec::from_iter(first.iter().rev().cloned());
+        // Our own circuit would swallow a visit to a contested point.
+        if let ContestedPoints::Ready(points) = &contested
+            && second.len() > points.len()
+        {
+            second.retain(|one| {
+                points.iter().all(|(id, _)| short_point_id(one.ipt_sid_key()) != *id)
+            });
+        }
+        let own = self.service.points_to_publish();
+        let has_share = own.iter().any(|entry| entry.share > 0 && !entry.points.is_empty());
+        let own = own.iter().filter(|entry| entry.share > 0 || !has_share);
+        let mut own_points = Vec::from_iter(own.flat_map(|entry| entry.points.iter().cloned()));
+        own_points.shuffle(rng);
+        for points in [&mut first, &mut second, &mut own_points] {
+            points.truncate(limits::VISIT_POINTS_MAX);
+        }
+        self.service.expect_own_visits(&own_points);
+        watch.stage = ProbeStage::Visiting(newest.revision);
+        watch.due = now + Duration::from_secs(limits::PARTITION_POLL_SECONDS);
+        Some(Box::new(VisitRequest {
+            keys: live.period.keys.read_keys(),
+            descriptor: newest.decrypted.clone(),
+            port: partition.port,
+            rounds: [first, second],
+            own_points,
+            // All nodes of a cluster have the same `intro_dos`.
+            is_rate_limited: self.service.settings.intro_dos.is_some(),
+            contested,
+        }))
+    }
+
+    /// Chooses one point of each owner to contest. Machines choose by their ranks, or each would
+    /// take the other for the owner.
+    fn choose_contested(&self, points: &[IntroPointDesc], now: Instant) -> ContestedPoints {
+        let mut by_owner = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for id in points.iter().map(|point| short_point_id(point.ipt_sid_key())) {
+            if let Some((owner, text)) = self.fence.as_ref().and_then(|all| all.shared_point(id)) {
+                by_owner.entry(owner).or_default().insert(id, text);
+            }
+        }
+        let rest = Duration::from_secs(limits::CONTEST_REPEAT_SECONDS);
+        let contested_at = &self.partition_probe.contested_at;
+        let has_rested = |id: &u32, time| contested_at.get(id).is_none_or(|at| *at + time <= now);
+        let rank = usize::try_from(self.rank()).unwrap_or(0);
+        let mut chosen = Vec::new();
+        for shared in by_owner.values() {
+            // Even gaps bound the time in which a death during a flood is seen.
+            let gap = rest / u32::try_from(shared.len()).unwrap_or(u32::MAX);
+            let mut in_turn = shared.iter().cycle().skip(rank % shared.len()).take(shared.len());
+            match in_turn.find(|(id, _)| has_rested(id, rest)) {
+                Some((id, text)) if shared.keys().all(|id| has_rested(id, gap)) => {
+                    chosen.push((*id, Arc::clone(text)));
+                }
+                _ => return ContestedPoints::Resting,
+            }
+        }
+        ContestedPoints::Ready(chosen)
+    }
+
+    fn note_visits(
+        &mut self,
+        watch: &mut PartitionWatch,
+        revision: u64,
+        result: VisitResult,
+        now: Instant,
+    ) {
+        let contested_at = &mut self.partition_probe.contested_at;
+        contested_at
+            .retain(|_, at| now < *at + Duration::from_secs(limits::CONTEST_REPEAT_SECONDS));
+        contested_at.extend(result.contested.into_iter().map(|id| (id, now)));
+        match result.verdict {
+            VisitVerdict::Served => watch.back_off = (now, TAKE_OVER_PAUSE),
+            VisitVerdict::Wait => {}
+            VisitVerdict::Unable | VisitVerdict::Dead => {
+                let are_owners_dead = result.verdict == VisitVerdict::Dead;
+                watch.stage = ProbeStage::Failed(FailedVisits { revision, are_owners_dead });
+                watch.due = now;
+            }
         }
     }
 
     /// Whether the last change has not reached the HSDirs of some period. It has reached them once
     /// half of them have accepted a round that was built after the change.
     fn has_unpublished_change(&self) -> bool {
-        let Some(changed_at) = self.partition_probe.changed_at else { return false };
-        let has_change =
-            |round: &Round| round.built_at >= changed_at && round.status().is_accepted();
-        self.periods.publishable().any(|live| !live.round.as_ref().is_some_and(has_change))
+        let changed_at = self.partition_probe.changed_at;
+        changed_at.is_some_and(|at| !self.have_rounds(at, |round| round.status().is_accepted()))
     }
 
     /// Whether every time period that can be published has a round that began at `since` or later,
-    /// and that all HSDirs have accepted.
-    fn is_uploaded(&self, since: Instant) -> bool {
-        let is_uploaded = |round: &Round| round.built_at >= since && round.is_done();
-        self.periods.publishable().all(|live| live.round.as_ref().is_some_and(is_uploaded))
-    }
-
-    /// Handles the answer of an HSDir, or of the relays of the introduction points.
-    pub(super) fn note_probe_result(&mut self, probe_result: &ProbeResult, now: Now) {
-        let (ProbeResult::Hsdir { number, .. } | ProbeResult::Points { number, .. }) = probe_result;
-        if *number != self.partition_probe.number
-            || !self.service.publish_right.is_withheld(Reason::Alone)
-        {
-            return;
-        }
-        self.partition_probe.pending_answers =
-            self.partition_probe.pending_answers.saturating_sub(1);
-        let reason = match probe_result {
-            ProbeResult::Hsdir { key, held, .. } => {
-                self.note_hsdir_response(*key, held, now);
-                let probe = &mut self.partition_probe;
-                if !probe.hsdir_results.is_empty() {
-                    probe.unanswered = 0;
-                } else if probe.pending_answers == 0 {
-                    // No HSDir was reachable: probe again soon, with other HSDirs.
-                    probe.unanswered = probe.unanswered.saturating_add(1);
-                    probe.due = None;
-                }
-                self.judge_hsdirs()
-            }
-            ProbeResult::Points { are_gone, .. } => {
-                let probe = &mut self.partition_probe;
-                let pause =
-                    Duration::from_secs(limits::PARTITION_PROBE_SECONDS) * probe.point_requests;
-                probe.ask_points_at = Some(now.instant + pause);
-                probe.others_gone_at = are_gone.then_some(now.instant);
-                are_gone.then_some("their introduction points are gone")
-            }
-        };
-        if let Some(reason) = reason {
-            tracing::warn!(
-                service = self.service.settings.name,
-                "the other nodes do not answer, and {reason}: this node publishes"
-            );
-            self.partition_probe.other_points.clear();
-            self.service.own_descriptors.set_at_hsdirs(true);
-            self.service.publish_right.set_unpublished(true);
-        }
-    }
-
-    /// Step 2: returns why this machine has to publish, once all HSDirs have answered.
-    fn judge_hsdirs(&self) -> Option<&'static str> {
-        let probe = &self.partition_probe;
-        if probe.pending_answers > 0 || probe.hsdir_results.is_empty() {
-            return None;
-        }
-        if probe.lacks_descriptor() {
-            return Some("clients find no descriptor");
-        }
-        // The other machines may be serving. Keep their points if this machine cannot serve.
-        let would_harm = self.service.referrals.prefers_others() && !probe.other_points.is_empty();
-        // A publisher that has handed the service over has left its cluster, and so counts as
-        // alone. It finds its own descriptors too, but must not replace them.
-        let permit = &self.service.publish_right;
-        let has_successor =
-            permit.is_withheld(Reason::HandedOver) || permit.is_withheld(Reason::Replaced);
-        let may_replace = probe.has_found_own() && !would_harm && !has_successor;
-        self.service.own_descriptors.set_at_hsdirs(may_replace);
-        let is_outdated = may_replace && self.has_unpublished_change();
-        is_outdated.then_some("the HSDirs have this node's own descriptor, without its last change")
-    }
-
-    /// Records `held`, an HSDir's response to the request for the descriptor of `key`.
-    fn note_hsdir_response(&mut self, key: HsBlindId, held: &Held, now: Now) {
-        let finding = match held {
-            Held::Unreachable(_) => return,
-            Held::Nothing | Held::Unreadable(_) => {
-                HsdirFinding { key, revision: 0, is_recent: false, is_own: false }
-            }
-            Held::Descriptor(descriptor) => {
-                let revision = descriptor.revision.unwrap_or_default();
-                self.revisions.note_seen(key, revision, now.seconds());
-                let others = self.points_of_others(&descriptor.points);
-                let lists_ours = others.len() < descriptor.points.len();
-                let is_own = (lists_ours && others.is_empty())
-                    || self.service.own_descriptors.contains(u128::from(descriptor.digest));
-                self.queue_other_points(others, lists_ours, now.instant);
-                let is_recent = !self.is_counter_expiring(key, revision, now);
-                HsdirFinding { key, revision, is_recent, is_own }
-            }
-        };
-        self.partition_probe.hsdir_results.push(finding);
-    }
-
-    /// Returns the `points` that belong neither to this machine nor to one that it reaches.
-    fn points_of_others(&self, points: &[IntroPointDesc]) -> Vec<IntroPointDesc> {
-        let instance_points = self.service.instance_points();
-        let is_ours = |point: &IntroPointDesc| {
-            instance_points.iter().any(|entry| is_among(point, &entry.points))
-        };
-        points.iter().filter(|point| !is_ours(point)).cloned().collect()
-    }
-
-    /// Queues `others`, the points of other machines in one descriptor, so that their relays are
-    /// asked.
-    ///
-    /// Queues nothing if both of these hold:
-    /// * This machine has recently published because the other machines' points were gone.
-    /// * The descriptor also lists one of our points (`lists_ours`).
-    fn queue_other_points(&mut self, others: Vec<IntroPointDesc>, lists_ours: bool, now: Instant) {
-        let pause = Duration::from_secs(limits::PARTITION_LEFT_OUT_SECONDS);
-        let has_just_published =
-            self.partition_probe.others_gone_at.is_some_and(|at| now - at < pause);
-        if has_just_published && lists_ours {
-            return;
-        }
-        for point in others {
-            if !is_among(&point, &self.partition_probe.other_points) {
-                self.partition_probe.other_points.push(point);
-            }
-        }
+    /// and passes `is_far_enough`.
+    fn have_rounds(&self, since: Instant, is_far_enough: impl Fn(&Round) -> bool) -> bool {
+        let passes = |round: &Round| round.built_at >= since && is_far_enough(round);
+        self.periods.publishable().all(|live| live.round.as_ref().is_some_and(passes))
     }
 
     /// Whether a descriptor with this counter was published so long ago that it is about to expire.

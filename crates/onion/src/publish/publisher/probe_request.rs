@@ -1,14 +1,14 @@
-//! The requests that a partition probe sends to relays, and their results. A node runs this probe
-//! when most of its cluster does not answer, to find out whether clients still reach the service.
+//! The requests of a [partition probe](super::partition_probe), and their results.
 
 use tor_hscrypto::pk::HsBlindId;
 use tor_linkspec::OwnedCircTarget;
-use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::descriptor::period::ReadKeys;
+use crate::probe::take_over::{VisitRequest, VisitResult};
 use crate::publish::hsdir::Held;
 
 /// One request of a partition probe. `number` identifies the probe.
+#[expect(clippy::large_enum_variant, reason = "a probe has a few requests a minute")]
 pub(super) enum ProbeRequest {
     /// Download the descriptor that clients get from an HSDir.
     Hsdir {
@@ -17,8 +17,8 @@ pub(super) enum ProbeRequest {
         /// The keys to request and to decrypt the descriptor.
         keys: ReadKeys,
     },
-    /// Ask the relays of other machines' introduction points whether the points still exist.
-    Points { number: u64, points: Vec<IntroPointDesc> },
+    /// Find out whether clients get through the points of other machines.
+    Visits { number: u64, request: Box<VisitRequest> },
 }
 
 /// The result of a [`ProbeRequest`] with the same `number`.
@@ -30,9 +30,8 @@ pub(super) enum ProbeResult {
         /// The HSDir's response: its descriptor, or why there is none.
         held: Held,
     },
-    Points {
+    Visits {
         number: u64,
-        /// Whether every relay has answered that its point does not exist.
-        are_gone: bool,
+        result: VisitResult,
     },
 }

@@ -257,31 +257,6 @@ fn nodes_that_have_lost_the_majority_do_not_fight_it() {
     }
 }
 
-/// Proves that a machine that is left alone takes the points of the dead out of the descriptor,
-/// once, and only where their relays say that they are gone.
-#[test]
-fn who_is_left_publishes_without_the_dead_as_soon_as_their_points_are_gone() {
-    for are_gone in [false, true] {
-        let mut world = World::new(QUIET, seed());
-        world.found_cluster(2);
-        world.pass(HOUR * 3);
-        world.lose_each_other();
-        let apart = world.apart.as_mut().expect("they have");
-        // No HSDir answers at the first probe.
-        (apart.are_gone, apart.unanswered) = (are_gone, 4);
-        let before = world.begun.len();
-        world.pass(MINUTE * 2);
-        assert!(world.counts["probes"] > 0);
-        let rounds = world.begun.len() - before;
-        assert_eq!(rounds, if are_gone { 2 } else { 0 }, "one for each period: {:?}", world.counts);
-        world.pass(HOUR);
-        // A period that begins meanwhile has no descriptor yet.
-        let later = &world.begun[before + rounds..];
-        let is_new = later.iter().any(|one| one.first);
-        assert!(later.is_empty() || is_new, "the descriptor that is there lives");
-    }
-}
-
 #[test]
 fn a_publisher_that_the_cluster_refuses_uploads_nothing_and_tells_why() {
     let mut world = World::new(QUIET, seed());

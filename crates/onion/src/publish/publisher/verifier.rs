@@ -449,7 +449,7 @@ fn classify(
             found.state = HeldState::Unreadable;
             found.error = Some(error);
         }
-        Held::Descriptor(HeldDescriptor { digest, revision, points }) => {
+        Held::Descriptor(HeldDescriptor { digest, revision, points, .. }) => {
             found.state = if !published.contains(&digest) {
                 HeldState::Foreign
             } else if revision >= Some(question.revision) {

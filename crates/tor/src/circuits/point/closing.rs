@@ -57,4 +57,9 @@ impl ClosingCircuit {
         let tunnel = (*self.tunnel).as_ref();
         arti::establish(tunnel, |binding| encode_request(details, session_id, binding), drop).await
     }
+
+    /// Whether the circuit has closed. The relay closes it when the owner takes the point back.
+    pub fn is_closed(&self) -> bool {
+        (*self.tunnel).as_ref().is_closed()
+    }
 }

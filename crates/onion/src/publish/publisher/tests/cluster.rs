@@ -9,6 +9,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use super::world::{DAY, MINUTE, QUIET, SECOND, World, seed};
 use crate::descriptor::tests::point;
 use crate::instance_table::external_instance::ExternalConfig;
+use crate::probe::take_over::VisitVerdict;
 use crate::publish::publisher::PublisherEvent;
 use crate::status::Engine;
 
@@ -51,7 +52,7 @@ impl World {
 fn a_lone_survivor_publishes_a_change_of_clients_points_or_settings_within_a_minute() {
     let mut world = two_nodes();
     world.lose_each_other();
-    world.apart.as_mut().expect("they have").are_gone = true;
+    world.apart.as_mut().expect("they have").verdict = VisitVerdict::Dead;
     world.pass(MINUTE * 2);
     let survivor = world.survivor();
 
@@ -69,14 +70,29 @@ fn a_lone_survivor_publishes_a_change_of_clients_points_or_settings_within_a_min
 
     let before = (world.begun.len(), world.counts["probe_results"]);
     world.pass(MINUTE * 5);
-    assert_eq!((world.begun.len(), world.counts["probe_results"]), before, "nothing changes");
+    assert_eq!(world.begun.len(), before.0, "nothing changes");
+    let fetches = world.counts["probe_results"] - before.1;
+    assert!((3..=6).contains(&fetches), "{fetches}: about one a minute");
 }
 
 #[test]
-fn a_publisher_that_is_left_alone_needs_no_word_of_the_relays() {
+fn a_publisher_that_is_left_alone_needs_no_visit() {
     let mut world = two_nodes();
     world.outlive_the_others();
     world.expect_round("the other node's points have left");
+}
+
+#[test]
+fn a_publisher_that_is_left_alone_visits_the_shared_points_of_its_own_descriptor() {
+    for (verdict, rounds) in [(VisitVerdict::Wait, 0), (VisitVerdict::Dead, 1)] {
+        let mut world = two_nodes();
+        world.share_points();
+        world.outlive_the_others();
+        world.apart.as_mut().expect("they are apart").verdict = verdict;
+        let before = world.begun.len();
+        world.pass(MINUTE * 3);
+        assert_eq!((world.begun.len() - before, world.closings()), (2 * rounds, rounds));
+    }
 }
 
 #[test]
@@ -84,10 +100,41 @@ fn a_publisher_without_a_backend_leaves_the_points_of_lost_nodes_at_the_hsdirs()
     let mut world = two_nodes();
     world.outlive_the_others();
     let service = Arc::clone(&world.processes[&world.survivor()].service);
-    service.referrals.prefer(true);
+    world.lose_backends();
     let before = world.begun.len();
     world.pass(MINUTE * 2);
     assert!(world.begun.len() == before && !service.has_own_descriptors());
+}
+
+#[test]
+fn a_survivor_takes_over_once_and_closes_only_the_points_of_dead_nodes() {
+    use VisitVerdict::{Dead, Served, Unable, Wait};
+    for (verdict, rounds, closings) in [(Served, 0, 0), (Wait, 0, 0), (Unable, 2, 0), (Dead, 2, 1)]
+    {
+        let mut world = two_nodes();
+        world.lose_each_other();
+        let apart = world.apart.as_mut().expect("they have");
+        // No HSDir answers the first probe.
+        (apart.verdict, apart.unanswered) = (verdict, 4);
+        let before = world.begun.len();
+        world.pass(MINUTE * 2);
+        assert!(world.counts["visits"] > 0);
+        assert_eq!(world.begun.len() - before, rounds, "{verdict:?}: one for each period");
+        world.pass(MINUTE * 30);
+        assert_eq!((world.begun.len() - before, world.closings()), (rounds, closings));
+        assert!(world.counts["visits"] <= if rounds > 0 { 1 } else { 32 }, "{:?}", world.counts);
+    }
+}
+
+#[test]
+fn a_survivor_without_a_backend_visits_no_one_and_publishes_nothing() {
+    let mut world = two_nodes();
+    world.lose_each_other();
+    world.lose_backends();
+    world.apart.as_mut().expect("they have").verdict = VisitVerdict::Dead;
+    let before = world.begun.len();
+    world.pass(MINUTE * 10);
+    assert_eq!((world.begun.len(), world.counts.get("visits")), (before, None));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use tor_netdir::MdReceiver as _;
 use tor_netdoc::doc::microdesc::MicrodescAndHash;
 
 use super::world::{DAY, HOUR, MINUTE, QUIET, Weather, World, seed};
+use crate::probe::take_over::VisitVerdict;
 use crate::publish::publisher::PublisherEvent;
 use crate::status::ServiceState;
 
@@ -63,7 +64,7 @@ fn survivors_that_publish_at_the_same_time_leave_one_descriptor_and_stop() {
     world.found_cluster(4);
     world.pass(HOUR * 3);
     world.lose_each_other();
-    world.apart.as_mut().expect("they have").are_gone = true;
+    world.apart.as_mut().expect("they have").verdict = VisitVerdict::Dead;
     let before = world.begun.len();
     world.pass(MINUTE * 5);
     let settled = world.begun.len();

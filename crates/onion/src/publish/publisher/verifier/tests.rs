@@ -134,7 +134,7 @@ impl Bench {
         let mine = mine.expect("it asks of what was published");
         let digest = mine.digests().next().expect("there is one");
         let revision = Some(mine.status().revision);
-        Held::Descriptor(HeldDescriptor { digest, revision, points: vec![] })
+        Held::Descriptor(HeldDescriptor { digest, revision, points: vec![], decrypted: None })
     }
 }
 
@@ -160,7 +160,12 @@ fn build(periods: &[Period], revisions: &mut Revisions, netdir: &Arc<NetDir>) ->
 /// A descriptor that another publisher has signed with the service's key.
 fn foreign(revision: u64) -> Held {
     let digest = Digest::of(&format!("hs-descriptor 3\nrevision-counter {revision}\n"));
-    Held::Descriptor(HeldDescriptor { digest, revision: Some(revision), points: vec![] })
+    Held::Descriptor(HeldDescriptor {
+        digest,
+        revision: Some(revision),
+        points: vec![],
+        decrypted: None,
+    })
 }
 
 #[test]
@@ -203,7 +208,8 @@ fn what_a_predecessor_published_is_older_and_no_alarm() {
     let before = bench.rounds[0].digests().next().expect("there is one");
     bench.publish();
     let mut verifier = Verifier::new(None, None);
-    let old = || HeldDescriptor { digest: before, revision: Some(1), points: vec![] };
+    let old =
+        || HeldDescriptor { digest: before, revision: Some(1), points: vec![], decrypted: None };
     bench.check(&mut verifier, |_| Held::Descriptor(old()));
     assert_eq!(
         verifier.last_full_check.as_ref().expect("a check was made").count(HeldState::Older),
@@ -437,7 +443,12 @@ fn a_lost_receipt_is_made_up_for_by_what_the_hsdir_holds() {
     let now = clock::now();
     let round = &mut bench.rounds[0];
     let digest = round.digests().next().expect("there is one");
-    let ours = HeldDescriptor { digest, revision: Some(round.status().revision), points: vec![] };
+    let ours = HeldDescriptor {
+        digest,
+        revision: Some(round.status().revision),
+        points: vec![],
+        decrypted: None,
+    };
     // A lost receipt, and a refusal: C tor's HSDirs refuse what they already hold.
     for end in [UploadEnd::NoReceipt as fn(_) -> _, UploadEnd::Refused] {
         let attempt = round.take_due(now).expect("uploads are due");

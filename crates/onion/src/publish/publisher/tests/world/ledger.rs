@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rustbalance_types::secret::SecretText;
 use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{Happening, Kept, MINUTE, World, name, relay};
 use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::Period;
-use crate::publish::fence::{Announced, Fence, NotAnnounced};
+use crate::probe::take_over::{VisitResult, VisitVerdict};
+use crate::publish::fence::{Announced, Fence, NotAnnounced, Partition, PartitionRole};
 use crate::publish::hsdir::{Held, HeldDescriptor};
 use crate::publish::publisher::PublisherEvent;
 use crate::publish::publisher::announcement::{Announcement, AnnouncementDone};
@@ -35,6 +37,12 @@ struct Sides {
     alone: BTreeMap<usize, Announcements>,
     /// Whether nothing is taken in.
     refuses: bool,
+    /// Whether the nodes that hear none have no backend.
+    lack_backend: bool,
+    /// Whether they know every point that is not theirs as an absent node's.
+    have_shared_points: bool,
+    /// How often a node has begun to close the points of others.
+    closings: usize,
 }
 
 impl Sides {
@@ -105,8 +113,8 @@ pub(in super::super) struct Apart {
     until: Duration,
     /// These points.
     points: Vec<IntroPointDesc>,
-    /// Whether their relays say that these are gone.
-    pub(in super::super) are_gone: bool,
+    /// The result of visits to these points.
+    pub(in super::super) verdict: VisitVerdict,
     /// So many answers of HSDirs are lost first.
     pub(in super::super) unanswered: usize,
 }
@@ -139,6 +147,23 @@ impl Fence for Machine {
     ) -> BoxFuture<'static, Result<(), NotAnnounced>> {
         futures::future::ready(self.0.take(self.1, key, counter, documents)).boxed()
     }
+
+    fn partition(&self) -> Option<Partition> {
+        self.0.with(|sides| {
+            let can_serve = !sides.lack_backend;
+            let alone = Partition { role: PartitionRole::Prober, can_serve, port: Some(80) };
+            sides.alone.contains_key(&self.1).then_some(alone)
+        })
+    }
+
+    fn shared_point(&self, _: u32) -> Option<([u8; 32], Arc<SecretText>)> {
+        let is_shared = self.0.with(|sides| sides.have_shared_points);
+        is_shared.then(|| ([0; 32], Arc::new(SecretText::new(String::new()))))
+    }
+
+    fn close_absent_points(&self) {
+        self.0.with(|sides| sides.closings += 1);
+    }
 }
 
 impl World {
@@ -156,6 +181,22 @@ impl World {
     /// From now on the nodes refuse each announcement, or take them in again.
     pub(crate) fn fence(&self, refuses: bool) {
         self.ledger.as_ref().expect("there is a cluster").with(|sides| sides.refuses = refuses);
+    }
+
+    /// From now on the nodes that are alone have no backend.
+    pub(crate) fn lose_backends(&self) {
+        self.ledger.as_ref().expect("there is a cluster").with(|sides| sides.lack_backend = true);
+    }
+
+    /// From now on the nodes that are alone have the keys of the absent nodes' points.
+    pub(crate) fn share_points(&self) {
+        let ledger = self.ledger.as_ref().expect("there is a cluster");
+        ledger.with(|sides| sides.have_shared_points = true);
+    }
+
+    /// Returns how often a node has begun to close the points of others.
+    pub(crate) fn closings(&self) -> usize {
+        self.ledger.as_ref().expect("there is a cluster").with(|sides| sides.closings)
     }
 
     /// Another node has the publish permit, of those that hear each other.
@@ -200,11 +241,12 @@ impl World {
                 });
                 ProbeResult::Hsdir { number: *number, key, held }
             }
-            ProbeRequest::Points { number, points } => {
-                self.count("probes");
-                assert!(!points.is_empty(), "there are relays to ask");
-                let are_gone = self.apart.as_ref().is_some_and(|apart| apart.are_gone);
-                ProbeResult::Points { number: *number, are_gone }
+            ProbeRequest::Visits { number, request } => {
+                self.count("visits");
+                assert!(request.rounds.iter().all(|points| (1..=3).contains(&points.len())));
+                let verdict = self.apart.as_ref().map_or(VisitVerdict::Wait, |apart| apart.verdict);
+                let result = VisitResult { verdict, contested: Vec::new() };
+                ProbeResult::Visits { number: *number, result }
             }
         };
         self.apply(process, PublisherEvent::ProbeResult(probe_result));
@@ -281,7 +323,8 @@ impl World {
             permit.withhold(Reason::Alone);
             permit.give_back(Reason::NotDrawn);
         }
-        self.apart = Some(Apart { alone, until, points, are_gone: false, unanswered: 0 });
+        self.apart =
+            Some(Apart { alone, until, points, verdict: VisitVerdict::Served, unanswered: 0 });
     }
 
     /// Less than half of the nodes hear no other one any more, and the others go on. Returns the
@@ -338,6 +381,11 @@ impl World {
 
 impl From<Kept> for HeldDescriptor {
     fn from(kept: Kept) -> HeldDescriptor {
-        HeldDescriptor { digest: kept.digest, revision: Some(kept.revision), points: Vec::new() }
+        HeldDescriptor {
+            digest: kept.digest,
+            revision: Some(kept.revision),
+            points: Vec::new(),
+            decrypted: None,
+        }
     }
 }

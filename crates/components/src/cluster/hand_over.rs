@@ -1,0 +1,50 @@
+//! Leaves this node's clients to the other nodes before the process stops. The drain calls it.
+//!
+//! The node reports that it leaves and wants no clients. The leader then gives the publish permit
+//! to another node, and selects a successor if no other selected node serves. This node goes on
+//! serving until the HSDirs have descriptors without it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rustbalance_cluster::protocol::Served;
+use rustbalance_runtime as runtime;
+
+use super::Cluster;
+use super::local_node::{LocalNode, POLL};
+use crate::registry::ServiceShared;
+
+impl Cluster {
+    /// Whether each service of this node has another node that serves every port.
+    pub fn can_hand_over(&self) -> bool {
+        let Some(local_node) = &self.0 else { return false };
+        let Ok(node) = local_node.membership.node() else { return false };
+        let peers = node.live_peers();
+        local_node.configured_services().iter().all(|service| {
+            let serves = |served: &Served| {
+                served.onion == service.onion && served.percent == 100 && !served.points.is_empty()
+            };
+            peers.values().any(|list| list.iter().any(serves))
+        })
+    }
+
+    /// Waits until clients find only other nodes, or no other node can serve them. Has no timeout.
+    /// This node never publishes again.
+    pub async fn hand_over(&self) {
+        let Some(local_node) = &self.0 else { return };
+        local_node.hands_over.store(true, Ordering::Relaxed);
+        let is_dropped = |shared: &Arc<ServiceShared>| shared.service.have_hsdirs_dropped_machine();
+        while self.can_hand_over() && !local_node.configured_services().iter().all(is_dropped) {
+            runtime::sleep(POLL).await;
+        }
+    }
+}
+
+impl LocalNode {
+    /// Returns the cluster-wide services that are in the configuration.
+    pub(super) fn configured_services(&self) -> Vec<Arc<ServiceShared>> {
+        let mut services = self.keys.registry.cluster_wide();
+        services.retain(|service| !service.is_added);
+        services
+    }
+}

@@ -1,0 +1,93 @@
+//! Asks whether a client gets through some introduction points, up to an open stream. `take_over`
+//! calls it.
+
+use std::time::Duration;
+
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::clock;
+use tor_cell::relaycell::msg::EndReason;
+use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
+
+use super::rendezvous::ProbedService;
+use super::report::{ProbeStepError, ProbeStepKind, StepFailure, StepLog};
+use super::stream;
+use crate::descriptor::period::ReadKeys;
+use crate::limits;
+use crate::puzzle::v1;
+
+/// The end of a visit. A later variant is a stronger sign that a point's owner lives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum VisitOutcome {
+    /// This process has not got as far as the introduction.
+    NotAsked,
+    /// The relay does not know the point, or limits its rate.
+    Gone,
+    /// No rendezvous has come about. The owner is dead, or flooded.
+    Silent,
+    /// The owner has come, and has no backend.
+    Refused,
+    /// The owner has come, and has too many clients.
+    Busy,
+    Served,
+}
+
+/// A service, as its own node visits it.
+pub(super) struct VisitedService<'a> {
+    pub(super) pool: &'a CircuitPool,
+    pub(super) keys: &'a ReadKeys,
+    /// The descriptor that has the puzzle, if there is one.
+    pub(super) descriptor: Option<&'a HsDesc>,
+    /// Without a port, a visit ends at the rendezvous.
+    pub(super) port: Option<u16>,
+}
+
+impl VisitedService<'_> {
+    /// Visits `points` at the same time, and returns the best outcome. Only the first visit solves
+    /// a puzzle.
+    pub(super) async fn visit(&self, points: &[IntroPointDesc]) -> VisitOutcome {
+        let suggested = self.descriptor.and_then(|text| v1::suggested_effort(text, clock::wall()));
+        let mut effort = suggested.unwrap_or(0).min(limits::CLIENT_PROBE_EFFORT_MAX);
+        let mut visits = FuturesUnordered::new();
+        for point in points {
+            visits.push(self.open_stream(point, std::mem::take(&mut effort)).boxed());
+        }
+        let mut best = VisitOutcome::NotAsked;
+        while best < VisitOutcome::Served
+            && let Some(result) = visits.next().await
+        {
+            best =
+                best.max(result.map_or_else(VisitOutcome::of_failure, |()| VisitOutcome::Served));
+        }
+        best
+    }
+
+    async fn open_stream(&self, point: &IntroPointDesc, effort: u32) -> Result<(), StepFailure> {
+        let VisitedService { pool, keys, descriptor, port } = *self;
+        let new_log = || StepLog::new(clock::now(), Duration::from_secs(limits::VISIT_SECONDS_MAX));
+        let service = ProbedService { pool, descriptor, keys, may_compile: false };
+        let tunnel = service.join(&new_log(), (1, point), effort).boxed().await?;
+        let Some(port) = port else { return Ok(()) };
+        new_log().run(ProbeStepKind::Stream, None, stream::open(&tunnel, port).boxed()).await?;
+        Ok(())
+    }
+}
+
+impl VisitOutcome {
+    fn of_failure(failure: StepFailure) -> VisitOutcome {
+        use ProbeStepError::{NoAnswer, OutOfTime, StreamRefused, UnknownPoint};
+        match (failure.step, failure.error) {
+            (ProbeStepKind::RendezvousPoint, _) => VisitOutcome::NotAsked,
+            (_, UnknownPoint) => VisitOutcome::Gone,
+            (_, StreamRefused(EndReason::RESOURCELIMIT)) => VisitOutcome::Busy,
+            // CONNECTED passes the data on a full link, so without it the backend hangs.
+            (ProbeStepKind::Stream, StreamRefused(_) | NoAnswer | OutOfTime) => {
+                VisitOutcome::Refused
+            }
+            // An owner that is short of memory closes circuits.
+            (ProbeStepKind::Stream, _) => VisitOutcome::Busy,
+            _ => VisitOutcome::Silent,
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Classifies the descriptors that a partition probe has downloaded.
+
+use std::sync::Arc;
+
+use tor_hscrypto::pk::HsBlindId;
+use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
+
+use crate::descriptor::short_point_id;
+use crate::publish::fence::Fence;
+use crate::publish::history::DescriptorHistory;
+use crate::publish::hsdir::HeldDescriptor;
+use crate::service::Service;
+
+/// The answer of one HSDir.
+pub(super) struct HsdirFinding {
+    /// The blinded key that was requested.
+    key: HsBlindId,
+    /// The descriptor's revision counter; 0 without a descriptor.
+    pub(super) revision: u64,
+    /// Whether there is a descriptor, and it is not about to expire.
+    is_recent: bool,
+    /// Whether there is a descriptor, and it is this side's own.
+    pub(super) is_own: bool,
+    /// Whether there is no descriptor, or one that a node has announced to this machine.
+    pub(super) is_known: bool,
+    /// The points that belong neither to this machine nor to one that it reaches.
+    pub(super) others: Vec<IntroPointDesc>,
+    pub(super) decrypted: Option<Arc<HsDesc>>,
+}
+
+/// An entry for each HSDir that has answered.
+#[derive(Default)]
+pub(super) struct HsdirFindings(pub(super) Vec<HsdirFinding>);
+
+impl HsdirFinding {
+    /// Returns the answer of an HSDir that has no descriptor for the blinded key `key`.
+    pub(super) fn empty(key: HsBlindId) -> HsdirFinding {
+        HsdirFinding {
+            key,
+            revision: 0,
+            is_recent: false,
+            is_own: false,
+            is_known: true,
+            others: Vec::new(),
+            decrypted: None,
+        }
+    }
+
+    /// Classifies a `descriptor` of `service`. `published` has the descriptors that are known here.
+    pub(super) fn new(
+        key: HsBlindId,
+        descriptor: HeldDescriptor,
+        is_recent: bool,
+        service: &Service,
+        published: &DescriptorHistory,
+        fence: Option<&dyn Fence>,
+    ) -> HsdirFinding {
+        let instances = service.instance_points();
+        let is_ours = |point: &IntroPointDesc| {
+            let mut ours = instances.iter().flat_map(|entry| entry.points.iter());
+            ours.any(|own| own.ipt_sid_key() == point.ipt_sid_key())
+        };
+        let (ours, others): (Vec<_>, Vec<_>) = descriptor.points.into_iter().partition(is_ours);
+        // The remaining points of a descriptor from here are ones that this side has replaced.
+        let has_absent_owner = |point: &IntroPointDesc| {
+            let id = short_point_id(point.ipt_sid_key());
+            fence.is_some_and(|fence| fence.shared_point(id).is_some())
+        };
+        let is_from_here = service.own_descriptors.contains(u128::from(descriptor.digest));
+        HsdirFinding {
+            key,
+            revision: descriptor.revision.unwrap_or_default(),
+            is_recent,
+            is_own: (!ours.is_empty() && others.is_empty())
+                || (is_from_here && !others.iter().any(has_absent_owner)),
+            is_known: published.contains(&descriptor.digest),
+            others,
+            decrypted: descriptor.decrypted,
+        }
+    }
+}
+
+impl HsdirFindings {
+    /// Returns the answer with the highest revision counter for the blinded key `key`.
+    pub(super) fn newest(&self, key: HsBlindId) -> Option<&HsdirFinding> {
+        let of_key = self.0.iter().filter(|found| found.key == key);
+        of_key.max_by_key(|found| (found.revision, !found.is_own))
+    }
+
+    /// Whether there is a period for which HSDirs have answered, but none with a recent descriptor.
+    pub(super) fn lack_descriptor(&self) -> bool {
+        !self.newest_of_each().all(|found| found.is_recent)
+    }
+
+    /// Whether, for each period, the newest descriptor is this side's own.
+    pub(super) fn are_own(&self) -> bool {
+        self.newest_of_each().all(|found| found.is_own)
+    }
+
+    /// Whether the newest descriptor of any period lists points of absent machines.
+    pub(super) fn list_others(&self) -> bool {
+        self.newest_of_each().any(|found| !found.others.is_empty())
+    }
+
+    fn newest_of_each(&self) -> impl Iterator<Item = &HsdirFinding> {
+        self.0.iter().filter_map(|found| self.newest(found.key))
+    }
+}
