@@ -285,7 +285,14 @@ fn of_five_nodes_two_are_left_and_all_come_back() {
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
     let newcomer = lab.client("two").expect("a client starts");
     (0..5).for_each(|_| fetch(&newcomer, &nodes));
-    let is_alone = |node: &Node| node.cluster().is_some_and(|cluster| cluster["quorum"] == false);
+    // If the first two have lost their votes by now, two of three voters are left.
+    let is_alone = |node: &Node| {
+        node.cluster().is_some_and(|cluster| {
+            let members = cluster["members"].as_array().into_iter().flatten();
+            members.filter(|member| member["state"] == "suspect").count() == 3
+                || cluster["quorum"] == false
+        })
+    };
     agreed(&nodes, "they know", || nodes.iter().all(is_alone).then_some(()));
     fetch(&newcomer, &nodes);
 

@@ -2,7 +2,8 @@
 //!
 //! The node reports that it leaves and wants no clients. The leader then gives the publish permit
 //! to another node, and selects a successor if no other selected node serves. This node goes on
-//! serving until the HSDirs have descriptors without it.
+//! serving until the HSDirs have descriptors with another node. If they have those already,
+//! it takes no further client, since its end could cut that client's streams.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,13 +29,13 @@ impl Cluster {
         })
     }
 
-    /// Waits until clients find only other nodes, or no other node can serve them. Has no timeout.
+    /// Waits until clients find another node, or no other node can serve them. Has no timeout.
     /// This node never publishes again.
     pub async fn hand_over(&self) {
         let Some(local_node) = &self.0 else { return };
         local_node.hands_over.store(true, Ordering::Relaxed);
-        let is_dropped = |shared: &Arc<ServiceShared>| shared.service.have_hsdirs_dropped_machine();
-        while self.can_hand_over() && !local_node.configured_services().iter().all(is_dropped) {
+        let has_other = |shared: &Arc<ServiceShared>| shared.service.do_hsdirs_list_another_node();
+        while self.can_hand_over() && !local_node.configured_services().iter().all(has_other) {
             runtime::sleep(POLL).await;
         }
     }

@@ -137,7 +137,7 @@ pub(crate) enum HandOverAction {
 pub(crate) enum DrainStep {
     /// Wait for the command to end.
     NotBegun,
-    /// On a node of a cluster: accept new clients until the HSDirs list only other nodes.
+    /// On a node of a cluster: accept new clients until the HSDirs list another node.
     Successor,
     /// Accept new clients until the streams that were open at the command have ended.
     OpenStreams,

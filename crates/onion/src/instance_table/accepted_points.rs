@@ -12,6 +12,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use super::{InstanceTable, LocalInstance};
 use crate::descriptor::short_point_id;
 use crate::limits::DESCRIPTOR_LIFETIME_MINUTES;
+use crate::status::Engine;
 
 /// The accepted points, each as its short ID: the first four bytes of its key. A node's list is
 /// empty while that node is uploading, or does not publish. Only the control core uses this.
@@ -72,13 +73,20 @@ impl InstanceTable {
         !lists.own.is_empty() || !lists.of_peers.is_empty()
     }
 
-    /// Whether HSDirs have descriptors without any point of this machine.
+    /// Whether the most recently accepted descriptors list another node that serves every port.
     #[doc(hidden)]
-    pub fn have_hsdirs_dropped_machine(&self) -> bool {
-        let own = short_ids(&self.own_points().points);
-        let is_accepted = self.is_accepted();
+    pub fn do_hsdirs_list_another_node(&self) -> bool {
+        let mut others = Vec::new();
+        for external in self.external_instances().iter() {
+            if external.config.engine != Engine::Ctor
+                && !external.leaves()
+                && external.percent() == 100
+            {
+                others.extend(short_ids(&external.points()));
+            }
+        }
         let lists = self.accepted.lock();
-        is_accepted && !own.iter().any(|id| lists.own.contains(id) || lists.of_peers.contains(id))
+        lists.last.as_ref().is_some_and(|(ids, _)| ids.iter().any(|id| others.contains(id)))
     }
 
     /// Whether HSDirs have descriptors without the points of this instance.
