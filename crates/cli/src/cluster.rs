@@ -95,7 +95,7 @@ fn run_init(args: &InitArgs, target: &Target) -> ExitCode {
     if args.node.listen.is_none() {
         return send(target, &ClusterCommand::Init, confirmation);
     }
-    finish(setup::init(args, target).map(|()| print_stdout(confirmation)).map_err(error_text))
+    finish(setup::init(args, target, confirmation).map_err(error_text))
 }
 
 /// Runs `cluster join`.

@@ -21,7 +21,9 @@ impl Running {
     /// # Errors
     /// If the node is in a cluster, or cannot listen at its address.
     pub async fn found_cluster(&self) -> Result<(), Error> {
-        self.command_cluster(ClusterCommand::Init).await.map(drop)
+        // The command may be repeated, and then answers with a text.
+        let repeated = self.command_cluster(ClusterCommand::Init).await?;
+        repeated.map_or(Ok(()), |text| Err(Error::new(ErrorKind::Other, vec![text])))
     }
 
     /// Go on without the other nodes, after most of them are lost for good.

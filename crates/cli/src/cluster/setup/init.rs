@@ -23,8 +23,8 @@ use crate::output::print_stdout;
 use crate::target::is_same_file;
 use crate::upgrade;
 
-/// Runs the command.
-pub(crate) fn run(args: &InitArgs, target: &Target) -> anyhow::Result<()> {
+/// Runs the command, and prints `confirmation` if it has founded a cluster.
+pub(crate) fn run(args: &InitArgs, target: &Target, confirmation: &str) -> anyhow::Result<()> {
     let mut installation = Installation::find(target)?;
     add_tables(&mut installation.file, args);
     let config = installation.check_changes()?;
@@ -57,7 +57,9 @@ pub(crate) fn run(args: &InitArgs, target: &Target) -> anyhow::Result<()> {
         file.restore().and_then(|()| forget_cluster()).context(error.clone())?;
         return Err(anyhow!("{error}\n{path} is as it was before"));
     }
-    user.run(|| wait_for_node(&config, |status| status.quorum).map(drop))
+    user.run(|| wait_for_node(&config, |status| status.quorum).map(drop))?;
+    print_stdout(confirmation);
+    Ok(())
 }
 
 /// Sets the keys of the flags. A key that neither a flag nor the file gives gets the value that
