@@ -15,7 +15,7 @@ pub(super) fn identity(_: &Target) -> Option<ExitCode> {
 }
 
 /// Refuses.
-pub(super) fn init(_: &InitArgs, _: &Target) -> anyhow::Result<()> {
+pub(super) fn init(_: &InitArgs, _: &Target, _: &str) -> anyhow::Result<()> {
     bail!(REFUSAL)
 }
 
