@@ -14,6 +14,7 @@ mod hashes;
 mod keccak;
 pub(crate) mod portable;
 mod relay_layer;
+mod self_check;
 mod sponge;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use subtle::{Choice, ConstantTimeEq as _};
 pub use backend::Backend;
 pub(crate) use hashes::{HashBatch, HashFunction};
 pub use relay_layer::RelayLayer;
+pub use self_check::BackendMismatch;
 pub use virtual_hop::{Run, VirtualHop, open, seal};
 pub(crate) use virtual_hop::{locate, seal_parts};
 

@@ -1,5 +1,5 @@
-//! Chooses, once at run time, which implementation (*back end*) of the ciphers runs: the portable
-//! code, or code for the processor's vector instructions. [`Backend`] forwards each call to it.
+//! The implementations (*back ends*) of the ciphers: the portable code, and code for the
+//! processor's vector instructions. [`Backend`] forwards each call to one. `self_check` chooses it.
 
 use super::keccak::{Absorb, States, Step};
 use super::uiv_keys::UivKeys;
@@ -21,14 +21,12 @@ enum Kind {
 }
 
 impl Backend {
-    /// Returns the fastest back end that this processor supports.
-    pub fn detect() -> Self {
-        Self::all().last().unwrap_or(Self(Kind::Portable))
-    }
+    pub(super) const PORTABLE: Self = Self(Kind::Portable);
 
     /// Returns all back ends that this processor supports, the portable first and the fastest last.
+    /// They are not compared with the portable code, so this is only for tests and benchmarks.
     pub fn available() -> Vec<Self> {
-        Self::all().collect()
+        [Self::PORTABLE].into_iter().chain(Self::vectorized()).collect()
     }
 
     /// Returns the back end's name, for the status and benchmarks.
@@ -85,8 +83,9 @@ impl Backend {
         }
     }
 
-    fn all() -> impl Iterator<Item = Self> {
-        let kinds = [Kind::Portable].into_iter();
+    /// Returns the back ends with vector code that this processor supports, the fastest last.
+    pub(super) fn vectorized() -> impl DoubleEndedIterator<Item = Self> {
+        let kinds = std::iter::empty();
         #[cfg(target_arch = "x86_64")]
         let kinds = kinds.chain(Extensions::available().map(Kind::X86));
         kinds.map(Self)

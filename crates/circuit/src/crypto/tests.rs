@@ -3,6 +3,7 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
+use rustbalance_types::testing::skipped_in_part;
 use sha3::{Digest, Sha3_256};
 
 use super::tor1::DIGEST;
@@ -42,6 +43,19 @@ fn the_portable_back_end_is_first_and_the_detected_one_last() {
     let names: Vec<_> = Backend::available().iter().map(Backend::name).collect();
     println!("{names:?}");
     assert_eq!((names[0], names[names.len() - 1]), ("portable", Backend::detect().name()));
+}
+
+/// The other tests take their back ends from [`Backend::available`].
+#[test]
+fn each_back_end_is_tested_or_named_as_skipped() {
+    let all = ["portable", "avx2", "avx512vl", "avx2-vaes", "avx512"];
+    let available = Vec::from_iter(Backend::available().iter().map(Backend::name));
+    let (tested, missing): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|name| available.contains(name));
+    assert_eq!(tested, available, "a back end is missing from this test's list");
+    for name in missing {
+        skipped_in_part(format_args!("this processor cannot run the ciphers' back end {name}"));
+    }
 }
 
 #[test]

@@ -14,6 +14,8 @@
 
 mod aes;
 mod ctr;
+#[cfg(test)]
+pub(super) mod faults;
 mod field;
 mod keccak;
 mod ladder;
@@ -25,6 +27,8 @@ mod words;
 
 use std::is_x86_feature_detected;
 
+#[cfg(test)]
+use self::faults::VectorFault;
 use self::polyval::MESSAGE_BLOCKS;
 use self::vectors::Vectors;
 use super::keccak::{Absorb, States, Step, absorb_each};
@@ -105,7 +109,7 @@ proof! {
 
 impl Extensions {
     /// Returns the extensions that this processor supports, the fastest last.
-    pub(super) fn available() -> impl Iterator<Item = Self> {
+    pub(super) fn available() -> impl DoubleEndedIterator<Item = Self> {
         let avx2 = Avx2::detect().map(Self::Avx2);
         let avx512vl =
             Avx2::detect().zip(Avx512F::detect()).map(|(avx2, vl)| Self::Avx512Vl(avx2, vl));
@@ -129,6 +133,8 @@ impl Extensions {
             Self::Vaes(proof) => proof.aes_ctr(key, at, cells),
             Self::Avx512(proof) => proof.aes_ctr(key, at, cells),
         }
+        #[cfg(test)]
+        VectorFault::AesCtr(KEY).apply(cells.as_flattened_mut().last_mut());
     }
 
     pub(super) fn uiv_decrypt(self, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
@@ -137,6 +143,8 @@ impl Extensions {
             Self::Vaes(proof) => proof.uiv_decrypt(keys, tweak, cells),
             Self::Avx512(proof) => proof.uiv_decrypt(keys, tweak, cells),
         }
+        #[cfg(test)]
+        VectorFault::Uiv.apply(cells.as_flattened_mut().last_mut());
     }
 
     /// Absorbs a block into each of up to four Keccak states, with the fastest code for their
@@ -155,6 +163,8 @@ impl Extensions {
             // SAFETY: each variant holds a proof that stands for all features of `Avx2`.
             _ => unsafe { absorb_avx2(Avx2(()), states, step) },
         }
+        #[cfg(test)]
+        VectorFault::Keccak(step.used_slots.count_ones()).apply(states.0[0].first_mut());
     }
 
     /// Computes the first X25519 agreements in one pass of vectors, if that is faster. Returns
@@ -166,6 +176,8 @@ impl Extensions {
         let count = pairs.len().min(words::SLOTS);
         // SAFETY: `self` holds a proof of AVX-512F.
         unsafe { ladder::agree(&pairs[..count], &mut shared[..count]) };
+        #[cfg(test)]
+        VectorFault::Ladder.apply(shared.get_mut(words::SLOTS - 1).map(|secret| &mut secret[0]));
         count
     }
 
@@ -207,7 +219,9 @@ impl Absorb<8> for Avx512F {
             keccak::absorb(keccak::Wide(proof), states, step);
         }
         // SAFETY: `self` stands for AVX-512F and AVX-512VL.
-        unsafe { run(self, states, step) }
+        unsafe { run(self, states, step) };
+        #[cfg(test)]
+        VectorFault::EightStateKeccak.apply(states.0[0].last_mut());
     }
 
     fn parallel_states_min(self) -> usize {

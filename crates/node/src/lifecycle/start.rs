@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::FutureExt as _;
+use rustbalance_circuit::crypto::Backend;
 use rustbalance_components::cluster::Cluster;
 use rustbalance_components::cores::Cores;
 use rustbalance_components::daemons::{self, Daemons};
@@ -175,9 +176,12 @@ pub(crate) fn prepare(
     })
 }
 
-/// Starts the data cores and the cluster's thread.
+/// Checks the ciphers' vector code, and starts the data cores and the cluster's thread.
 pub(crate) fn start_data_cores(process: &ProcessContext) -> Result<(), StartError> {
     let components = &process.components;
+    for mismatch in Backend::mismatches() {
+        tracing::warn!("{mismatch}");
+    }
     // The new process of an upgrade does this later: the old process still uses the listeners'
     // addresses and the files.
     if process.lifecycle.state().owns_state_dir() {

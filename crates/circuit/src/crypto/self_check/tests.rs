@@ -1,0 +1,45 @@
+//! One wrong bit in any part of the vector code keeps a back end from being chosen.
+
+use rustbalance_types::clock;
+use rustbalance_types::testing::skipped_in_part;
+
+use super::{Backend, CheckedBackend};
+use crate::crypto::x86::faults::{FAULT, VectorFault};
+
+#[test]
+fn right_vector_code_is_chosen() {
+    let started = clock::now();
+    let CheckedBackend { backend, mismatches } = CheckedBackend::choose();
+    println!("checking {} takes {:?}", backend.name(), clock::now() - started);
+    assert!(mismatches.is_empty(), "{mismatches:?}");
+    assert_eq!(Some(backend.name()), Backend::available().last().map(Backend::name));
+}
+
+#[test]
+fn a_back_end_with_a_wrong_bit_is_named_and_the_fastest_right_one_is_chosen() {
+    // Each fault, its algorithm, and how the names of the back ends with that code begin.
+    for (fault, algorithm, family) in [
+        (VectorFault::AesCtr(16), "AES-CTR", "avx"),
+        (VectorFault::AesCtr(32), "AES-CTR", "avx"),
+        (VectorFault::Uiv, "Counter Galois Onion", "avx"),
+        (VectorFault::Keccak(1), "SHA3-256", "avx"),
+        (VectorFault::Keccak(2), "SHA3-256", "avx"),
+        (VectorFault::Keccak(4), "SHA3-256", "avx"),
+        (VectorFault::EightStateKeccak, "SHA3-256", "avx512"),
+        (VectorFault::Ladder, "X25519", "avx512"),
+    ] {
+        let names = Vec::from_iter(Backend::available().iter().rev().map(Backend::name));
+        let wrong = names.iter().take_while(|name| name.starts_with(family)).count();
+        if wrong == 0 {
+            skipped_in_part(format_args!("this processor runs no vector code with {fault:?}"));
+        }
+        FAULT.set(Some(fault));
+        let CheckedBackend { backend, mismatches } = CheckedBackend::choose();
+        FAULT.set(None);
+        assert_eq!((backend.name(), mismatches.len()), (names[wrong], wrong), "{fault:?}");
+        for (mismatch, name) in mismatches.iter().zip(names) {
+            let warning = mismatch.to_string();
+            assert!(warning.contains(&format!("`{name}` computes {algorithm} ")), "{warning}");
+        }
+    }
+}
