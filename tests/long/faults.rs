@@ -6,11 +6,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use rustbalance_lab::{Client, Lab, Size, wait_until};
+use rustbalance_lab::{Client, Lab, LabOptions, Size, wait_until};
 use rustbalance_types::clock;
+use serde_json::Value;
 use support::disk::SmallDisk;
 use support::recovery::{Fetched, degraded_for, served_again, whole_again};
-use support::service::{Service, Spec};
+use support::rough::last_for;
+use support::service::{Service, Spec, state_dir};
 
 /// A lab and a client of this test's own.
 fn lab(name: &str) -> (Lab, Client) {
@@ -68,13 +70,7 @@ fn a_clock_that_jumps_both_ways_is_survived_without_a_restart() {
     let files = tempfile::tempdir().expect("a temporary directory can be made");
     let clock = files.path().join("clock");
     set_clock(&clock, "+0");
-    let environment = [
-        ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1"),
-        ("FAKETIME_TIMESTAMP_FILE", &*clock.to_string_lossy()),
-        ("FAKETIME_CACHE_DURATION", "1"),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-        ("FAKETIME_DISABLE_SHM", "1"),
-    ];
+    let environment = clock_from(&clock);
     let log = "[log]\nlevel = \"warn,rustbalance=debug\"".to_owned();
     let spec = Spec { turbo_lines: log, ..Spec::default() };
     let service = Service::start_with_environment(&lab, &spec, &environment);
@@ -101,6 +97,73 @@ fn a_clock_that_jumps_both_ways_is_survived_without_a_restart() {
         assert!(fetched.failed.len() * 4 < fetched.count, "{fetched:?}\n{}", service.log());
         served_again(&client, &service, 60);
     }
+}
+
+/// With these errors the consensus is from the future, or still usable while the relays'
+/// certificates have expired, or older than any guard; or arti tolerates the error.
+#[test]
+fn a_wrong_clock_changes_no_guard_or_vanguard_and_its_correction_takes_under_a_minute() {
+    const WRONG_SECONDS: u64 = 20;
+    // No newer consensus comes to the rescue in an hourly lab.
+    let lab = Lab::shared_or(LabOptions::hourly()).expect("a lab can be had");
+    let client = lab.client("wrong-clock").expect("a client starts");
+    let files = tempfile::tempdir().expect("a temporary directory can be made");
+    let file = files.path().join("clock");
+    set_clock(&file, "+0");
+    let environment = clock_from(&file);
+    let spec = Spec { top_lines: "drain_s = 2".to_owned(), ..Spec::default() };
+    let mut service = Service::start_with_environment(&lab, &spec, &environment);
+    served_again(&client, &service, 60);
+    let before = stop_and_read_relays(&mut service);
+    assert_eq!(before[0].as_array().map(Vec::len), Some(2), "{before:#}");
+    for error in ["-3d", "+60h", "+400d", "-400d", "+5h"] {
+        set_clock(&file, error);
+        service = Service::launch(&lab, &spec, service.take_dir(), &environment);
+        for moment in ["at the start", "while it runs"] {
+            set_clock(&file, error);
+            last_for(WRONG_SECONDS);
+            set_clock(&file, "+0");
+            let corrected = clock::now();
+            service.wait_until_ready();
+            wait_until("a true status", 60, || {
+                let status = service.try_status()?;
+                let is_right = status["clock_skew_ms"].as_i64()?.abs() < 10_000;
+                (is_right && status["services"][0]["state"] == "ready").then_some(())
+            })
+            .unwrap_or_else(|problem| panic!("{error} {moment}: {problem}\n{}", service.log()));
+            client.control().and_then(|mut tor| tor.new_identity()).expect("the client answers");
+            served_again(&client, &service, 60);
+            let took = clock::since(corrected);
+            println!("{error} {moment}: served {took:.1?} after the correction");
+            assert!(took.as_secs() < 60, "{error} {moment}\n{}", service.log());
+        }
+        assert_eq!(stop_and_read_relays(&mut service), before, "{error}\n{}", service.log());
+    }
+}
+
+/// Stops the service. Returns its confirmed guards, its sample with the dates, and its vanguards.
+fn stop_and_read_relays(service: &mut Service) -> Value {
+    service.signal(Signal::SIGTERM);
+    assert!(service.wait(30).success(), "{}", service.log());
+    let read = |name: &str| -> Value {
+        let text = std::fs::read(state_dir(service).join("arti/state/state").join(name));
+        serde_json::from_slice(&text.expect("arti writes it")).expect("it is JSON")
+    };
+    let guards = &read("guards.json")["default"];
+    let sample = guards["guards"].as_array().expect("a list").iter();
+    let dates = sample.map(|guard| [&guard["id"], &guard["added_at"], &guard["confirmed_at"]]);
+    serde_json::json!([guards["confirmed"], Vec::from_iter(dates), read("vanguards.json")])
+}
+
+/// Returns the environment in which a process has the wall clock that [`set_clock`] sets.
+fn clock_from(file: &Path) -> [(&str, &str); 5] {
+    [
+        ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketime.so.1"),
+        ("FAKETIME_TIMESTAMP_FILE", file.to_str().expect("the path is text")),
+        ("FAKETIME_CACHE_DURATION", "1"),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+        ("FAKETIME_DISABLE_SHM", "1"),
+    ]
 }
 
 /// Wait for the warning of a slow clock, which stops nothing.

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_circuit::cell::BODY_AT;
 use rustbalance_circuit::cell::command::{
@@ -21,7 +21,8 @@ use tor_bytes::Reader;
 
 use crate::first_hop::{FirstHop, RelayIdentity};
 use crate::multiplexer::LinkCell;
-use crate::registry::LinkRecord;
+use crate::registry::{LinkRecord, is_proxy};
+use crate::trusted_time;
 
 /// The type of the certificate that a relay's identity key has signed.
 const IDENTITY_V_SIGNING: u8 = 4;
@@ -83,6 +84,15 @@ impl FirstHopObserver {
     /// Records that the process which offered the link used the relay as a guard.
     pub(crate) fn note_guard(&mut self) {
         self.first_hop.is_guard = true;
+    }
+
+    /// Records the time that the relay has reported. Clients choose the relays of direct links, so
+    /// those do not count.
+    pub(crate) fn note_relay_time(&self, time: SystemTime) {
+        if let Some(record) = self.record.as_ref().filter(|record| !record.is_direct()) {
+            let peer = Some(record.peer).filter(|peer| !is_proxy(*peer));
+            trusted_time::note_relay(record.number, peer, time);
+        }
     }
 
     /// Forgets the unanswered CREATEs. Called when another process has taken over the socket,

@@ -38,6 +38,7 @@ pub mod shared;
 pub mod stream;
 pub mod tls;
 mod transcript;
+pub mod trusted_time;
 
 pub use self::attempts::{Attempts, Failures};
 pub use self::group::{CoreGroup, circuits_started, connect_attempts, open_links};

@@ -171,6 +171,16 @@ pub(crate) const HALF_OPEN_LINKS_MAX: usize = 1024;
 /// hangs.
 pub(crate) const SILENT_LINK_GRACE_MS: u64 = 5_000;
 
+/// The latest so many relays say whether our clock is wrong: as many as there are primary guards.
+pub(crate) const CLOCK_REPORTS_MAX: usize = 3;
+
+/// How long a relay's word that our clock is wrong counts while no other relay has answered.
+pub(crate) const CLOCK_LONE_RELAY_SECONDS: u64 = 600;
+
+/// A clock that is less fast than this fails no handshake. C tor renews a link's certificate three
+/// hours before it expires (`TestingLinkKeySlop`).
+pub(crate) const CLOCK_FAST_SECONDS_MIN: u64 = 3600;
+
 const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);
 const _: () = assert!(6 * CREATE_LATE_MS < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(WRITE_CELLS_MAX * CELL_BYTES <= 2 * RECORD_DATA_BYTES_MAX);

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::SystemTime;
 
 use rand::seq::IteratorRandom as _;
 use rustbalance_circuit::LinkPressure;
@@ -18,6 +19,7 @@ use rustbalance_types::sync::{Mutex, RwLock};
 use crate::first_hop::{FirstHop, GuardHistory, RelayIdentity};
 use crate::group::current_group;
 use crate::half_open::{LinkEnds, SecondLink};
+use crate::trusted_time;
 
 /// The record of one link to a relay. The core that polls the link updates the record,
 /// and any core may read it.
@@ -50,6 +52,8 @@ pub struct LinkRecord {
     pub(crate) end: OnceLock<LinkEnd>,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     is_direct: bool,
+    /// The date of the machine's boot by the wall clock, when the link opened.
+    booted_at: SystemTime,
     /// The registry that lists the link.
     pub(crate) registry: Arc<LinkRegistry>,
 }
@@ -122,6 +126,7 @@ impl LinkRegistry {
             second_link: OnceLock::new(),
             end: OnceLock::new(),
             is_direct,
+            booted_at: trusted_time::booted_at(),
             registry: Arc::clone(self),
         });
         let mut records = self.records.write();
@@ -230,6 +235,7 @@ impl LinkRecord {
         drop(current);
         if let (None, Some(relay)) = (before.relay, first_hop.relay) {
             by_relay.write().insert((relay, self.number), Arc::downgrade(self));
+            trusted_time::note_verified(self.number);
         }
         if before.guard().is_none() && first_hop.guard().is_some() && !self.is_direct {
             guard_cores.write().extend(self.data_core().map(|core| (self.number, core)));
@@ -272,6 +278,11 @@ pub fn guard_link_ends(selected: UnansweredLinks) -> Vec<LinkEnds> {
         .filter_map(|link| link.ends.get().copied().filter(|_| is_selected(link.first_hop())));
     let half_open = group.registry.history.half_open.to_reset(now).into_iter();
     half_open.chain(open).filter(|ends| !is_proxy(ends.peer)).collect()
+}
+
+/// Returns the date of the machine's boot by the wall clock, as that was set when `link` opened.
+pub fn booted_at_by(link: &LinkRecord) -> SystemTime {
+    link.booted_at
 }
 
 /// Whether `peer` is the address of the `outbound_proxy`.

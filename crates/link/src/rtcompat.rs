@@ -43,7 +43,7 @@ use crate::connector::Connector;
 use crate::group::{SpawnKind, note_circuit_started, spawn_link_reactor};
 use crate::shared::take_last_flushed_core;
 use crate::stream::LinkStream;
-use crate::{replay, tls};
+use crate::{replay, tls, trusted_time};
 
 /// The runtime of the calling core.
 #[derive(Clone, Copy, Debug, Default)]
@@ -171,7 +171,12 @@ impl SleepProvider for CoreRuntime {
         time::cached_now()
     }
 
+    #[track_caller]
     fn wallclock(&self) -> SystemTime {
+        // arti's guard manager would drop guards and vanguards by a clock that is fast.
+        if Location::caller().file().contains("tor-guardmgr") {
+            return trusted_time::guard_time();
+        }
         // During a replay, arti sees the time of the link's original handshake.
         clock::wall() - replay::age().unwrap_or_default()
     }

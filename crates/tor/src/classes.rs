@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use rustbalance_link::group::set_stack_weight;
-use rustbalance_types::clock;
+use rustbalance_link::trusted_time::guard_time;
 use rustbalance_types::sync::{Mutex, RwLock};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{NetDir, Relay, WeightRole};
@@ -101,7 +101,7 @@ impl RelayClasses {
             Vec::from_iter(layers.iter().map(|layer| Vec::from_iter(layer.iter().map(listed))));
         let before = review.record.clone();
         let median_kb = review.median.1;
-        let classes = review.record.review(&layers, median_kb, clock::wall(), &mut rand::rng());
+        let classes = review.record.review(&layers, median_kb, guard_time(), &mut rand::rng());
         if self.is_weighted {
             set_stack_weight(self.stack, classes.layer_weight(0));
         }

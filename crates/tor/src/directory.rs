@@ -13,20 +13,26 @@
 //! * replaces a manager that has fetched no consensus for a long time; the new manager keeps its
 //!   cache in memory while the disk cannot be written;
 //! * adds microdescriptors that arrive late ([`completed_directory`]), and sends an event for them;
-//! * keeps the [`cache`] complete and small, so that the next process needs no download.
+//! * keeps the [`cache`] complete and small, so that the next process needs no download;
+//! * keeps the manager from changing guards because our clock is wrong ([`guard_blame`]).
 
 mod cache;
 mod completed_directory;
 mod database;
+mod guard_blame;
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use rustbalance_link::CoreRuntime;
+use rustbalance_link::rtcompat::without_spawning;
+use rustbalance_link::{CoreRuntime, trusted_time};
 use rustbalance_runtime as runtime;
+use rustbalance_types::clock;
 use rustbalance_types::sync::{Mutex, RwLock};
 use tokio::sync::{broadcast, watch};
 use tor_circmgr::CircMgr;
@@ -34,13 +40,16 @@ use tor_dirmgr::{DirMgr, DirMgrConfig};
 use tor_netdir::params::NetParameters;
 use tor_netdir::{DirEvent, MdReceiver as _, NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::doc::netstatus::ProtoStatuses;
+use tor_persist::StateMgr as _;
 
 use self::cache::{Cache, CacheKind};
 use self::completed_directory::CompletedDirectory;
+use self::guard_blame::GuardBlame;
 use crate::config::report;
 use crate::error::{StackError, cannot};
+use crate::guards::GuardSupervisor;
 use crate::limits;
-use crate::state::StateFiles;
+use crate::state::{GUARDS, StateFiles};
 use crate::window_cap::RelayQueues;
 
 type Manager = DirMgr<CoreRuntime>;
@@ -62,6 +71,7 @@ pub(crate) struct Directory {
     /// The first stack's state. Only the process that holds its lock changes the permanent cache.
     state: StateFiles,
     circmgr: Arc<CircMgr<CoreRuntime>>,
+    pub(crate) blame: Arc<GuardBlame>,
     /// The limits of relays' queues. Written with each consensus, and read by the data cores.
     pub(crate) relay_queues: Arc<RwLock<RelayQueues>>,
     /// Announces changes of the directory.
@@ -76,8 +86,11 @@ impl Directory {
     pub(crate) fn new(
         config: DirMgrConfig,
         circmgr: Arc<CircMgr<CoreRuntime>>,
+        guards: Arc<GuardSupervisor>,
         state: StateFiles,
     ) -> Result<Arc<Directory>, StackError> {
+        let stored = state.load(GUARDS).ok().flatten().unwrap_or_default();
+        let blame = Arc::new(GuardBlame::new(guards, config.tolerance.clone(), &stored));
         let permanent_cache = Arc::new(Cache::permanent(config));
         if state.holds_own_lock() {
             permanent_cache.remove_temporaries();
@@ -96,6 +109,7 @@ impl Directory {
             has_lost_microdescs: AtomicBool::new(false),
             state,
             circmgr,
+            blame,
             relay_queues: Arc::default(),
             events: broadcast::Sender::new(limits::DIRECTORY_EVENTS_MAX),
         });
@@ -105,6 +119,43 @@ impl Directory {
 
     pub(crate) fn manager(&self) -> Arc<Manager> {
         Arc::clone(&self.manager.borrow())
+    }
+
+    /// Bootstraps `manager`, and starts its task. Each poll of either reports the consensus for the
+    /// guard time before a guard manager on this core can date a guard.
+    pub(crate) async fn bootstrap(&self, manager: &Arc<Manager>) -> tor_dirmgr::Result<()> {
+        let mut bootstrap = pin!(manager.bootstrap());
+        poll_fn(|cx| {
+            let (polled, tasks) = without_spawning(|| bootstrap.as_mut().poll(cx));
+            note_consensus(manager);
+            for mut task in tasks {
+                // The task ends with the manager, so it must not keep that alive.
+                let manager = Arc::downgrade(manager);
+                let blame = Arc::downgrade(&self.blame);
+                runtime::spawn(poll_fn(move |cx| {
+                    let (Some(manager), Some(blame)) = (manager.upgrade(), blame.upgrade()) else {
+                        return std::task::Poll::Ready(());
+                    };
+                    let has_consensus = manager.netdir(Timeliness::Unchecked).is_ok();
+                    let polled = blame.around(has_consensus, || Pin::new(&mut task).poll(cx));
+                    note_consensus(&manager);
+                    polled
+                }));
+            }
+            polled
+        })
+        .await
+    }
+
+    /// Replaces the manager by one with the same cache. arti reads its cache only once, so it would
+    /// miss a consensus that was untimely then. The caller has to bootstrap the new manager.
+    ///
+    /// # Errors
+    /// When the cache cannot be read.
+    pub(crate) fn restart_manager(&self) -> Result<(), StackError> {
+        let cache = self.cache();
+        self.install(new_manager(&cache, &self.circmgr)?, cache);
+        Ok(())
     }
 
     /// Watch for replacements of the manager.
@@ -200,7 +251,7 @@ impl Directory {
     pub(crate) async fn replace_manager(&self) -> Result<(), StackError> {
         let cache = self.next_cache()?;
         let manager = new_manager(&cache, &self.circmgr)?;
-        manager.bootstrap().await.map_err(cannot("fetch a directory"))?;
+        self.bootstrap(&manager).await.map_err(cannot("fetch a directory"))?;
         // The consensus that the new manager has loaded from disk may be older than the one in use.
         let valid_after = |manager: &Manager| {
             let netdir = manager.netdir(Timeliness::Unchecked).ok();
@@ -280,6 +331,13 @@ fn new_manager(
         .map_err(cannot("start the directory manager"))
 }
 
+/// Moves the guard time up to the manager's consensus.
+fn note_consensus(manager: &Manager) {
+    if let Ok(netdir) = manager.netdir(Timeliness::Unchecked) {
+        trusted_time::note_consensus(netdir.lifetime().valid_after());
+    }
+}
+
 /// Whether `missing` microdescriptors of `netdir` are too few to be worth a new manager.
 fn are_few_missing(missing: usize, netdir: &NetDir) -> bool {
     missing * 100 <= netdir.all_relays().count() * limits::DIRECTORY_MISSING_PERCENT_MAX
@@ -332,6 +390,8 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
     let mut is_cache_updated = false;
     // Whether the limits of relays' queues are still those of an earlier consensus.
     let mut has_old_queues = false;
+    // The date of the boot by the guard time, when the vanguards' manager was last woken for it.
+    let mut guard_booted_at = SystemTime::UNIX_EPOCH;
     loop {
         let event = match &mut subscription {
             Some((_, events)) => tokio::select! {
@@ -361,7 +421,15 @@ async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receive
         if has_old_queues || matches!(event, Some(DirEvent::NewConsensus)) {
             has_old_queues = !directory.update_relay_queues();
         }
-        for event in event.into_iter().chain(has_added.then_some(DirEvent::NewDescriptors)) {
+        // That manager sleeps until the next expiry, which a jump of the guard time brings nearer.
+        let booted_at = trusted_time::guard_time() - clock::boot_time();
+        let step = Duration::from_secs(limits::guards::CLOCK_STEP_SECONDS_MIN);
+        let has_jumped = is_timely && booted_at >= guard_booted_at + step;
+        if has_jumped {
+            guard_booted_at = booted_at;
+        }
+        let has_news = has_added || (has_jumped && event.is_none());
+        for event in event.into_iter().chain(has_news.then_some(DirEvent::NewDescriptors)) {
             // The event may have no receiver.
             let _ = directory.events.send(event);
         }

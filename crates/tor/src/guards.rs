@@ -10,6 +10,7 @@
 //! | it is answered with DESTROY | at once | undoes the mark |
 //! | its link closes | at once | undoes the mark |
 //! | no link opens to send it on | at once | leaves the mark |
+//! | no link opens, because our clock is fast | at once | undoes the mark |
 //!
 //! arti sets all these *marks* in one task of its guard manager. Whenever a mark would be wrong,
 //! [`GuardSupervisor`] calls `mark_all_guards_retriable` right after each poll of that task. A lock
@@ -37,6 +38,7 @@ use rustbalance_link::CoreRuntime;
 use rustbalance_link::first_hop::{FirstHop, RelayIdentity};
 use rustbalance_link::group::ended_links;
 use rustbalance_link::open_links;
+use rustbalance_link::trusted_time::{ClockError, has_clock_failed_handshake};
 use rustbalance_runtime::{self as runtime, time};
 use rustbalance_types::sync::RwLock;
 use tokio::sync::{Mutex, watch};
@@ -45,6 +47,7 @@ use tor_guardmgr::GuardMgr;
 use tor_linkspec::{HasAddrs as _, OwnedChanTarget};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{NetDir, NetDirProvider, Timeliness};
+use tor_proto::ClockSkew;
 
 use self::probe::Reachability;
 pub(crate) use self::probe::{GuardAccess, is_primary};
@@ -141,6 +144,36 @@ impl GuardSupervisor {
         }
     }
 
+    /// Closes the links whose handshake has shown an error of our clock that `is_too_large`, and
+    /// gives them time to end.
+    pub(crate) async fn close_links_by_skew(&self, is_too_large: impl Fn(ClockError) -> bool) {
+        let mut has_closed = false;
+        for relay in Vec::from_iter(first_hops(self.stack).filter_map(|hop| hop.relay)) {
+            // The target has no address, so this can only look the link up.
+            let Ok(relay) = OwnedChanTarget::builder().ed_identity(relay.into()).build() else {
+                continue;
+            };
+            let open = self.links.get_or_launch(&relay, ChannelUsage::Dir);
+            let wait = Duration::from_millis(limits::guards::GUARD_PROBE_MS_MAX);
+            let Ok(Ok((channel, _))) = runtime::timeout(wait, Box::pin(open)).await else {
+                continue;
+            };
+            let error = match channel.clock_skew() {
+                ClockSkew::Slow(by) => ClockError::Slow(by),
+                ClockSkew::Fast(by) => ClockError::Fast(by),
+                ClockSkew::None => continue,
+            };
+            if is_too_large(error) {
+                tracing::info!("the clock was set: closing a link that opened with the wrong time");
+                channel.terminate();
+                has_closed = true;
+            }
+        }
+        if has_closed {
+            runtime::sleep(Duration::from_millis(limits::guards::LINK_CLOSE_MS)).await;
+        }
+    }
+
     /// Whether a link to a guard has closed shortly before `at`, or since.
     pub(crate) fn has_lost_link_around(&self, at: Instant) -> bool {
         ended_links(self.stack).has_closed_around(at)
@@ -161,7 +194,7 @@ impl GuardSupervisor {
     /// set, if they are wrong.
     fn poll_and_undo_marks<T>(&self, poll: impl FnOnce() -> T) -> T {
         let are_marks_wrong = || {
-            if self.is_network_in_doubt.load(Ordering::Relaxed) {
+            if self.is_network_in_doubt.load(Ordering::Relaxed) || has_clock_failed_handshake() {
                 return true;
             }
             let open: Vec<FirstHop> = first_hops(self.stack).collect();

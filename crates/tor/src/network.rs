@@ -1,6 +1,6 @@
 //! Writes the message that tells an operator why the Tor network cannot be reached. The cause is
-//! inferred from how connections have failed, and from arti's reports on handshakes, the directory
-//! and our clock.
+//! inferred from how connections have failed, and from arti's reports on handshakes and the
+//! directory, and from the times that relays report.
 //!
 //! [`crate::stack`] calls this module while it has no directory, and for the descriptor publisher
 //! while no link is open. DNS is never a cause, because links are opened to IP addresses.
@@ -8,8 +8,8 @@
 use std::time::{Duration, Instant};
 
 use rustbalance_link::Failures;
+use rustbalance_link::trusted_time::ClockError;
 use tor_chanmgr::ConnBlockage;
-use tor_circmgr::SkewEstimate;
 use tor_dirmgr::DirBlockage;
 
 use crate::limits::{BOOTSTRAP_STALL_SECONDS, DIRECTORY_KBIT_MIN};
@@ -19,8 +19,8 @@ use crate::limits::{BOOTSTRAP_STALL_SECONDS, DIRECTORY_KBIT_MIN};
 pub(crate) struct DirectoryReport {
     /// Why links fail, even though their TCP connections were established.
     pub(crate) links: Option<ConnBlockage>,
-    /// How far our clock is off, compared with those of the relays that answered.
-    pub(crate) skew: Option<SkewEstimate>,
+    /// How far our clock is off, compared with those of the relays, if that stops the download.
+    pub(crate) clock: Option<ClockError>,
     /// Why the download of the directory does not advance.
     pub(crate) directory: Option<DirBlockage>,
     /// Set by a [`StallWatch`], because arti reports nothing for minutes.
@@ -112,7 +112,11 @@ pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -
     if let Some(unreachable) = unreachable(failures) {
         return Some(unreachable);
     }
-    if let Some(skew) = reported.skew.as_ref().filter(|skew| skew.noteworthy()) {
+    if let Some(error) = reported.clock {
+        let skew = match error {
+            ClockError::Slow(by) => format!("{} s slow", by.as_secs()),
+            ClockError::Fast(by) => format!("{} s fast", by.as_secs()),
+        };
         return Some(format!("this machine's clock is {skew}: set it, preferably by NTP"));
     }
     let problem = match &reported.links {
@@ -188,6 +192,8 @@ mod tests {
             ..DirectoryReport::default()
         };
         says(&filtered, "intercepts");
+        let clock = Some(super::ClockError::Slow(std::time::Duration::from_secs(90_000)));
+        says(&DirectoryReport { clock, ..filtered.clone() }, "clock is 90000 s slow");
         says(
             &DirectoryReport {
                 links: Some(ConnBlockage::CertsExpired),

@@ -63,6 +63,12 @@ impl Clocks {
         Clocks { wall: clock::unix_time(), boot: clock::boot_time() }
     }
 
+    /// The reading at the machine's boot, by a wall clock that gives the boot this date.
+    pub(crate) fn at_boot(date: SystemTime) -> Clocks {
+        let wall = date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Clocks { wall, boot: Duration::ZERO }
+    }
+
     /// How far the wall clock was set ahead since `then`, in milliseconds.
     fn set_ahead_since(self, then: Clocks) -> i64 {
         let to_millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
@@ -95,7 +101,7 @@ struct RelaySkew {
     relay: RsaIdentity,
     /// The skew in milliseconds; positive if our clock was behind the relay's.
     skew_ms: i64,
-    /// Our clocks when the report was recorded.
+    /// Our clocks, as they were set when the link opened.
     at: Clocks,
 }
 

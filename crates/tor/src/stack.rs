@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
+use rustbalance_link::registry::booted_at_by;
 use rustbalance_link::rtcompat::without_spawning;
 use rustbalance_link::{CoreRuntime, circuits_started, connect_attempts, open_links};
 use rustbalance_runtime::{self as runtime, blocking};
@@ -117,8 +118,9 @@ impl TorStack {
         // An earlier stack of this process keeps the lock on its files until its last write.
         blocking::wait_for_disk();
         let managers = Managers::new(settings, open_state(settings, plan, 0)?, 0, &queue_quota)?;
-        let fetcher =
-            Directory::new(directory, Arc::clone(&managers.circmgr), managers.state.clone())?;
+        let guards = Arc::clone(&managers.guards);
+        let circmgr = Arc::clone(&managers.circmgr);
+        let fetcher = Directory::new(directory, circmgr, guards, managers.state.clone())?;
         let locked_cache_download = settings
             .shares_state
             .then(|| LockedCacheDownload::new(settings, &managers.inherited.relays));
@@ -409,7 +411,8 @@ impl TorStack {
             match (runtime::timeout(wait, open).await, relay.rsa_identity()) {
                 (Ok(Ok((channel, _))), Some(identity)) => {
                     self.load.set_channel(link.number, &channel);
-                    self.skews.note_at(link.number, *identity, channel.clock_skew(), Clocks::now());
+                    let at = Clocks::at_boot(booted_at_by(link));
+                    self.skews.note_at(link.number, *identity, channel.clock_skew(), at);
                 }
                 _ => self.skews.note_no_report(link.number),
             }

@@ -123,7 +123,9 @@ impl LinkParties {
                 self.late_destroys.hold(cell.bytes, time::cached_now())
             }
             LinkParty::Arti => {
-                self.transcript.note(cell);
+                if let Some(time) = self.transcript.note(cell) {
+                    self.observer.note_relay_time(time);
+                }
                 self.for_arti.extend_from_slice(cell.bytes);
             }
         }

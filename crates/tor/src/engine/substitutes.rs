@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use digest::Digest as _;
-use rustbalance_types::clock;
+use rustbalance_link::trusted_time::guard_time;
 use tor_llcrypto::d::Sha3_256;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
@@ -39,7 +39,7 @@ impl Substitutes {
         let ranked = candidates.map(|(weight, relay)| (rank(expires, &relay) / weight, relay));
         let ranked = ranked.filter(|(_, relay)| is_suitable(relay));
         let (_, chosen) = ranked.min_by(|left, right| left.0.total_cmp(&right.0))?;
-        let now = clock::wall();
+        let now = guard_time();
         self.0.retain(|expires, _| *expires > now);
         self.0.insert(expires, chosen);
         Some(chosen)

@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use rustbalance_link::trusted_time::has_clock_failed_handshake;
 use rustbalance_runtime::{self as runtime, time};
 use tokio::sync::oneshot;
 use tor_chanmgr::{ChanProvenance, ChannelUsage};
@@ -172,7 +173,11 @@ impl GuardSupervisor {
     /// Returns why no guard builds circuits; `None` if one does, or none was asked.
     pub(crate) fn fault(&self) -> Option<&'static str> {
         if matches!(*self.reachability.borrow(), Reachability::Down) {
-            Some("no guard is reachable; check this machine's network and packet filter")
+            Some(if has_clock_failed_handshake() {
+                "no guard is reachable, because this machine's clock is fast; set it"
+            } else {
+                "no guard is reachable; check this machine's network and packet filter"
+            })
         } else if self.health.are_guards_refusing() {
             Some("a guard refuses circuits, and no other guard takes them")
         } else {
@@ -274,7 +279,8 @@ impl Probe {
         if let Some(found) = self.dial_until_one_is_up(&mut primaries).await {
             return Some(found);
         }
-        let Some(mut other) = other else {
+        // If our clock has failed the primary guards, it is no reason to take another one.
+        let Some(mut other) = other.filter(|_| !has_clock_failed_handshake()) else {
             *others_tried = RelayIdSet::new();
             return None;
         };

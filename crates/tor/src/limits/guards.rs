@@ -33,3 +33,14 @@ pub(crate) const PATH_BIAS_BUILT_PERCENT_MIN: u32 = 50;
 /// The most guards for which success rates are kept; arti's guard sample is smaller than this. If
 /// one more guard appears, all counts are reset.
 pub(crate) const PATH_BIAS_GUARDS_MAX: usize = 64;
+
+/// A change of the wall clock by this much counts as a step, after which the directory is loaded
+/// again.
+pub(crate) const CLOCK_STEP_SECONDS_MIN: u64 = 60;
+
+/// For this long after the start or a step of the clock, a first consensus is not fetched from a
+/// guard that was never used. The first answer of a relay shows whether the clock is wrong.
+pub(crate) const UNUSED_GUARDS_HIDDEN_SECONDS: u64 = 30;
+
+/// The wait for a link that we have closed to end, before its relay is dialled again.
+pub(crate) const LINK_CLOSE_MS: u64 = 500;

@@ -53,6 +53,15 @@ fn a_clock_that_is_set_is_noticed_and_one_that_runs_on_is_not() {
 }
 
 #[test]
+fn a_report_that_is_read_after_the_correction_shows_no_error() {
+    let slow = Duration::from_secs(3 * 86_400);
+    let at_handshake = Clocks::at_boot(SystemTime::UNIX_EPOCH + NOON.wall - NOON.boot - slow);
+    let skews = Skews::default();
+    skews.note_at(1, relay(1), ClockSkew::Slow(slow), at_handshake);
+    assert_eq!(skews.median_ms_at(NOON), Some(0));
+}
+
+#[test]
 fn one_relay_that_lies_among_three_changes_nothing() {
     assert_eq!(Skews::default().median_ms_at(NOON), None);
     let slow = ClockSkew::Slow(Duration::from_secs(3600));

@@ -12,6 +12,7 @@ use tor_netdir::Timeliness;
 
 use super::TorStack;
 use crate::config::report;
+use crate::directory::Directory;
 use crate::error::StackError;
 use crate::limits;
 use crate::network::{self, DirectoryReport, StallWatch};
@@ -48,6 +49,8 @@ const DIRECTORY_RENEW: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SE
 const DIRECTORY_RENEW_MAX: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SECONDS_MAX);
 /// How often the failures of connections are read during a bootstrap.
 const NETWORK_POLL: Duration = Duration::from_millis(limits::NETWORK_POLL_MS);
+/// How often the wall clock is checked for a step.
+const CLOCK_POLL: Duration = Duration::from_secs(limits::DIRECTORY_POLL_SECONDS);
 
 impl TorStack {
     /// Fetch a directory that circuits can be built with, however long it takes. Cancel by
@@ -64,7 +67,16 @@ impl TorStack {
             return Ok(());
         }
         loop {
-            match fetcher.manager().bootstrap().await {
+            let manager = fetcher.manager();
+            let result = tokio::select! {
+                biased;
+                result = fetcher.bootstrap(&manager) => result,
+                () = follow_clock_step(fetcher) => {
+                    fetcher.restart_manager()?;
+                    continue;
+                }
+            };
+            match result {
                 Ok(()) if self.directory.netdir(Timeliness::Unchecked).is_ok() => return Ok(()),
                 // arti gives up at the first document that it cannot store.
                 Err(tor_dirmgr::Error::CantAdvanceState) if fetcher.has_unwritable_cache() => {
@@ -91,7 +103,6 @@ impl TorStack {
         let mut managers = fetcher.watch_manager();
         let mut directories = fetcher.manager().bootstrap_events();
         let mut links = self.managers.chanmgr.bootstrap_events();
-        let mut skews = self.managers.circmgr.skew_events();
         let mut directory = None;
         let mut reported = DirectoryReport::default();
         let mut stall = StallWatch::new(clock::now());
@@ -103,7 +114,6 @@ impl TorStack {
                 Some(status) = directories.next() => directory = Some(status),
                 Ok(()) = managers.changed() => directories = fetcher.manager().bootstrap_events(),
                 Some(status) = links.next() => reported.links = status.blockage(),
-                Some(skew) = skews.next() => reported.skew = skew,
                 // The counters of connections send no events, so they are polled.
                 () = runtime::sleep(NETWORK_POLL) => {}
             }
@@ -114,6 +124,7 @@ impl TorStack {
             }
             let next_try = now + retry_at.saturating_duration_since(clock::now());
             let Some(directory) = &directory else { continue };
+            reported.clock = fetcher.blame.clock_error();
             reported.directory = directory.blockage(now);
             let fraction = directory.frac_at(now);
             stall.note_progress(fraction, clock::now());
@@ -157,6 +168,20 @@ impl TorStack {
     /// manager. Also replace it if its cache would not serve the next process.
     pub async fn keep_directory(&self) {
         let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
+        let follow_clock = async {
+            // Until there is a directory, the bootstrap follows the clock.
+            while self.directory.netdir(Timeliness::Unchecked).is_err() {
+                runtime::sleep_aligned(CLOCK_POLL).await;
+            }
+            loop {
+                follow_clock_step(fetcher).await;
+                self.retry_directory();
+            }
+        };
+        tokio::join!(follow_clock, self.renew_directory(fetcher));
+    }
+
+    async fn renew_directory(&self, fetcher: &Directory) {
         let netdir = |timeliness| self.directory.netdir(timeliness).ok();
         // When this task last made arti retry the download.
         let mut asked_at: Option<Instant> = None;
@@ -203,4 +228,12 @@ impl TorStack {
             }
         }
     }
+}
+
+/// Waits until the wall clock is set, and closes the links that are useless for the directory then.
+async fn follow_clock_step(fetcher: &Directory) {
+    while !fetcher.blame.has_step() {
+        runtime::sleep_aligned(CLOCK_POLL).await;
+    }
+    fetcher.blame.handle_step().await;
 }

@@ -118,7 +118,7 @@ impl TorStack {
         download: &LockedCacheDownload,
     ) -> Result<bool, StackError> {
         // The first poll loads the cache.
-        if matches!(fetcher.manager().bootstrap().now_or_never(), Some(Ok(())))
+        if matches!(fetcher.bootstrap(&fetcher.manager()).now_or_never(), Some(Ok(())))
             && fetcher.is_complete()
         {
             return Ok(true);
@@ -143,7 +143,7 @@ impl TorStack {
 async fn fetch(fetcher: &Directory) -> Result<(), DownloadError> {
     let manager = fetcher.manager();
     let download = async {
-        match manager.bootstrap().await {
+        match fetcher.bootstrap(&manager).await {
             // The manager's task goes on to fetch the last microdescriptors.
             Ok(()) => std::future::pending().await,
             Err(error) => Err(DownloadError::Failed(Box::new(error))),

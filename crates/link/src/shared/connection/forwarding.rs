@@ -98,8 +98,8 @@ impl LinkConnection {
         connection.forwarding.framer = Framer::after_versions();
         connection.forwarding.tcp_fd = Some(tcp_fd);
         connection.multiplexer = Multiplexer::inherited();
+        connection.parties.transcript.delay = offer.age;
         connection.multiplexer.receive(&offer.cells, time::cached_now(), &mut connection.parties);
-        connection.parties.transcript.ended_at = time::cached_now().checked_sub(offer.age);
         if offer.is_guard {
             connection.parties.observer.note_guard();
         }
