@@ -28,7 +28,7 @@ mod planner;
 mod point_moves;
 pub(crate) mod point_paths;
 mod relays;
-mod stems;
+pub(crate) mod stems;
 mod substitutes;
 mod trials;
 mod tunnel;

@@ -17,7 +17,7 @@
 //!
 //! * Verdicts only rank the guards and vanguards that are in use anyway. They never add a relay.
 //! * A hop that a client has chosen is never judged.
-//! * At most one vanguard of each layer counts as slow.
+//! * At most one vanguard of each layer counts as slow, however long its answers take.
 //! * No verdict closes a link.
 //! * The time of a build counts against no relay if our link to the guard was congested.
 //!

@@ -1,5 +1,5 @@
-//! The TLS handshake with a relay. It uses rustls with arti's settings, so the ClientHello is the
-//! same as arti's.
+//! The TLS handshake with a relay. It uses rustls with arti's settings, so the ClientHello is that
+//! of an arti that is built with rustls and *ring*.
 //!
 //! After a TLS 1.3 handshake, our own [`RecordLayer`] replaces rustls. It needs the sequence
 //! numbers and the traffic secrets. The secrets also let a process that imports the link derive the

@@ -220,13 +220,20 @@ async fn client_hello(
     Ok(fields)
 }
 
+/// arti's own program has another ClientHello, since it uses native-tls. `docs/threat-model.md`
+/// names the suites and the groups.
 #[test]
-fn the_client_hello_is_that_of_arti() {
+fn the_client_hello_is_that_of_arti_with_ring_and_has_ten_suites_and_no_post_quantum_group() {
     let _ = ring::default_provider().install_default();
     rustbalance_runtime::Driver::new().expect("descriptors are left").block_on(async {
         let ours = client_hello(CoreRuntime.tls_connector()).await.expect("a ClientHello comes");
         let artis = client_hello(RustlsProvider::default().tls_connector()).await;
         assert!(ours.len() > 8, "{ours:?}");
+        // The suites begin with TLS_AES_256_GCM_SHA384, and four other bytes follow them.
+        let suites = ours.iter().find(|field| field.starts_with(&[0x13, 0x02]));
+        assert_eq!(suites.map(Vec::len), Some(2 * 10 + 4), "{ours:?}");
+        // The extension `supported_groups`: X25519, P-256 and P-384.
+        assert!(ours.contains(&vec![0, 10, 0, 6, 0, 29, 0, 23, 0, 24]), "{ours:?}");
         assert_eq!(Some(ours), artis.ok());
     });
 }

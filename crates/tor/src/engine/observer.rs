@@ -69,14 +69,14 @@ impl BuildObserver {
     /// Waits for the `answer` to the next CREATE2 or EXTEND2. Returns `None` if no answer comes
     /// within [`ANSWER_TIME_MAX`].
     ///
-    /// A hop that is judged is reported as overdue after `late_after`, and as failed after
+    /// A hop that is judged is reported as overdue after `late_after`, and as timed out after
     /// [`HOP_TIME_MAX`]; the wait continues in both cases. An error is reported as a failure unless
     /// `is_link_error` accepts it. A refused CREATE and a closed link are such errors: the guard is
     /// judged for them by the state of its link.
     pub(super) async fn next_hop<T, E>(
         &mut self,
         answer: impl Future<Output = Result<T, E>>,
-        is_link_error: impl FnOnce(&E) -> bool,
+        is_link_error: impl Fn(&E) -> bool,
     ) -> Option<Result<T, E>> {
         let mut answer = pin!(answer);
         let health = &self.paths.guards.health;
@@ -108,12 +108,20 @@ impl BuildObserver {
                 self.paths.load.note_built();
             }
             Ok(Err(error)) if is_link_error(error) => {}
-            Err(_) if self.was_congested() => {}
-            Ok(Err(_)) | Err(_) => health.note_failed(&self.relays, hop),
+            Ok(Err(_)) => health.note_failed(&self.relays, hop),
+            Err(_) => {}
         }
-        match answered {
-            Ok(answered) => Some(answered),
-            Err(_) => runtime::timeout(ANSWER_TIME_MAX - HOP_TIME_MAX, answer).await.ok(),
+        if let Ok(answered) = answered {
+            return Some(answered);
         }
+        let is_settled = self.was_congested() || health.note_timed_out(&self.relays, hop);
+        let answered = runtime::timeout(ANSWER_TIME_MAX - HOP_TIME_MAX, answer).await.ok();
+        match &answered {
+            Some(Ok(_)) => health.note_late_answer(&self.relays, hop),
+            Some(Err(error)) if is_link_error(error) => {}
+            _ if is_settled => {}
+            _ => health.note_failed(&self.relays, hop),
+        }
+        answered
     }
 }

@@ -26,7 +26,7 @@
 //! A build on a congested link says nothing about the relays, so its time does not enlarge the
 //! pool. While new clients pass a guard over, its stems stay in the pool, unused and uncounted.
 
-mod sizing;
+pub(crate) mod sizing;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};

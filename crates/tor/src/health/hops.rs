@@ -6,6 +6,9 @@
 //! * A build is *slow* if it takes 1.5 times the *usual time*: the median of the builds through its
 //!   guard. A slow build counts against its vanguards. A build that is not slow resets their
 //!   counts.
+//! * An answer that takes too long counts as a failure. If it still comes, a vanguard that was
+//!   judged to fail is known to *delay*. Its further delays count as slow builds, so an attacker
+//!   who delays several vanguards has only one of them passed over.
 //!
 //! A good relay is on other paths too, which reset its counts. So only a bad relay collects several
 //! bad builds in a row, and gets a verdict.
@@ -46,6 +49,8 @@ pub(super) struct HopRecords {
     /// How many hops of a path are guard or vanguard.
     fixed_hops: usize,
     records: BTreeMap<HopPosition, HopRecord>,
+    /// The vanguards that are known to delay, each with the time of its last late answer.
+    delaying: BTreeMap<HopPosition, Instant>,
     /// The times of the latest builds through each guard, the oldest first.
     build_times: BTreeMap<Ed25519Identity, GuardBuildTimes>,
     /// Draws the times of trials.
@@ -104,6 +109,7 @@ impl HopRecords {
         HopRecords {
             fixed_hops: 1 + vanguard_layers,
             records: BTreeMap::new(),
+            delaying: BTreeMap::new(),
             build_times: BTreeMap::new(),
             rng: StdRng::from_seed(seed),
         }
@@ -131,6 +137,36 @@ impl HopRecords {
             record.failed_builds += 1;
             if record.failed_builds >= limits::FAILED_BUILDS_MAX {
                 record.failing_since.get_or_insert(now);
+            }
+        }
+    }
+
+    /// Records that `hop` has not answered within `HOP_MS_MAX`. Returns whether that has counted as
+    /// a failure; if not, the caller reports a failure if no answer comes at all.
+    pub(super) fn note_timed_out(
+        &mut self,
+        path: &[Ed25519Identity],
+        hop: usize,
+        now: Instant,
+    ) -> bool {
+        let mut delaying = self.blamed(path, hop);
+        delaying.retain(|position| self.delaying.contains_key(position));
+        if delaying.is_empty() {
+            self.note_failed(path, hop, now);
+            return true;
+        }
+        delaying.into_iter().for_each(|position| self.note_slow(position, now));
+        false
+    }
+
+    /// Records that `hop` has answered after `HOP_MS_MAX`.
+    pub(super) fn note_late_answer(&mut self, path: &[Ed25519Identity], hop: usize, now: Instant) {
+        for position in self.blamed(path, hop) {
+            if position.0 > 0
+                && (self.is_failing(position) || self.delaying.contains_key(&position))
+            {
+                self.delaying.insert(position, now);
+                self.records.entry(position).and_modify(HopRecord::note_extended);
             }
         }
     }
@@ -175,15 +211,9 @@ impl HopRecords {
                 self.records.remove(&position);
                 continue;
             }
-            let is_blamed = !has_slow_vanguard || self.is_slow(position);
-            // At most one vanguard of a layer counts as slow.
-            let layer_has_slow_relay =
-                self.records.keys().any(|other| other.0 == hop && self.is_slow(*other));
-            let record = self.record(position, now);
-            record.note_extended();
-            record.slow_builds = record.slow_builds.saturating_add(is_blamed.into());
-            if !layer_has_slow_relay && is_blamed && record.slow_builds >= limits::SLOW_BUILDS_MAX {
-                record.slow_since = Some(now);
+            self.record(position, now).note_extended();
+            if !has_slow_vanguard || self.is_slow(position) {
+                self.note_slow(position, now);
             }
         }
         is_rejected
@@ -206,6 +236,7 @@ impl HopRecords {
     pub(super) fn expire(&mut self, now: Instant) {
         let is_over = |since| since + Duration::from_secs(limits::VERDICT_SECONDS_MAX) <= now;
         self.records.retain(|_, record| !is_over(record.noted_at));
+        self.delaying.retain(|_, answered_at| !is_over(*answered_at));
         for record in self.records.values_mut() {
             if record.slow_since.take_if(|since| is_over(*since)).is_some() {
                 record.slow_builds = limits::SLOW_BUILDS_SUSPECTED;
@@ -282,13 +313,26 @@ impl HopRecords {
     fn blamed(&self, path: &[Ed25519Identity], hop: usize) -> Vec<HopPosition> {
         let mut blamed: Vec<_> =
             self.positions(path).filter(|(index, _)| *index == hop || index + 1 == hop).collect();
-        let is_failing = |position: &HopPosition| {
-            self.records.get(position).is_some_and(|record| record.failing_since.is_some())
-        };
+        let is_failing = |position: &HopPosition| self.is_failing(*position);
         if blamed.iter().any(is_failing) {
             blamed.retain(is_failing);
         }
         blamed
+    }
+
+    /// Counts a slow build against a vanguard. At most one vanguard of a layer counts as slow.
+    fn note_slow(&mut self, position: HopPosition, now: Instant) {
+        let layer_has_slow_relay =
+            self.records.keys().any(|other| other.0 == position.0 && self.is_slow(*other));
+        let record = self.record(position, now);
+        record.slow_builds = record.slow_builds.saturating_add(1);
+        if !layer_has_slow_relay && record.slow_builds >= limits::SLOW_BUILDS_MAX {
+            record.slow_since = Some(now);
+        }
+    }
+
+    fn is_failing(&self, position: HopPosition) -> bool {
+        self.records.get(&position).is_some_and(|record| record.failing_since.is_some())
     }
 
     fn is_slow(&self, position: HopPosition) -> bool {

@@ -44,6 +44,18 @@ impl RelayHealth {
         }
     }
 
+    /// Like [`Self::note_failed`], for a hop whose answer may yet come. Returns whether the outcome
+    /// is settled.
+    pub(super) fn note_timed_out(
+        &mut self,
+        path: &[Ed25519Identity],
+        hop: usize,
+        now: Instant,
+    ) -> bool {
+        self.verdicts(now).of((0, path[0])) == RelayVerdict::Silent
+            || self.hops.note_timed_out(path, hop, now)
+    }
+
     pub(super) fn verdicts(&self, now: Instant) -> Verdicts {
         Verdicts(self.guards.findings(now).chain(self.hops.findings(now)).collect())
     }

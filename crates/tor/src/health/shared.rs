@@ -151,6 +151,16 @@ impl StackHealth {
         self.state.lock().record.note_failed(path, hop, time::cached_now());
     }
 
+    /// Records that `hop` has not answered in time. Returns `false` if the caller has to report a
+    /// failure in case that no answer comes at all.
+    pub(crate) fn note_timed_out(&self, path: &[Ed25519Identity], hop: usize) -> bool {
+        self.state.lock().record.note_timed_out(path, hop, time::cached_now())
+    }
+
+    pub(crate) fn note_late_answer(&self, path: &[Ed25519Identity], hop: usize) {
+        self.state.lock().record.hops.note_late_answer(path, hop, time::cached_now());
+    }
+
     /// Records a completed build whose time says nothing about the relays.
     pub(crate) fn note_extended(&self, path: &[Ed25519Identity]) {
         self.state.lock().record.hops.note_extended(path);

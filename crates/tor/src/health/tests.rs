@@ -1,6 +1,8 @@
 //! Seeded schedules of trouble, played against the record: two guards, four and six vanguards, and
 //! clients at a fixed rate. Paths are chosen by the record's ranks, as the planner chooses them.
 
+mod steering;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -361,6 +363,34 @@ fn an_attacker_who_slows_relays_excludes_one_of_a_layer_for_a_bounded_time() {
         }
         assert!((60..=health::VERDICT_SECONDS_MAX + 1).contains(&longest), "{longest}");
     });
+}
+
+#[test]
+fn a_vanguard_that_answers_late_is_slow_and_fails_only_if_it_then_does_not_answer_at_all() {
+    let mut health = RelayHealth::new(2, [0; 32]);
+    let now = clock::now();
+    // A good build before each time-out clears the guard.
+    let time_out = |health: &mut RelayHealth, second| {
+        for _ in 0..health::SLOW_BUILDS_MAX {
+            health.hops.note_extended(&[id(0)]);
+            health.note_timed_out(&[0, second, 20].map(id), 1, now);
+        }
+        health.verdicts(now).of((1, id(second)))
+    };
+    for (second, verdict) in [(10, RelayVerdict::Slow), (11, RelayVerdict::Suspected)] {
+        assert_eq!(time_out(&mut health, second), RelayVerdict::Failing);
+        health.hops.note_late_answer(&[0, second, 20].map(id), 1, now);
+        assert_eq!(time_out(&mut health, second), verdict);
+    }
+    let path = [0, 11, 20].map(id);
+    for _ in 0..health::FAILED_BUILDS_MAX {
+        assert!(!health.note_timed_out(&path, 1, now), "the outcome is still open");
+        health.note_failed(&path, 1, now);
+    }
+    assert_eq!(health.verdicts(now).of((1, id(11))), RelayVerdict::Failing);
+    // One late answer of a relay without a verdict changes nothing.
+    health.hops.note_late_answer(&[0, 12, 20].map(id), 1, now);
+    assert_eq!(time_out(&mut health, 12), RelayVerdict::Failing);
 }
 
 #[test]

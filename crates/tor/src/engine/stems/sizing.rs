@@ -6,17 +6,17 @@ use crate::limits;
 
 /// The builds that are under way.
 #[derive(Default)]
-pub(super) struct StemBuilds {
+pub(crate) struct StemBuilds {
     /// The number of running builds that are not late.
-    pub(super) in_time: usize,
+    pub(crate) in_time: usize,
     /// The number of running builds that are late.
-    pub(super) late: usize,
+    pub(crate) late: usize,
     /// Whether a build has failed or become late since the last stem was built.
     is_stalled: bool,
 }
 
 /// Estimates how many clients arrive while stems are being built.
-pub(super) struct StemDemand {
+pub(crate) struct StemDemand {
     /// The number of recent clients, as of `last_client_at`. It decays exponentially, so it covers
     /// about two build times.
     recent_clients: f64,
@@ -31,17 +31,17 @@ pub(super) struct StemDemand {
 
 impl StemBuilds {
     /// Returns how many more builds may start.
-    pub(super) fn free_capacity(&self) -> usize {
+    pub(crate) fn free_capacity(&self) -> usize {
         limits::STEMS_BUILDING_MAX.saturating_sub(self.in_time + self.late)
     }
 
-    pub(super) fn note_late(&mut self) {
+    pub(crate) fn note_late(&mut self) {
         self.in_time -= 1;
         self.late += 1;
         self.is_stalled = true;
     }
 
-    pub(super) fn note_ended(&mut self, was_late: bool, is_built: bool) {
+    pub(crate) fn note_ended(&mut self, was_late: bool, is_built: bool) {
         *(if was_late { &mut self.late } else { &mut self.in_time }) -= 1;
         self.is_stalled = !is_built;
     }
@@ -49,7 +49,7 @@ impl StemBuilds {
     /// Returns how many builds to start so that the pool reaches its `target` size. `ready` is the
     /// number of stems in the pool. `waiting` is the number of waiting clients, each of which will
     /// take the stem of a running build.
-    pub(super) fn builds_to_start(&self, target: usize, ready: usize, waiting: usize) -> usize {
+    pub(crate) fn builds_to_start(&self, target: usize, ready: usize, waiting: usize) -> usize {
         let missing = target.saturating_sub(ready + self.in_time.saturating_sub(waiting));
         let builds_max = if self.is_stalled {
             usize::from(self.in_time == 0)
@@ -63,13 +63,13 @@ impl StemBuilds {
     }
 
     /// Returns how many builds to start if `missing` are due and a `group` would soon be used.
-    pub(super) fn fill_group(&self, missing: usize, group: usize) -> usize {
+    pub(crate) fn fill_group(&self, missing: usize, group: usize) -> usize {
         if self.is_stalled { missing } else { missing.max(group).min(self.free_capacity()) }
     }
 }
 
 impl StemDemand {
-    pub(super) fn new(now: Instant) -> StemDemand {
+    pub(crate) fn new(now: Instant) -> StemDemand {
         StemDemand {
             recent_clients: 0.0,
             peak_clients: 0.0,
@@ -85,7 +85,7 @@ impl StemDemand {
         value * (-now.saturating_duration_since(self.last_client_at).as_secs_f64() / seconds).exp()
     }
 
-    pub(super) fn note_client(&mut self, now: Instant) {
+    pub(crate) fn note_client(&mut self, now: Instant) {
         self.recent_clients =
             self.decayed(self.recent_clients, 2.0 * self.build_seconds, now) + 1.0;
         self.peak_clients = self
@@ -96,23 +96,23 @@ impl StemDemand {
         self.last_client_at = now;
     }
 
-    pub(super) fn has_recent_client(&self, now: Instant) -> bool {
+    pub(crate) fn has_recent_client(&self, now: Instant) -> bool {
         let span = Duration::from_secs(limits::health::SLOW_TRIALS_SECONDS);
         self.peak_clients > 0.0 && now < self.last_client_at + span
     }
 
-    pub(super) fn note_built(&mut self, time: Duration) {
+    pub(crate) fn note_built(&mut self, time: Duration) {
         self.build_seconds += (time.as_secs_f64() - self.build_seconds) / 8.0;
     }
 
     /// Returns how many stems to build together, even if fewer are missing.
-    pub(super) fn group_size(&self, now: Instant) -> usize {
+    pub(crate) fn group_size(&self, now: Instant) -> usize {
         let clients = self.decayed(self.group_clients, limits::STEM_GROUP_SECONDS, now) as usize;
         clients.min(limits::STEM_GROUP_MAX)
     }
 
     /// Returns the pool's target size: how many stems should be ready or being built.
-    pub(super) fn target_size(&self, now: Instant) -> usize {
+    pub(crate) fn target_size(&self, now: Instant) -> usize {
         let peak_clients = self.decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now) as usize;
         peak_clients.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
     }
