@@ -14,7 +14,7 @@ use crate::clients::{self, PRIVATE, wait_until_cut};
 use crate::introducer::{Introducer, Meeting};
 use crate::points::{keeps_its_descriptor, stored_points};
 use crate::pow;
-use crate::service::{Service, Spec, echo, reaches, state_dir};
+use crate::service::{Service, Spec, echo, echoes, reaches, state_dir};
 use crate::upgrading::{process, serving, upgrade};
 
 /// Run the program, with the passphrase in descriptor 3.
@@ -254,4 +254,25 @@ fn a_service_turns_private_while_its_key_is_locked() {
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert!(!reaches(&stranger.clone().with_timeout(Duration::from_secs(10)), &service.onion));
     assert_eq!(keys(&service), "locked");
+}
+
+#[test]
+fn sealing_a_key_with_little_memory_cuts_no_stream() {
+    let (lab, client) = crate::lab();
+    let top_lines = "memory_max = \"192 MiB\"".to_owned();
+    let service =
+        Service::start(lab, &Spec { backends: vec![echo()], top_lines, ..Spec::default() });
+    let user = fresh_user();
+    let open = |_| {
+        let stream = || client.stream(&service.onion, 80, &user).ok();
+        wait_until("a client is served", 120, stream).expect("it is")
+    };
+    let mut streams: Vec<_> = (0..10).map(open).collect();
+    // Each command after the first opens the file, so that many checks of the memory meet a scrypt.
+    for _ in 0..3 {
+        let (code, said) = vault(&service, Some(PASSPHRASE), &["seal"]);
+        assert_eq!(code, 0, "{said}");
+    }
+    assert!(streams.iter_mut().all(|stream| echoes(stream, 5)), "{}", service.log());
+    assert!(!service.log().contains("MB are held"), "{}", service.log());
 }

@@ -8,19 +8,32 @@
 //! larger size class and align within it. This wrapper calls the plain functions, such as
 //! `mi_malloc`, whenever they align well enough. They align to at most [`DEFAULT_ALIGNMENT`], which
 //! suffices for all but a handful of our types.
+//!
+//! mimalloc keeps a freed block's pages for a second or more. The pages of a huge block go back to
+//! the kernel at once, or two runs of scrypt in a row would hold twice 256 MiB.
 
 #![expect(unsafe_code, reason = "the calls of mimalloc")]
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::ptr::NonNull;
 
 use libmimalloc_sys::{
     mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
     mi_zalloc_aligned,
 };
+use nix::sys::mman::{MmapAdvise, madvise};
 
 /// mimalloc's `MI_MAX_ALIGN_SIZE`. `mi_malloc` gives this alignment to every block of at least this
 /// size. A smaller block is aligned to the largest power of two that is not above its size.
 const DEFAULT_ALIGNMENT: usize = 16;
+
+/// A block of this size is huge. No buffer for clients is as large.
+const HUGE_BYTES: usize = 32 << 20;
+
+/// A multiple of every page size of x86-64 and aarch64.
+const PAGE_BYTES_MAX: usize = 64 << 10;
+
+const _: () = assert!(2 * PAGE_BYTES_MAX <= HUGE_BYTES);
 
 /// The global allocator, which forwards to mimalloc.
 #[derive(Debug)]
@@ -42,6 +55,22 @@ pub(crate) fn trim() {
 /// Whether mimalloc's plain functions give every block of `size` bytes at least this `alignment`.
 fn is_aligned_by_default(size: usize, alignment: usize) -> bool {
     alignment <= DEFAULT_ALIGNMENT && alignment <= size
+}
+
+/// Returns the whole pages of a huge block to the kernel.
+///
+/// # Safety
+/// `block` is allocated with `size` bytes, at least [`HUGE_BYTES`], which no code reads again.
+#[cold]
+// SAFETY: the caller guarantees the conditions above.
+unsafe fn discard_pages(block: *mut u8, size: usize) {
+    let skipped = block.addr().wrapping_neg() % PAGE_BYTES_MAX;
+    let length = (size - skipped) / PAGE_BYTES_MAX * PAGE_BYTES_MAX;
+    if let Some(start) = NonNull::new(block.wrapping_add(skipped).cast()) {
+        // SAFETY: the range lies within the block, whose contents are not needed. The pages stay
+        // mapped. If the call fails, as for locked pages, mimalloc returns them later.
+        let _ = unsafe { madvise(start, length, MmapAdvise::MADV_DONTNEED) };
+    }
 }
 
 // SAFETY: mimalloc returns null, or a block that is unused, at least as large as requested, and
@@ -82,7 +111,11 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     // SAFETY: by the trait's contract, the block is one of ours, and no code uses it any more.
-    unsafe fn dealloc(&self, block: *mut u8, _layout: Layout) {
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        if layout.size() >= HUGE_BYTES {
+            // SAFETY: the block is huge, and the caller guarantees its size and that it is unused.
+            unsafe { discard_pages(block, layout.size()) };
+        }
         // SAFETY: the caller guarantees that the block is one of ours and no longer in use.
         unsafe { mi_free(block.cast()) }
     }

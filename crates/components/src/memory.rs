@@ -12,8 +12,11 @@
 //!
 //! arti's quota for queued data is the last resort. The percentages refer to the kernel's count of
 //! the process's memory plus the buffers of its sockets, those of an embedding program included.
+//! The memory of a running scrypt is left out: no closed circuit would return any of it.
 //!
 //! The same loop closes idle or stalled circuits on a core that nears its limit of circuits.
+
+pub(crate) mod free;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,6 +31,7 @@ use rustbalance_runtime::{memory, sleep, sleep_aligned};
 use rustbalance_tor::QueueQuota;
 use rustbalance_types::clock;
 use rustbalance_types::overload::{self, Overload, Shortage};
+use rustbalance_vault::scrypt_memory;
 
 use crate::cores::Cores;
 use crate::limits;
@@ -72,6 +76,8 @@ struct BudgetState {
     evicted: bool,
     /// Whether the last search for idle circuits found some.
     found_idle_circuits: bool,
+    /// The resident bytes that the last check counted.
+    resident: u64,
 }
 
 impl BudgetState {
@@ -86,7 +92,16 @@ impl BudgetState {
             pause: BudgetState::PAUSE_MIN,
             evicted: false,
             found_idle_circuits: false,
+            resident: 0,
         }
+    }
+
+    /// Returns the resident bytes that count against the budget, while scrypt holds up to
+    /// `scrypt_bytes` of them. scrypt fills its memory gradually, so the last count stays as long
+    /// as it can be true.
+    fn count_resident(&mut self, resident: u64, scrypt_bytes: u64) -> u64 {
+        self.resident = self.resident.clamp(resident.saturating_sub(scrypt_bytes), resident);
+        self.resident
     }
 
     /// Choose the actions for a process that uses `held` bytes. `refusing` says whether new clients
@@ -218,9 +233,13 @@ impl Memory {
                     "a core has many circuits: {closed} that serve no client are closed"
                 );
             }
+            // A scrypt may begin or end during the measurement.
+            let scrypt_bytes = scrypt_memory::bytes_in_use();
             if let Some(state) = &mut state
                 && let Some(resident) = memory::held_bytes()
             {
+                let scrypt_bytes = scrypt_bytes.max(scrypt_memory::bytes_in_use());
+                let resident = state.count_resident(resident, scrypt_bytes);
                 let sockets_bytes = sockets.measure(state.sockets_exact_from(resident));
                 self.sockets_bytes.store(sockets_bytes, Ordering::Relaxed);
                 let held = resident + sockets_bytes;
@@ -403,6 +422,16 @@ mod tests {
             assert_eq!((action.shortage, action.trim), (None, false));
         }
         assert_eq!(BudgetState::new(MAX).sockets_exact_from(MAX / 100 * 75), 0);
+    }
+
+    #[test]
+    fn the_memory_of_scrypt_does_not_count_and_hides_no_other() {
+        let mut watch = BudgetState::new(MAX);
+        assert_eq!(watch.count_resident(40, 0), 40);
+        assert_eq!(watch.count_resident(140, 256), 40, "scrypt has filled a part");
+        assert_eq!(watch.count_resident(296, 256), 40);
+        assert_eq!(watch.count_resident(316, 256), 60, "clients hold more");
+        assert_eq!(watch.count_resident(30, 0), 30);
     }
 
     #[test]

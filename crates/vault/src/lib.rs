@@ -42,6 +42,7 @@ pub mod memory;
 mod pem;
 pub mod period;
 pub mod point_record;
+pub mod scrypt_memory;
 #[cfg(feature = "sealed")]
 pub mod sealed;
 #[cfg(not(feature = "sealed"))]

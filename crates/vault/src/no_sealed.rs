@@ -69,6 +69,11 @@ impl Opener {
     }
 }
 
+/// Returns `None`: this build runs no scrypt.
+pub(crate) fn work_factor(_: &[u8]) -> Option<u8> {
+    None
+}
+
 /// Always fails: this build cannot encrypt a file.
 ///
 /// # Errors

@@ -24,6 +24,7 @@ use zeroize::Zeroizing;
 use self::visible::visible;
 use crate::error::SealedError;
 use crate::limits::{SCRYPT_LOG_MAX, SCRYPT_LOG_NEW};
+use crate::scrypt_memory::in_turn;
 
 /// The passphrase or the recipients that a file is encrypted to.
 pub enum SealTo {
@@ -147,17 +148,32 @@ impl Opener {
                 return decrypt(sealed, false, identities);
             }
         };
+        // Without a work factor, `decrypt` fails before it runs scrypt.
+        let log_n = work_factor(sealed).unwrap_or(0);
         for text in passphrase.for_opening() {
             let mut identity = scrypt::Identity::new(text);
             // The file's work factor is checked against this limit before any allocation, so scrypt
             // takes at most 1 GiB.
             identity.set_max_work_factor(SCRYPT_LOG_MAX);
-            match decrypt(sealed, true, std::iter::once(&identity as &dyn age::Identity)) {
+            let identities = std::iter::once(&identity as &dyn age::Identity);
+            match in_turn(log_n, || decrypt(sealed, true, identities)) {
                 Err(SealedError::Wrong) => {}
                 opened => return opened,
             }
         }
         Err(SealedError::Wrong)
+    }
+}
+
+/// Returns the work factor with which a passphrase opens a file, as a power of 2. Returns `None`
+/// for a file that is damaged, is sealed to recipients, or asks for more than is allowed.
+pub(crate) fn work_factor(sealed: &[u8]) -> Option<u8> {
+    // `age` reports the factor only when it refuses it.
+    let mut identity = scrypt::Identity::new(SecretString::default());
+    identity.set_max_work_factor(0);
+    match decrypt(sealed, true, std::iter::once(&identity as &dyn age::Identity)) {
+        Err(SealedError::Work(log_n)) if log_n <= SCRYPT_LOG_MAX => Some(log_n),
+        _ => None,
     }
 }
 
@@ -208,8 +224,12 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log_n: u8) -> Result<Vec<u8>, 
             recipients.iter().map(|recipient| recipient as &dyn age::Recipient).collect()
         }
     };
-    let encryptor =
-        Encryptor::with_recipients(recipients.into_iter()).map_err(|error| failed(&error))?;
+    let wrap_file_key = || Encryptor::with_recipients(recipients.into_iter());
+    let encryptor = match to {
+        SealTo::Passphrase(_) => in_turn(log_n, wrap_file_key),
+        SealTo::Recipients(_) => wrap_file_key(),
+    };
+    let encryptor = encryptor.map_err(|error| failed(&error))?;
     let mut sealed = Vec::new();
     let mut writer = encryptor.wrap_output(&mut sealed).map_err(|error| failed(&error))?;
     writer.write_all(contents).map_err(|error| failed(&error))?;

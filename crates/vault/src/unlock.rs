@@ -52,12 +52,16 @@ use crate::limits::{
     CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, PASSPHRASE_TRIES_MAX, SHARED_SECONDS_MAX,
 };
 use crate::memory::{Mapping, SecretSlice};
-use crate::sealed::{Opener, Passphrase};
+use crate::scrypt_memory::NoRoom;
+use crate::sealed::{Opener, Passphrase, work_factor};
 use crate::service::ServiceKeys;
 use crate::{file, memory};
 
 /// Asks the operator for the passphrase of this file, or says why the operator cannot be asked.
 pub type Prompt = fn(&Path) -> Result<Passphrase, SealedError>;
+
+/// Decides whether scrypt may run now with this work factor, a power of 2.
+type RoomCheck = dyn Fn(u8) -> Result<(), NoRoom> + Send + Sync;
 
 /// The path of a file of keys, and the kind of keys in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +104,8 @@ pub struct Unlocker {
     provided: Mutex<BTreeMap<PathBuf, Arc<ServiceKeys>>>,
     /// The addresses whose master key comes from a program's memory.
     memory_only: Mutex<HashSet<OnionAddress>>,
+    /// Set once the process has started. Until then, no file is refused for lack of memory.
+    room_check: Mutex<Option<Arc<RoomCheck>>>,
 }
 
 impl KeySource {
@@ -156,6 +162,7 @@ impl Unlocker {
             is_locked: AtomicBool::new(false),
             provided: Mutex::default(),
             memory_only: Mutex::default(),
+            room_check: Mutex::default(),
         }
     }
 
@@ -175,6 +182,17 @@ impl Unlocker {
     #[must_use]
     pub fn with_passphrase(self, passphrase: Passphrase) -> Unlocker {
         *self.passphrase.lock() = Some(passphrase);
+        self
+    }
+
+    /// Has `check` approve the work factor of each file before a passphrase is tried on it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_room_check(
+        self,
+        check: impl Fn(u8) -> Result<(), NoRoom> + Send + Sync + 'static,
+    ) -> Unlocker {
+        *self.room_check.lock() = Some(Arc::new(check));
         self
     }
 
@@ -387,6 +405,7 @@ impl Unlocker {
         }
         let remembered = self.passphrase.lock().clone();
         if let Some(passphrase) = remembered {
+            self.check_room(path, sealed)?;
             match Opener::Passphrase(passphrase).open(sealed) {
                 // The passphrase may belong to another service's key, so go on to ask for this
                 // file's passphrase.
@@ -395,13 +414,25 @@ impl Unlocker {
             }
         }
         match opener(&unlock, path)? {
-            Some(opener) => opener.open(sealed).map(Some).map_err(failed),
+            Some(opener) => {
+                self.check_room(path, sealed)?;
+                opener.open(sealed).map(Some).map_err(failed)
+            }
             None if unlock == Unlock::Wait => Ok(None),
             None => match self.ask(path, sealed) {
                 Err(SealedError::NoTerminal) => Ok(None),
                 opened => opened.map(Some).map_err(failed),
             },
         }
+    }
+
+    /// Fails if opening `sealed` could get a process killed that serves clients.
+    fn check_room(&self, path: &Path, sealed: &[u8]) -> Result<(), KeyError> {
+        let Some(check) = self.room_check.lock().clone() else { return Ok(()) };
+        work_factor(sealed).map_or(Ok(()), &*check).map_err(|error| {
+            let fix = "free that much, or restart: a process without clients tries in any case";
+            KeyError::io("open it", path, std::io::Error::other(error), fix)
+        })
     }
 
     /// Ask the operator for the passphrase and decrypt `sealed` with it. After a wrong passphrase,

@@ -1,8 +1,11 @@
 //! `vault seal` on one machine.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
 
 use nix::sys::signal::Signal;
+use support::running::Process;
 
 use super::{DiskFault, PASSPHRASE, Server, fails, succeeds};
 
@@ -80,4 +83,46 @@ fn a_passphrase_with_which_the_next_start_would_fail_is_refused() {
     fails(server.vault("seal", "another"), "[vault] unlock");
     assert_eq!(server.read("main.key"), plain);
     succeeds(server.vault("seal", PASSPHRASE));
+}
+
+#[test]
+fn sealing_holds_the_memory_of_one_scrypt_and_returns_it() {
+    let server = Server::new("");
+    let process = server.start();
+    let mib = |name: &str| -> u64 {
+        let status = process.proc("status");
+        let kib = status.lines().find_map(|line| line.strip_prefix(name)?.strip_suffix("kB"));
+        kib.expect("the kernel reports it").trim().parse::<u64>().expect("a number") >> 10
+    };
+    let (peak, held) = (mib("VmHWM:"), mib("RssAnon:"));
+    succeeds(server.vault("seal", PASSPHRASE));
+    assert!(mib("VmHWM:") < peak + 384, "from {peak} MiB to {}", mib("VmHWM:"));
+    assert!(mib("RssAnon:") < held + 128, "from {held} MiB to {}", mib("RssAnon:"));
+}
+
+#[test]
+fn without_memory_for_scrypt_sealing_is_refused_and_the_stream_goes_on() {
+    let backend = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let front = support::free_address();
+    let server = Server::new(&format!("[[listen]]\naddress = \"{front}\"\nvirtual = 80"));
+    let config = std::fs::read_to_string(server.place.path("rustbalance.toml"));
+    let backends = format!("backends = [\"{}\"]", backend.local_addr().expect("it is bound"));
+    server.place.configure(&config.expect("it was written").replace("hello = true", &backends));
+    let mut command = Command::new("prlimit");
+    command.args([&format!("--data={}", 280 << 20), support::binary()]);
+    command.args(["run", "--config", "rustbalance.toml"]).current_dir(server.place.path(""));
+    let mut process = Process::spawn(&server.place, command);
+    let mut client = process.wait_for("it listens", |_| TcpStream::connect(front).ok());
+    client.write_all(b"x").expect("the stream is open");
+    // A connection that only tries the backend has no byte.
+    let mut connections = backend.incoming().map(|connection| connection.expect("it listens"));
+    let served =
+        connections.find(|connection| connection.peek(&mut [0]).is_ok_and(|bytes| bytes == 1));
+    let mut served = served.expect("the stream arrives");
+
+    let plain = server.read("main.key");
+    fails(server.vault("seal", PASSPHRASE), "needs 288 MiB of free memory");
+    assert_eq!(server.read("main.key"), plain);
+    client.write_all(b"x").expect("the stream is open");
+    served.read_exact(&mut [0; 2]).expect("the stream goes on");
 }

@@ -15,6 +15,7 @@ mod disk;
 pub mod provided;
 mod removal;
 pub mod renewal;
+mod room;
 #[cfg(feature = "admin")]
 mod seal;
 
@@ -39,6 +40,7 @@ use self::address::save_address;
 pub use self::address::{address_file, read_address};
 use self::disk::InspectedFiles;
 use self::removal::PendingRemoval;
+use self::room::with_room_check;
 use crate::change_lock::ChangeLock;
 use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
@@ -274,7 +276,7 @@ impl Vault {
         let vault = Vault {
             observer: OnceLock::new(),
             requires_approval: AtomicBool::new(false),
-            unlocker,
+            unlocker: with_room_check(unlocker, registry),
             sources: Mutex::new(sources),
             attempts: Mutex::default(),
             stored_periods: watch::channel(stored_periods).0,
@@ -507,6 +509,7 @@ impl Vault {
     ) -> Result<(), VaultError> {
         self.count_attempt()?;
         let unlocker = Unlocker::new(Unlock::Wait).with_passphrase(passphrase.clone());
+        let unlocker = with_room_check(unlocker, &self.registry);
         let mut error = VaultError::NothingLocked;
         for name in services {
             match self.source(name).map(|source| unlocker.load(&source)) {

@@ -10,6 +10,7 @@ use rustbalance_types::testing::skipped;
 use super::private_directory;
 use crate::config::Unlock;
 use crate::error::SealedError;
+use crate::scrypt_memory::NoRoom;
 use crate::sealed::{Opener, Passphrase, SealTo, seal, seal_at_cost};
 use crate::unlock::{Found, KeySource, Unlocker};
 use crate::{KeyError, MasterKey, ServiceKeys, file};
@@ -249,4 +250,27 @@ fn what_is_open_is_handed_over_and_what_is_locked_is_not() {
     assert!(matches!(before.load(&source), Ok(Found::Sealed(_))), "it is locked still");
     let opened = before.unlock(&source, Some(passphrase("right"))).expect("it is right");
     assert_eq!(contents(&opened), *master.to_tor_file_bytes());
+}
+
+#[test]
+fn a_file_is_refused_for_its_own_work_factor_and_only_where_scrypt_would_run() {
+    let directory = private_directory();
+    let plain = directory.path().join("plain.key");
+    MasterKey::generate().create_new(&plain).expect("the file is new");
+    let sealed = directory.path().join("sealed.key");
+    let bytes = by_passphrase(&std::fs::read(&plain).expect("it was written"));
+    file::create_new(&sealed, &bytes).expect("the file is new");
+    let [plain, sealed] = [plain, sealed].map(KeySource::Master);
+    let with_room_below = |log_n_max: u8| {
+        Unlocker::new(Unlock::Wait).with_room_check(move |log_n| {
+            if log_n < log_n_max { Ok(()) } else { Err(NoRoom::Allocation(1 << 20)) }
+        })
+    };
+    let unlocker = with_room_below(LITTLE);
+    assert!(matches!(unlocker.load(&plain), Ok(Found::Keys(_))));
+    assert!(matches!(unlocker.load(&sealed), Ok(Found::Sealed(_))));
+    let error = unlocker.unlock(&sealed, Some(passphrase("right"))).expect_err("no room");
+    assert!(error.to_string().contains("needs 1 MiB of free memory"), "{error}");
+    let opened = with_room_below(LITTLE + 1).unlock(&sealed, Some(passphrase("right")));
+    assert!(matches!(opened, Ok(Found::Keys(_))), "{opened:?}");
 }

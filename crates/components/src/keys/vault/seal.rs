@@ -13,6 +13,8 @@ use rustbalance_admin::VaultRefused;
 use rustbalance_admin::seal::SealAnswer;
 use rustbalance_types::{no_follow, whole_file};
 use rustbalance_vault::error::SealedError;
+use rustbalance_vault::limits::SCRYPT_LOG_NEW;
+use rustbalance_vault::scrypt_memory::{self, NoRoom};
 use rustbalance_vault::sealed::{self, Passphrase, SealTo};
 use rustbalance_vault::unlock::{Found, KeySource};
 use rustbalance_vault::{FileProtection, KeyError, ServiceKeys, file};
@@ -21,6 +23,7 @@ use super::{Vault, save_address};
 use crate::change_lock::ChangeError;
 use crate::command::ChangeKind;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
+use crate::memory::free::free_bytes;
 use crate::registry::ServiceShared;
 
 /// Why a service's key file was not sealed.
@@ -38,6 +41,8 @@ enum SealError {
     Write { path: PathBuf, source: io::Error },
     #[error("the next start could not open it as [vault] unlock says: {0}")]
     OtherUnlock(#[source] KeyError),
+    #[error("{0}; free that much, which each start will need too, and try again")]
+    NoRoom(#[from] NoRoom),
     #[error("its file does not have the keys that are in use; reload, and try again")]
     Changed,
     #[error("other keys are locked; run `rustbalance vault unlock` first")]
@@ -208,6 +213,7 @@ impl Vault {
         };
         let found = match passphrase {
             Some(passphrase) => {
+                scrypt_memory::check_room(SCRYPT_LOG_NEW, free_bytes)?;
                 write(path, &sealed::seal(&plain, &SealTo::Passphrase(passphrase.clone()))?)?;
                 // Open it as a start would. `NoTerminal`: that start waits for `vault unlock`.
                 match self.unlocker.read(path, CREDENTIALS_FILE_BYTES_MAX) {
