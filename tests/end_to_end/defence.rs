@@ -1,11 +1,11 @@
-//! The bounds of `[defence]` on a client's circuit.
+//! The bounds of `[defence]` and of the service on a client's circuit.
 
 use std::io::{Read as _, Write as _};
 
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::wait_until;
 
-use crate::service::{Service, Spec, echo};
+use crate::service::{Service, Spec, echo, echoes};
 
 #[test]
 fn a_circuit_closes_at_its_bytes_and_at_its_age() {
@@ -29,4 +29,22 @@ fn a_circuit_closes_at_its_bytes_and_at_its_age() {
     wait_until("it closes", 90, || (!echoes()).then_some(())).expect("it is too old");
     assert!(found("circuit_age") >= Some(1) && found("circuit_bytes") == Some(1));
     assert!(service.log().contains("circuit_age_max_s"), "{}", service.log());
+}
+
+#[test]
+fn a_stream_beyond_the_limit_closes_the_circuit_only_with_over_limit_close() {
+    let (lab, client) = crate::lab();
+    for (over_limit, goes_on) in [("end", true), ("close", false)] {
+        let service_lines = format!("streams_per_circuit_max = 5\nover_limit = \"{over_limit}\"");
+        let service =
+            Service::start(lab, &Spec { backends: vec![echo()], service_lines, ..Spec::default() });
+        let user = fresh_user();
+        let stream = || client.stream(&service.onion, 80, &user).ok();
+        let open = |_| wait_until("a client is served", 120, stream).expect("it is");
+        let mut streams: Vec<_> = (0..5).map(open).collect();
+        assert!(streams.iter_mut().all(|stream| echoes(stream, 5)), "{over_limit}");
+        // After a close, the client may try the sixth stream again on a new circuit.
+        assert!(stream().is_none() || !goes_on, "the sixth stream is refused");
+        assert!(streams.iter_mut().all(|stream| echoes(stream, 5) == goes_on), "{over_limit}");
+    }
 }

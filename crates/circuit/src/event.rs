@@ -3,7 +3,7 @@
 //! a cryptographic key.
 
 /// How many of a circuit's cells its client has acknowledged with SENDMEs, and how many are
-/// outstanding.
+/// outstanding. Also has the number of its open streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
     /// The total of cells that the client has acknowledged; wraps around.
@@ -11,6 +11,8 @@ pub struct Delivery {
     /// Cells that are queued for sending, or were sent and wait for a SENDME. The last sent cells
     /// do not count if they are too few to trigger a SENDME.
     pub unacknowledged_cells: usize,
+    /// The streams that neither side has ended.
+    pub open_streams: u32,
 }
 
 impl Delivery {

@@ -142,6 +142,10 @@ impl ServeStream for SharedStreamProxy {
     fn closed(&self, circuit: CircuitId) {
         self.0.proxy.circuit_closed(circuit);
     }
+
+    fn closes_circuits(&self) -> bool {
+        self.0.proxy.closes_circuits()
+    }
 }
 
 impl DataCore {

@@ -34,7 +34,7 @@ use tor_netdir::{NetDir, Timeliness};
 
 use self::build_slots::{BuildSlot, BuildSlots};
 use self::dispatch::Dispatcher;
-use self::session::{ClientCircuitError, RendezvousCircuit, ServeStream, Session};
+use self::session::{ClientCircuitError, RendezvousCircuit, ServeStream, Session, StreamLimit};
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::instance_table::LocalInstance;
@@ -108,7 +108,9 @@ pub(crate) async fn run(
         }
         let context = Arc::clone(&context);
         let serve = serve.clone();
-        let connecting = connect_in_time(Arc::clone(&context), pool.clone(), request, slot);
+        let streams_max = context.settings.streams_per_circuit_max;
+        let limit = StreamLimit { streams_max, closes_circuit: serve.closes_circuits() };
+        let connecting = connect_in_time(Arc::clone(&context), pool.clone(), request, limit, slot);
         // Boxed: the task lives as long as the session, and would otherwise keep the memory of this
         // large future.
         let connecting = Box::pin(connecting);
@@ -126,6 +128,7 @@ async fn connect_in_time(
     context: Arc<RendezvousContext>,
     pool: CircuitPool,
     mut request: RendezvousRequest,
+    limit: StreamLimit,
     slot: BuildSlot,
 ) -> Option<Session> {
     if !request.tag_write.allows_serving().await {
@@ -135,7 +138,7 @@ async fn connect_in_time(
     let cookie = request.cookie;
     let received = request.received;
     let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
-    let built = runtime::timeout(deadline, connect(&context, &pool, request, &slot)).await;
+    let built = runtime::timeout(deadline, connect(&context, &pool, request, limit, &slot)).await;
     drop(slot);
     let built = built.unwrap_or(Err(RendezvousError::Timeout));
     let built = built.and_then(|session| {
@@ -195,6 +198,7 @@ async fn connect(
     context: &RendezvousContext,
     pool: &CircuitPool,
     request: RendezvousRequest,
+    limit: StreamLimit,
     slot: &BuildSlot,
 ) -> Result<Session, RendezvousError> {
     if clock::since(request.received) > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
@@ -220,10 +224,9 @@ async fn connect(
         () = slot.given_up() => return Err(RendezvousError::GivenUp),
     };
     drop(netdir);
-    let streams_max = context.settings.streams_per_circuit_max;
     let RendezvousRequest { client, congestion_control, cookie, effort, .. } = request;
     let arrival = ClientArrival { at: arrived, effort };
-    Ok(circuit.join_client(client, congestion_control, cookie, streams_max, arrival).await?)
+    Ok(circuit.join_client(client, congestion_control, cookie, limit, arrival).await?)
 }
 
 /// Wraps an error that occurred before a circuit engine (ours or arti's) was asked to build.

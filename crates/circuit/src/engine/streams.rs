@@ -24,6 +24,7 @@ impl Engine {
         client.map_or_else(Delivery::default, |client| Delivery {
             acknowledged_cells: client.window.acknowledged_cells,
             unacknowledged_cells: client.queued_cells() + client.window.unacknowledged_cells(),
+            open_streams: client.stream_count,
         })
     }
 

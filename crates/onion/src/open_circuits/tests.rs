@@ -186,7 +186,7 @@ async fn a_circuit_is_not_idle_before_its_last_cells_are_acknowledged() {
     let list = OpenCircuits::default();
     let places = [enter(&list, 1, now_ms(), 0)];
     let cells = Cell::new(62);
-    let progress = || Delivery { acknowledged_cells: 0, unacknowledged_cells: cells.get() };
+    let progress = || Delivery { unacknowledged_cells: cells.get(), ..Delivery::default() };
     let mut delivery = Box::pin(places[0].circuit.wait_for_delivery(progress));
     let mut later_ms = now_ms();
     for (left, expected) in [
@@ -208,7 +208,11 @@ async fn an_ended_stream_is_awaited_beside_other_streams_but_their_cells_are_not
     let list = OpenCircuits::default();
     let place = enter(&list, 1, now_ms(), 1);
     let acknowledged = Cell::new(u32::MAX - 30);
-    let progress = || Delivery { acknowledged_cells: acknowledged.get(), unacknowledged_cells: 62 };
+    let progress = || Delivery {
+        acknowledged_cells: acknowledged.get(),
+        unacknowledged_cells: 62,
+        open_streams: 1,
+    };
     let mut first = Box::pin(place.circuit.wait_for_delivery(progress));
     let mut is_delivering_after = async |cells: u32| {
         acknowledged.set(acknowledged.get().wrapping_add(cells));

@@ -24,6 +24,7 @@ use rustbalance_types::overload;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::Semaphore;
 
+pub(crate) use self::carrier::StreamLimit;
 use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
 pub(crate) use self::rendezvous_circuit::{ClientCircuitError, RendezvousCircuit};
 use crate::config::DefenceSettings;
@@ -43,6 +44,12 @@ pub trait ServeStream: Clone + Send + Sync + 'static {
 
     /// A client's circuit has closed: no stream of it will follow.
     fn closed(&self, circuit: CircuitId);
+
+    /// Whether a stream beyond `streams_per_circuit_max` closes a circuit that opens now.
+    #[doc(hidden)]
+    fn closes_circuits(&self) -> bool {
+        false
+    }
 }
 
 /// Reports, when dropped, that a circuit has closed.
@@ -62,7 +69,7 @@ pub(crate) struct Session {
     /// Permits for the streams that may still be served. The circuit's own stream count is not
     /// enough: it falls when a client ends a stream, possibly long before the backend has finished.
     stream_permits: Arc<Semaphore>,
-    streams_max: usize,
+    limit: StreamLimit,
 }
 
 impl Session {
@@ -91,7 +98,8 @@ impl Session {
         // circuit has left the instance's list of open circuits.
         let _close_reporter = CloseReporter(serve, circuit);
         let permits = Arc::clone(&self.stream_permits);
-        let registered = local.circuits.enter(serial, permits, self.streams_max, now_ms());
+        let streams_max = self.limit.streams_max as usize;
+        let registered = local.circuits.enter(serial, permits, streams_max, now_ms());
         let mut new_client_guard = Some(new_client_guard);
         let mut closed = std::pin::pin!(self.tunnel.closed());
         loop {
@@ -111,6 +119,7 @@ impl Session {
                 next = runtime::timeout(wait.min(lifetime_left), self.new_streams.next()) => next,
             };
             let unanswered = match next {
+                Ok(Some(_)) if self.limit.has_to_close(&self.tunnel) => return self.tunnel.close(),
                 Ok(Some(unanswered)) => unanswered,
                 Ok(None) => return,
                 // The circuit has reached its maximum age.
@@ -121,7 +130,7 @@ impl Session {
                 // No first stream has come in time. From now on, `idle_wait` applies.
                 Err(_) if new_client_guard.take().is_some() => continue,
                 // No stream has begun for `idle_wait`, and none is being served.
-                Err(_) if self.stream_permits.available_permits() == self.streams_max => {
+                Err(_) if self.stream_permits.available_permits() == streams_max => {
                     local.counters.note_rendezvous_idle_closed();
                     return;
                 }

@@ -196,6 +196,9 @@ fn a_client_may_use_all_65535_stream_ids_and_gets_as_many_streams_as_are_allowed
     visit.network.events.clear();
     // A stream that ends makes room for another, and an ID that was refused can be used again.
     visit.client().end(2, reason::DONE);
+    visit.assert_open();
+    let key = visit.path().key;
+    assert_eq!(visit.network.engine.delivery(key).open_streams, 999);
     visit.network.open(FIRST, u16::MAX);
     visit.client().begin(2);
     visit.assert_open();

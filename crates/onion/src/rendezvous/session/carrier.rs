@@ -51,9 +51,27 @@ pub(super) enum AcceptedStream {
 pub(super) trait StreamBytes: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> StreamBytes for S {}
 
-/// Refuses a new stream if `streams_max` are open. Runs inside the reactor of an arti circuit.
-pub(super) struct StreamLimit {
-    pub(super) streams_max: u32,
+/// The limit of a circuit's open streams. As in C tor, a stream counts until either side ends it.
+///
+/// An arti circuit applies it inside its reactor. The native engine only refuses streams, so it
+/// lets one more through if the circuit is to close, and the session closes it.
+#[derive(Clone, Copy)]
+pub(crate) struct StreamLimit {
+    pub(crate) streams_max: u32,
+    /// Whether a further stream closes the circuit. Otherwise only that stream is refused.
+    pub(crate) closes_circuit: bool,
+}
+
+impl StreamLimit {
+    /// Returns the number of open streams at which the native engine refuses another.
+    pub(super) fn native_streams_max(self) -> u32 {
+        self.streams_max.saturating_add(self.closes_circuit.into())
+    }
+
+    /// Whether the session has to close `circuit`, on which a stream has just begun.
+    pub(super) fn has_to_close(self, circuit: &ClientCircuit) -> bool {
+        self.closes_circuit && circuit.delivery().open_streams > self.streams_max
+    }
 }
 
 impl IncomingStreamRequestFilter for StreamLimit {
@@ -63,6 +81,9 @@ impl IncomingStreamRequestFilter for StreamLimit {
         circuit: &CircHopSyncView<'_>,
     ) -> tor_proto::Result<IncomingStreamRequestDisposition> {
         if circuit.n_open_streams() >= self.streams_max as usize {
+            if self.closes_circuit {
+                return Ok(IncomingStreamRequestDisposition::CloseCircuit);
+            }
             let end = End::new_with_reason(WireReason::RESOURCELIMIT);
             return Ok(IncomingStreamRequestDisposition::RejectRequest(end));
         }

@@ -154,7 +154,7 @@ impl RendezvousCircuit {
         client: ClientHandshake,
         congestion_control: bool,
         cookie: RendCookie,
-        streams_max: u32,
+        limit: StreamLimit,
         arrival: ClientArrival,
     ) -> Result<Session, ClientCircuitError> {
         let (keys, answer) = client.into_parts().ok_or(ClientCircuitError::Handshake)?;
@@ -169,7 +169,7 @@ impl RendezvousCircuit {
                     (&cookie, answer, keys),
                     &params,
                     congestion_control,
-                    streams_max,
+                    limit.native_streams_max(),
                     arrival,
                 )?;
                 let circuit = Arc::new(circuit);
@@ -178,14 +178,12 @@ impl RendezvousCircuit {
             // Boxed, to keep this large future out of the caller's future.
             RendezvousCircuit::Arti(circuit) => {
                 let keys = HopKeys(keys);
-                let joining =
-                    circuit.join_client(keys, answer, congestion_control, cookie, streams_max);
+                let joining = circuit.join_client(keys, answer, congestion_control, cookie, limit);
                 Box::pin(joining).await?
             }
         };
-        let streams_max = streams_max as usize;
-        let stream_permits = Arc::new(Semaphore::new(streams_max));
-        Ok(Session { tunnel, new_streams, stream_permits, streams_max })
+        let stream_permits = Arc::new(Semaphore::new(limit.streams_max as usize));
+        Ok(Session { tunnel, new_streams, stream_permits, limit })
     }
 }
 
@@ -196,7 +194,7 @@ impl ArtiCircuit {
         answer: &[u8; ANSWER_BYTES],
         congestion_control: bool,
         cookie: RendCookie,
-        streams_max: u32,
+        limit: StreamLimit,
     ) -> Result<(ClientCircuit, BegunStreams), CircuitError> {
         let ArtiCircuit { tunnel, params, open_guard } = self;
         let rendezvous_point =
@@ -214,7 +212,7 @@ impl ArtiCircuit {
         // Streams are allowed before RENDEZVOUS1 tells the client that the circuit is ready.
         let client_hop = tunnel.last_hop().map_err(CircuitError::after("accept streams"))?;
         let new_streams = tunnel
-            .allow_stream_requests(&[RelayCmd::BEGIN], client_hop, StreamLimit { streams_max })
+            .allow_stream_requests(&[RelayCmd::BEGIN], client_hop, limit)
             .await
             .map_err(CircuitError::after("accept streams"))?
             .boxed();
