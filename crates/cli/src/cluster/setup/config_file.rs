@@ -1,6 +1,7 @@
-//! Changes a configuration file. Its comments, order, owner and mode stay, and a crash leaves
+//! Changes a configuration file. Its comments, order, owner, mode and ACL stay, and a crash leaves
 //! either the old text or the new one.
 
+use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use rustbalance_types::{bounded_file, no_follow, whole_file};
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
+use super::attributes;
 use crate::args::NodeArgs;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::service_user::path_owners;
@@ -18,6 +20,16 @@ pub(super) struct ConfigFile {
     path: PathBuf,
     original: String,
     document: DocumentMut,
+}
+
+/// A configuration file that has been replaced. The original has a second name until this is
+/// dropped.
+#[derive(Debug)]
+pub(super) struct ReplacedFile {
+    path: PathBuf,
+    original_path: PathBuf,
+    /// The text of the new file.
+    text: String,
 }
 
 impl ConfigFile {
@@ -96,41 +108,70 @@ impl ConfigFile {
     }
 
     /// Stores the changes.
-    pub(super) fn write(&self) -> anyhow::Result<()> {
-        self.replace(&self.original, &self.text())
-    }
-
-    /// Undoes [`ConfigFile::write`].
-    pub(super) fn restore(&self) -> anyhow::Result<()> {
-        self.replace(&self.text(), &self.original)
-    }
-
-    fn replace(&self, expected: &str, text: &str) -> anyhow::Result<()> {
+    pub(super) fn write(&self) -> anyhow::Result<ReplacedFile> {
         // A link stays a link.
         let path = self.path.canonicalize()?;
-        ensure!(read_text(&path)? == expected, "{} was edited meanwhile", path.display());
+        check_unedited(&path, &self.original)?;
         let temporary = path.with_added_extension("rustbalance-new");
+        let original_path = path.with_added_extension("rustbalance-old");
+        let replaced = ReplacedFile { path, original_path, text: self.text() };
+        let ReplacedFile { path, original_path, text } = &replaced;
         let write = || {
-            let before = path.metadata()?;
-            let mut file = no_follow::create(&temporary, 0o600)?;
-            fchown(&file, Some(before.uid()), Some(before.gid()))?;
-            file.set_permissions(before.permissions())?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            std::fs::rename(&temporary, &path)?;
-            whole_file::sync_name(&path)
+            write_like(path, &temporary, text)?;
+            // An interrupted command may have left that name. If it stays, the next steps fail.
+            let _ = std::fs::remove_file(original_path);
+            // Not every file system has hard links.
+            std::fs::hard_link(path, original_path)
+                .or_else(|_| write_like(path, original_path, &self.original))?;
+            std::fs::rename(&temporary, path)?;
+            whole_file::sync_name(path)
         };
         let written = write().inspect_err(|_| {
             // The first error is the one to report.
             let _ = std::fs::remove_file(&temporary);
         });
-        written.with_context(|| format!("cannot write {}", path.display()))
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(replaced)
+    }
+}
+
+impl ReplacedFile {
+    /// Undoes [`ConfigFile::write`]: puts the original file itself back.
+    pub(super) fn restore(self) -> anyhow::Result<()> {
+        check_unedited(&self.path, &self.text)?;
+        std::fs::rename(&self.original_path, &self.path)
+            .and_then(|()| whole_file::sync_name(&self.path))
+            .with_context(|| format!("cannot restore {}", self.path.display()))
+    }
+}
+
+impl Drop for ReplacedFile {
+    fn drop(&mut self) {
+        // The name is gone after `restore`, and the next write removes one that is left.
+        let _ = std::fs::remove_file(&self.original_path);
     }
 }
 
 /// Formats `tables` as [`ConfigFile::merge`] writes them.
 pub(super) fn format_tables(tables: &toml::Table) -> String {
     DocumentMut::from(new_table(tables)).to_string()
+}
+
+fn check_unedited(path: &Path, expected: &str) -> anyhow::Result<()> {
+    ensure!(read_text(path)? == expected, "{} was edited meanwhile", path.display());
+    Ok(())
+}
+
+/// Writes `text` to a new file at `path`, which gives the same users access as `model`.
+fn write_like(model: &Path, path: &Path, text: &str) -> std::io::Result<()> {
+    let model = File::open(model)?;
+    let before = model.metadata()?;
+    let mut file = no_follow::create(path, 0o600)?;
+    fchown(&file, Some(before.uid()), Some(before.gid()))?;
+    attributes::copy(&model, &file)?;
+    file.set_permissions(before.permissions())?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
 }
 
 fn read_text(path: &Path) -> std::io::Result<String> {
@@ -202,7 +243,49 @@ fn new_value(value: &toml::Value) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::ConfigFile;
+    use std::fs::File;
+    use std::os::unix::fs::MetadataExt as _;
+
+    use rustbalance_types::testing::skipped;
+
+    use super::{ConfigFile, attributes};
+
+    /// Returns an ACL in the kernel's format, by which the owner writes and `reader` reads.
+    fn acl(reader: u32) -> Vec<u8> {
+        // The tag and the rights of the owner, the reader, the group, the mask and the others.
+        let entries: [(u16, u16); 5] = [(1, 6), (2, 4), (4, 0), (16, 4), (32, 0)];
+        let entry = |(tag, rights): (u16, u16)| {
+            let id = if tag == 2 { reader } else { u32::MAX };
+            [&tag.to_le_bytes()[..], &rights.to_le_bytes(), &id.to_le_bytes()].concat()
+        };
+        [2_u32.to_le_bytes().to_vec(), entries.map(entry).concat()].concat()
+    }
+
+    #[test]
+    fn a_file_keeps_its_acl_and_gets_no_other_and_the_original_itself_comes_back() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let open = |name| File::open(directory.path().join(name)).expect("it exists");
+        let access = c"system.posix_acl_access";
+        for name in ["with", "without"] {
+            std::fs::write(directory.path().join(name), "").expect("the directory is writable");
+        }
+        if attributes::set(&open("with"), access, &acl(1234)).is_err() {
+            skipped("the temporary directory's file system has no ACLs");
+            return;
+        }
+        attributes::set(&open("."), c"system.posix_acl_default", &acl(4321)).expect("it has ACLs");
+        for (name, expected) in [("with", Some(acl(1234))), ("without", None)] {
+            let inode = || open(name).metadata().expect("it is open").ino();
+            let original = inode();
+            let mut file = ConfigFile::read(&directory.path().join(name)).expect("it is TOML");
+            file.set("cluster.enabled", true);
+            file.write().and_then(super::ReplacedFile::restore).expect("it is writable");
+            assert_eq!(inode(), original);
+            file.write().expect("the directory is writable");
+            assert_eq!(attributes::get(&open(name), access).ok(), expected);
+        }
+        assert_eq!(directory.path().read_dir().expect("it exists").count(), 2);
+    }
 
     #[test]
     fn keys_are_set_in_each_form_of_a_table_and_comments_stay() {
@@ -219,14 +302,14 @@ mod tests {
             let mut file = ConfigFile::read(&path).expect("it is TOML");
             file.set("cluster.enabled", true);
             file.set("cluster.hydra.standby", 1);
-            file.write().expect("the directory is writable");
+            let replaced = file.write().expect("the directory is writable");
             let written = std::fs::read_to_string(&path).expect("it was written");
             assert!(written.contains("# above") && written.contains("# after"), "{written}");
             let tables: toml::Table = written.parse().expect("it is TOML");
             let expected = "enabled = true\nhydra.standby = 1".parse().map(toml::Value::Table);
             assert_eq!(tables["cluster"], expected.expect("it is TOML"), "{written}");
             file.write().expect_err("the file is not the one that was read");
-            file.restore().expect("the directory is writable");
+            replaced.restore().expect("the directory is writable");
             assert_eq!(std::fs::read_to_string(&path).expect("it was restored"), text);
         }
     }

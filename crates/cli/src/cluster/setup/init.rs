@@ -46,17 +46,16 @@ pub(crate) fn run(args: &InitArgs, target: &Target, confirmation: &str) -> anyho
         }
         user.run(|| Ok(StoredMembership::forget(&config.state_dir)?))
     };
-    if let Err(error) = file.write() {
-        return forget_cluster().and(Err(error));
-    }
+    let replaced = file.write().or_else(|error| forget_cluster().and(Err(error)))?;
     print_stdout(&format!("added [cluster] to {path}\n"));
     let socket = config.admin_socket();
     // If the child itself is killed, the upgrade continues, and needs the new file.
     let upgraded = user.run(|| Ok(upgrade::replace(&socket).map_err(error_text)));
     if let Err(error) = upgraded? {
-        file.restore().and_then(|()| forget_cluster()).context(error.clone())?;
+        replaced.restore().and_then(|()| forget_cluster()).context(error.clone())?;
         return Err(anyhow!("{error}\n{path} is as it was before"));
     }
+    drop(replaced);
     user.run(|| wait_for_node(&config, |status| status.quorum).map(drop))?;
     print_stdout(confirmation);
     Ok(())
