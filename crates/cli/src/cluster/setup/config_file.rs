@@ -48,10 +48,7 @@ impl ConfigFile {
         let document = original.parse().map_err(|error: toml_edit::TomlError| {
             let before = error.span().and_then(|span| original.get(..span.start));
             let line = before.unwrap_or_default().split('\n').count();
-            anyhow!(
-                "{shown}:{line}: this is not TOML 1.0 ({})",
-                error.message().replace('\n', ", ")
-            )
+            anyhow!("{shown}:{line}: this is not TOML ({})", error.message().replace('\n', ", "))
         })?;
         Ok(ConfigFile { path, original, document })
     }
@@ -297,6 +294,10 @@ mod tests {
             "# above\n[cluster.hydra] # after\n",
             "# above\ncluster.enabled = false # after\n",
             "# above\r\ncluster = { enabled = false } # after\r\n",
+            "cluster = { # above\n  enabled = false, # after\n}\n",
+            "cluster = {\n  # above\n  enabled = false # after\n}\n",
+            "cluster = {\n  hydra = {\n    # above\n    standby = 2,\n  }, # after\n}\n",
+            "# above\nlog = {\n  level = \"\\e\\x41\", # after\n}\n",
         ] {
             std::fs::write(&path, text).expect("the directory is writable");
             let mut file = ConfigFile::read(&path).expect("it is TOML");
