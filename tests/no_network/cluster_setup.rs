@@ -200,3 +200,30 @@ fn root_makes_the_identity_as_the_services_user_and_follows_none_of_its_links() 
     chown(place.path(""), Some(NOBODY), None).expect("root may");
     refuses(&place, &join, "another user controls");
 }
+
+#[test]
+fn roots_commands_reach_the_state_directory_of_a_dynamic_user() {
+    let Some(place) = machine_with_user() else { return };
+    fs::create_dir_all(place.path("private/other")).expect("the name is free");
+    set_mode(&place, "private", 0o700);
+    fs::rename(place.path("state"), place.path("private/state")).expect("root may");
+    symlink("private/state", place.path("state")).expect("the name is free");
+    does(&place, "check");
+    does(&place, "cluster identity");
+    assert_eq!(place.path("state/node.key").metadata().expect("it was made").uid(), NOBODY);
+    assert!(place.path("private/other").exists(), "no mount has left the namespace");
+
+    // The service gets its directory as from systemd.
+    let script = format!(
+        "mkdir kept; mount --bind private/state kept; mount -t tmpfs -o mode=755 none private
+         mkdir private/state; mount --bind kept private/state
+         exec setpriv --reuid {NOBODY} --regid {NOBODY} --clear-groups \"$0\" run --config {FILE}"
+    );
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-ec", &script, support::binary()]).current_dir(place.path(""));
+    let _process = Process::spawn(&place, command);
+    // `init` checks the address after it has reached the process.
+    let taken = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let taken = taken.local_addr().expect("it is bound");
+    refuses(&place, &format!("cluster init --listen {taken}"), "cannot listen");
+}

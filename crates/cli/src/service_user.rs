@@ -7,11 +7,13 @@
 
 #![expect(unsafe_code, reason = "fork(2)")]
 
+mod private_directory;
+
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use nix::sys::wait::waitpid;
@@ -30,12 +32,12 @@ use crate::process;
 const NO_GROUP: u32 = 65534;
 
 /// The user with whose rights a command works in a state directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ServiceUser {
     /// The command's own user: it is not root, or the service runs as root too.
     Current,
-    /// The owner and the group of the directory.
-    Other { uid: Uid, gid: Gid },
+    /// The owner and the group of `state_dir`.
+    Other { uid: Uid, gid: Gid, state_dir: PathBuf },
 }
 
 impl ServiceUser {
@@ -64,7 +66,7 @@ impl ServiceUser {
             return Ok(ServiceUser::Current);
         }
         let gid = if directory.gid() == 0 { NO_GROUP } else { directory.gid() };
-        Ok(ServiceUser::Other { uid, gid: Gid::from_raw(gid) })
+        Ok(ServiceUser::Other { uid, gid: Gid::from_raw(gid), state_dir: state_dir.to_owned() })
     }
 
     /// Returns the owner of `state_dir` if root cannot use the directory itself. In every other
@@ -92,8 +94,9 @@ impl ServiceUser {
     }
 
     /// Makes this process that user, with the groups that systemd gives it. There is no way back.
-    pub(crate) fn enter(self) -> anyhow::Result<()> {
-        let ServiceUser::Other { uid, gid } = self else { return Ok(()) };
+    pub(crate) fn enter(&self) -> anyhow::Result<()> {
+        let ServiceUser::Other { uid, gid, ref state_dir } = *self else { return Ok(()) };
+        private_directory::open_way(state_dir, uid)?;
         let name = User::from_uid(uid).ok().flatten().and_then(|user| CString::new(user.name).ok());
         let groups = name.and_then(|name| getgrouplist(&name, gid).ok()).unwrap_or_default();
         setgroups(&groups)
@@ -107,10 +110,10 @@ impl ServiceUser {
     /// Runs `work` as that user, in a child process if it is another user, and returns its result.
     /// The service may have chosen that result: root must check it before it writes it to a file.
     pub(crate) fn run<T: Serialize + DeserializeOwned>(
-        self,
+        &self,
         work: impl FnOnce() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        if self == ServiceUser::Current {
+        if *self == ServiceUser::Current {
             return work();
         }
         let threads = std::fs::read_dir("/proc/self/task").context("cannot read /proc")?.count();

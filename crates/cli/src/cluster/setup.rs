@@ -32,7 +32,7 @@ pub(super) fn identity(target: &Target) -> Option<ExitCode> {
         return None;
     }
     let config = find_config(target).ok()?;
-    let entered = ServiceUser::of(&config.state_dir).and_then(ServiceUser::enter);
+    let entered = ServiceUser::of(&config.state_dir).and_then(|user| user.enter());
     if entered.is_err() && socket(target).is_ok_and(|socket| socket.exists()) {
         return None;
     }
