@@ -2,10 +2,11 @@
 //! what they write, what they refuse, and the rule for root.
 
 use std::fs::{self, Permissions};
+use std::io::Write as _;
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, lchown, symlink};
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
@@ -226,4 +227,26 @@ fn roots_commands_reach_the_state_directory_of_a_dynamic_user() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let taken = taken.local_addr().expect("it is bound");
     refuses(&place, &format!("cluster init --listen {taken}"), "cannot listen");
+}
+
+#[test]
+fn a_ticket_that_is_pasted_at_a_terminal_is_asked_for_and_ends_with_its_last_line() {
+    let first = first_machine("");
+    let _first = found(&first);
+    let new = machine("");
+    let ticket = ticket(&first, &new);
+    let line = format!("'{}' cluster join - --config {FILE} --listen ", support::binary());
+    let mut command = Command::new("script");
+    command.args(["--quiet", "--command", &(line + &free_address()), "/dev/null"]);
+    let mut terminal =
+        Process::begin(&new, command.current_dir(new.path("")).stdin(Stdio::piped()));
+    let mut keyboard = terminal.child.stdin.take().expect("it is piped");
+    terminal.wait_for("a prompt", |terminal| terminal.read("out").find("Paste the ticket"));
+    // The ticket is wrapped, and its second line is longer than a terminal's lines.
+    let (head, tail) = ticket.split_at(72);
+    writeln!(keyboard, "{head}\n{}{tail}", " ".repeat(5000)).expect("it reads");
+    terminal.wait_for("a question", |terminal| terminal.read("out").find("[y/N]"));
+    writeln!(keyboard, "y").expect("it reads");
+    terminal.end();
+    assert!(config(&new).contains("[cluster]") && terminal.read("out").contains("wrote "));
 }

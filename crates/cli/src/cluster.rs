@@ -12,8 +12,8 @@ mod setup;
 mod setup;
 
 use std::fs::File;
-use std::io::{Read as _, read_to_string, stdin};
-use std::os::fd::RawFd;
+use std::io::{IsTerminal as _, Read as _, read_to_string, stdin};
+use std::os::fd::{AsFd as _, RawFd};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -36,7 +36,7 @@ use crate::output::{
     TextTable, fail, finish, json, or_dash, print_stdout, show, show_and_judge, variant_name,
 };
 use crate::target::socket;
-use crate::vault;
+use crate::{paste, vault};
 
 /// Runs `rustbalance cluster`.
 pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
@@ -174,14 +174,24 @@ fn send(target: &Target, command: &ClusterCommand, confirmation: &str) -> ExitCo
 
 /// Returns the ticket from the argument, from standard input, or from an inherited descriptor.
 fn read_ticket(argument: Option<&str>, fd: Option<RawFd>) -> anyhow::Result<String> {
-    // A mail program may have wrapped the ticket, which makes it longer.
-    let bytes_max = 2 * CLUSTER_TICKET_BYTES_MAX as u64;
+    let read = |input: File| {
+        // A mail program may have wrapped the ticket, which makes it longer.
+        let bytes_max = 2 * CLUSTER_TICKET_BYTES_MAX;
+        if input.is_terminal() {
+            let prompt = "Paste the ticket, and press Enter. An empty line ends the input.";
+            paste::read(&input, prompt, bytes_max, setup::is_whole_ticket)
+        } else {
+            read_to_string(input.take(bytes_max as u64))
+        }
+    };
     if let Some(fd) = fd {
-        let file = File::open(format!("/proc/self/fd/{fd}"));
-        return file.and_then(|file| read_to_string(file.take(bytes_max))).context("--ticket-fd");
+        return File::open(format!("/proc/self/fd/{fd}")).and_then(read).context("--ticket-fd");
     }
     match argument {
-        Some("-") | None => read_to_string(stdin().take(bytes_max)).context("standard input"),
+        Some("-") | None => {
+            let input = stdin().as_fd().try_clone_to_owned().map(File::from);
+            input.and_then(read).context("standard input")
+        }
         Some(ticket) => Ok(ticket.to_owned()),
     }
 }

@@ -8,7 +8,7 @@ mod csr;
 mod files;
 mod service_directory;
 
-use std::io::Write;
+use std::io::{IsTerminal as _, Write};
 use std::os::fd::{AsFd as _, RawFd};
 use std::path::Path;
 use std::process::ExitCode;
@@ -210,6 +210,9 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
     // If a file with the name `-` exists, that file is read.
     let is_stdin = source == Path::new("-") && source.symlink_metadata().is_err();
     let (bytes, protection) = if is_stdin {
+        if std::io::stdin().is_terminal() {
+            eprintln!("Paste the key, and press Enter and then Ctrl-D.");
+        }
         // Bypass the buffer of `Stdin`, which would keep a copy of the key.
         let input = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
         let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));

@@ -53,6 +53,7 @@ mod output;
 mod package;
 mod passed;
 mod passphrase;
+mod paste;
 mod probe;
 mod process;
 mod procfs;

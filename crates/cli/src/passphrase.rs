@@ -2,6 +2,7 @@
 //! from a file descriptor. A passphrase is never in an argument, in the environment or in the log.
 
 use std::fs::File;
+use std::io::IsTerminal as _;
 use std::os::fd::RawFd;
 use std::path::Path;
 
@@ -72,6 +73,9 @@ pub(crate) fn text_from_fd(fd: RawFd) -> anyhow::Result<SecretText> {
 fn read_and_close(fd: RawFd) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let failed = || format!("--passphrase-fd: cannot read the descriptor {fd}");
     let file = File::open(format!("/proc/self/fd/{fd}")).with_context(failed)?;
+    if file.is_terminal() {
+        eprintln!("Type the passphrase, which will be shown, and press Enter and then Ctrl-D.");
+    }
     let bytes = secret::read(file, KEY_FILE_BYTES_MAX + 1).with_context(failed)?;
     anyhow::ensure!(
         bytes.len() <= KEY_FILE_BYTES_MAX,

@@ -23,3 +23,8 @@ pub(super) fn init(_: &InitArgs, _: &Target, _: &str) -> anyhow::Result<()> {
 pub(super) fn join(_: &str, _: &JoinArgs, _: &Target) -> anyhow::Result<FullStatus> {
     bail!(REFUSAL)
 }
+
+/// Returns `false`: this build reads no ticket, so only an empty line ends one.
+pub(super) fn is_whole_ticket(_: &str) -> bool {
+    false
+}

@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 use rustbalance_admin::{ClusterCommand, client};
 use rustbalance_cluster::files;
+use rustbalance_cluster::ticket::Ticket;
 use rustbalance_config::Config;
 use rustbalance_types::state_dir::StateDir;
 
@@ -45,6 +46,11 @@ pub(super) fn identity(target: &Target) -> Option<ExitCode> {
     }
     let identity = entered.and_then(|()| read_identity(&config));
     Some(finish(identity.map(|identity| print_stdout(&format!("{identity}\n")))))
+}
+
+/// Whether `text` is a ticket with all of its signature.
+pub(super) fn is_whole_ticket(text: &str) -> bool {
+    Ticket::read(text).is_ok()
 }
 
 /// Returns the identity of the running node, or else that of `node.key`, which is made if missing.
