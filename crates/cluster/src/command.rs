@@ -210,7 +210,7 @@ pub enum Rejection {
     #[error("this ticket was used before: make another one")]
     TicketUsed,
     /// The ticket has expired.
-    #[error("this ticket has expired: make another one")]
+    #[error("this ticket has expired: make another one, or correct the members' clocks")]
     TicketExpired,
     /// The machine was evicted after the ticket was made.
     #[error(

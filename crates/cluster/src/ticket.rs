@@ -90,7 +90,7 @@ pub enum TicketError {
     #[error("the ticket was altered: copy all of it, or make another one")]
     Altered,
     /// The ticket has expired.
-    #[error("the ticket has expired: make another one")]
+    #[error("the ticket has expired: make another one, or correct the members' clocks")]
     Expired,
     /// The ticket admits to another cluster.
     #[error("the ticket is for another cluster")]

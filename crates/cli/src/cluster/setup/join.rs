@@ -5,7 +5,7 @@
 //! Before that, the file stays as it is and nothing is dialled. Each later step can be repeated.
 
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use rustbalance_admin::client::{self, AskError};
@@ -163,9 +163,20 @@ fn check_no_keys(config: &Config) -> anyhow::Result<()> {
 fn check_ticket(ticket: &Ticket, config: &Config) -> anyhow::Result<()> {
     let machine = files::identity(&config.state_dir)?.public();
     ensure!(ticket.holder == Some(machine), TicketError::OtherMachine);
-    let now = clock::wall().duration_since(UNIX_EPOCH)?.as_secs();
-    ensure!(now < ticket.until, TicketError::Expired);
-    Ok(())
+    check_expiry(ticket.until, clock::wall())
+}
+
+/// Fails from `until` on, in seconds since the Unix epoch. A fresh machine's clock is often wrong.
+fn check_expiry(until: u64, now: SystemTime) -> anyhow::Result<()> {
+    match UNIX_EPOCH.checked_add(Duration::from_secs(until)) {
+        Some(until) if until <= now => bail!(
+            "the ticket has expired at {}, and this machine's clock says {}: correct the clock if \
+             it is fast, or else make another ticket",
+            clock::rfc3339(until),
+            clock::rfc3339(now)
+        ),
+        _ => Ok(()),
+    }
 }
 
 fn check_start(config: &Config) -> anyhow::Result<()> {
@@ -232,4 +243,19 @@ fn has_joined(ticket: &Ticket, config: &Config) -> bool {
                 || ticket.grant == Grant::Credentials
                     && config.clusters_credentials_file(service).exists()
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, UNIX_EPOCH, check_expiry};
+
+    #[test]
+    fn an_expired_ticket_names_this_machines_clock() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        check_expiry(600, at(599)).expect("a second is left");
+        check_expiry(u64::MAX, at(599)).expect("any key can sign such a ticket");
+        let text = check_expiry(600, at(3600)).expect_err("the clock is fast").to_string();
+        assert!(text.contains("expired at 1970-01-01T00:10:00Z"), "{text}");
+        assert!(text.contains("clock says 1970-01-01T01:00:00Z: correct the clock"), "{text}");
+    }
 }
