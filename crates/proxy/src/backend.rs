@@ -17,6 +17,7 @@ use crate::activity::{BackendActivity, ServiceAnswers, now_ms, timestamp};
 use crate::check_record::{CheckRecord, CheckVerdict};
 use crate::config::BackendAddress;
 use crate::endpoint::{CheckRule, Endpoint};
+use crate::limits::NAME_ADDRESSES_MAX;
 use crate::queue::Queue;
 use crate::reach::{BackendPath, Reach, SocketKind};
 use crate::select::stable_hash;
@@ -215,7 +216,8 @@ impl Backend {
         self.endpoints.read()
     }
 
-    /// Sets the addresses of a host name. An address that stays keeps its state.
+    /// Sets the addresses of a host name. An address that stays keeps its state. One that is
+    /// omitted stays while it [is held](Endpoint::is_held).
     pub(crate) fn set_addresses(&self, addresses: &[SocketAddr]) {
         let mut endpoints = self.endpoints.write();
         let endpoint = |address: &SocketAddr| {
@@ -223,7 +225,16 @@ impl Backend {
             let known = endpoints.iter().find(|known| known.key == new.key);
             known.map_or_else(|| Arc::new(new), Arc::clone)
         };
-        *endpoints = addresses.iter().map(endpoint).collect();
+        let mut kept: Vec<_> = addresses.iter().map(endpoint).collect();
+        kept.iter().for_each(|listed| listed.note_listed());
+        for known in endpoints.iter() {
+            if !known.is_among(&kept) {
+                known.note_omitted();
+                kept.extend(known.is_held().then(|| Arc::clone(known)));
+            }
+        }
+        kept.truncate(NAME_ADDRESSES_MAX);
+        *endpoints = kept;
         drop(endpoints);
         self.note_state();
     }

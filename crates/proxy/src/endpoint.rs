@@ -10,6 +10,14 @@
 //! | no backend of the port is up | the back-off is cut to 1 s at most |
 //!
 //! The back-off and the [`CheckVerdict`] together give the endpoint's [`Preference`].
+//!
+//! A name server may list only some of a name's addresses in each answer. So with `balance =
+//! "circuit"`, an address that answers omit is held for a while:
+//!
+//! | the address | circuits from before the omission | later circuits |
+//! |---|---|---|
+//! | is omitted, and may be gone for good | keep it | get it as a last resort |
+//! | was listed again: answers are partial | keep it | get it from then on, listed or not |
 
 use std::hash::Hash;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
@@ -79,6 +87,12 @@ pub(crate) struct Endpoint {
     was_reached: AtomicBool,
     /// When the address joined its pool, in [`now_ms`], and the number of the next circuit then.
     joined: OnceLock<(u64, u32)>,
+    /// The consecutive look-ups whose answers have omitted the address.
+    omissions: AtomicU32,
+    /// The number of the next circuit when an answer first omitted the address.
+    first_omitted: OnceLock<u32>,
+    /// As `joined`, for the first answer that listed the address again.
+    rejoined: OnceLock<(u64, u32)>,
     checks: Mutex<CheckRecord>,
     /// A copy of the verdict in `checks`, which streams read without the lock.
     verdict: AtomicU8,
@@ -97,6 +111,9 @@ impl Endpoint {
             up_since_ms: AtomicU64::new(0),
             was_reached: AtomicBool::new(false),
             joined: OnceLock::new(),
+            omissions: AtomicU32::new(0),
+            first_omitted: OnceLock::new(),
+            rejoined: OnceLock::new(),
             checks: Mutex::default(),
             verdict: AtomicU8::new(CheckVerdict::Unchecked as u8),
         }
@@ -143,12 +160,43 @@ impl Endpoint {
         self.joined.get_or_init(|| (now_ms(), circuit_number::peek_next()));
     }
 
-    /// Whether the circuit with this number was open before the address joined its pool.
-    pub(crate) fn is_newer_than(&self, number: u32) -> bool {
-        self.joined.get().is_some_and(|(at_ms, first_circuit)| {
-            now_ms() < at_ms + limits::BACKEND_NEW_MS
-                && circuit_number::precedes(number, *first_circuit)
-        })
+    /// Returns when the address joined its pool, in [`now_ms`], if the circuit with this number was
+    /// open before that.
+    pub(crate) fn joined_after(&self, number: u32) -> Option<u64> {
+        let rejoined = self.rejoined.get().filter(|_| self.was_omitted_before(number));
+        let &(at_ms, first_circuit) = rejoined.or(self.joined.get())?;
+        let is_new = now_ms() < at_ms + limits::BACKEND_NEW_MS;
+        (is_new && circuit_number::precedes(number, first_circuit)).then_some(at_ms)
+    }
+
+    /// Records a look-up whose answer has this address.
+    pub(crate) fn note_listed(&self) {
+        if self.omissions.swap(0, Ordering::Relaxed) > 0 {
+            self.rejoined.get_or_init(|| (now_ms(), circuit_number::peek_next()));
+        }
+    }
+
+    /// Records a look-up whose answer lacks this address.
+    pub(crate) fn note_omitted(&self) {
+        self.first_omitted.get_or_init(circuit_number::peek_next);
+        self.omissions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether an omitted address stays, for the circuits that keep their server.
+    pub(crate) fn is_held(&self) -> bool {
+        let omissions = self.omissions.load(Ordering::Relaxed);
+        self.joined.get().is_some() && self.is_up() && omissions <= limits::NAME_OMISSIONS_MAX
+    }
+
+    /// Whether the address is held only for other streams than those of the circuit `sticky`, which
+    /// is `None` at a port whose circuits do not keep their server.
+    pub(crate) fn is_obsolete_for(&self, sticky: Option<u32>) -> bool {
+        let may_be_gone = |number| self.rejoined.get().is_none() && self.was_omitted_before(number);
+        self.omissions.load(Ordering::Relaxed) > 0 && sticky.is_none_or(may_be_gone)
+    }
+
+    fn was_omitted_before(&self, number: u32) -> bool {
+        self.first_omitted.get().is_some_and(|first| !circuit_number::precedes(number, *first))
     }
 
     /// Whether a stream has ever connected, or a check has ever passed.

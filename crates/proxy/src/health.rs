@@ -166,7 +166,7 @@ fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
     CheckConfig { request: CheckRequest::Tcp, interval, timeout, rise: 1, fall: 1 }
 }
 
-/// Resolves the backend's host name, if it has one, and signals each change. Never returns.
+/// Resolves the backend's host name, if it has one, and signals each answer. Never returns.
 async fn look_up(backend: &Backend, interval: Duration, on_change: &watch::Sender<()>) {
     let BackendAddress::Name { host, port } = &backend.address else {
         return std::future::pending().await;

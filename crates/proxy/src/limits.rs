@@ -124,6 +124,10 @@ pub const RESOLVE_STEADY_SECONDS_MAX: u64 = 5;
 /// The most addresses of one host name that are used: the lowest ones. The log warns of more.
 pub const NAME_ADDRESSES_MAX: usize = 256;
 
+/// With `balance = "circuit"`, an address is held until more than this many answers in a row have
+/// omitted it. If each answer lists a random half, one such run in 2^17 drops a live address.
+pub(crate) const NAME_OMISSIONS_MAX: u32 = 16;
+
 const _: () = assert!(CHECK_LINE_BYTES_KEPT < CHECK_HEAD_BYTES_MAX);
 
 // Open streams.

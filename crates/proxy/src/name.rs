@@ -55,7 +55,7 @@ impl HostName {
     }
 
     /// Looks the name up now and after each `interval`, for as long as the future is polled, and
-    /// calls `on_change` with each new set of addresses. In two cases it retries sooner, with
+    /// calls `on_answer` with the addresses of each answer. In two cases it retries sooner, with
     /// pauses that double:
     ///
     /// * No address is known yet. At boot, the resolver or the named machine may come up late.
@@ -65,15 +65,14 @@ impl HostName {
         mut self,
         interval: Duration,
         is_down: impl Fn() -> bool,
-        on_change: impl Fn(&[SocketAddr]),
+        on_answer: impl Fn(&[SocketAddr]),
     ) {
         let mut retry = PAUSE_MIN;
         loop {
             let answer = net::look_up(self.host.clone(), self.port).await;
-            let before = self.addresses.clone();
             self.record_answer(answer);
-            if self.addresses != before {
-                on_change(&self.addresses);
+            if !self.is_failing {
+                on_answer(&self.addresses);
             }
             pause(interval, &mut retry, || self.is_urgent(interval, is_down())).await;
         }
@@ -94,7 +93,8 @@ impl HostName {
                 addresses.dedup();
                 let count = addresses.len();
                 addresses.truncate(limits::NAME_ADDRESSES_MAX);
-                if self.addresses != addresses {
+                // Partial answers differ each time, and would fill the log.
+                if self.addresses.len() != addresses.len() {
                     tracing::info!(name, "the backend's host name resolves to {count} addresses");
                     if count > addresses.len() {
                         tracing::warn!(name, "only {} addresses are used", addresses.len());

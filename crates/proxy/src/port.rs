@@ -108,6 +108,9 @@ struct EndpointRank {
     /// Whether the endpoint is in its slow start, or is newer than a circuit that keeps its server.
     /// The stream gets such an endpoint rather than wait.
     is_spared: bool,
+    /// When an endpoint joined that is newer than the circuit. A circuit that has only such
+    /// endpoints stays with the oldest when more join.
+    joined_ms: Option<u64>,
 }
 
 /// The result of choosing a backend for a stream.
@@ -192,15 +195,17 @@ impl Port {
         let sticky = is_sticky.then(|| circuit_number::of(stream.circuit));
         let rank_of = |entry: &PortBackend, endpoint: &Arc<Endpoint>| {
             let mut preference = endpoint.preference(self.check_rule)?;
-            if stream.timed_out.contains(&entry.backend.key) {
+            if stream.timed_out.contains(&entry.backend.key) || endpoint.is_obsolete_for(sticky) {
                 preference = preference.max(Preference::InBackOff);
             }
             if is_sticky && preference == Preference::Up {
                 endpoint.note_joined();
             }
-            let is_spared = !endpoint.passes_slow_start(self.config.slow_start, sticky)
-                || sticky.is_some_and(|number| endpoint.is_newer_than(number));
-            let rank = EndpointRank { preference, is_backup: entry.config.backup, is_spared };
+            let joined_ms = sticky.and_then(|number| endpoint.joined_after(number));
+            let is_spared =
+                joined_ms.is_some() || !endpoint.passes_slow_start(self.config.slow_start, sticky);
+            let is_backup = entry.config.backup;
+            let rank = EndpointRank { preference, is_backup, is_spared, joined_ms };
             (!endpoint.is_among(&stream.tried)).then_some(rank)
         };
         let best_rank = |entry: &PortBackend| {
@@ -231,7 +236,8 @@ impl Port {
                 return Choice::Slot(slot);
             }
             if slots_max.is_some_and(|max| open(index) >= u64::from(max)) {
-                rank_max = Some(EndpointRank { is_spared: true, ..best });
+                rank_max =
+                    Some(EndpointRank { is_spared: true, joined_ms: Some(u64::MAX), ..best });
                 ranks[index] = None;
             } else {
                 // Another core has changed the backend, as by beginning the endpoint's trial.

@@ -12,10 +12,12 @@ use tokio::sync::watch;
 
 use super::checks::{check, once};
 use super::support::{begin, closed_port, listen, port_80, serve, soon};
+use crate::activity::now_ms;
 use crate::config::{
     BackendAddress, BackendConfig, Balance, CheckRequest, PortConfig, PortTarget, ResolvedPort,
     Verdict,
 };
+use crate::limits::NAME_OMISSIONS_MAX;
 use crate::status::{BackendCommand, BackendState};
 use crate::{BackendAvailability, ServiceProxy, health};
 
@@ -214,6 +216,55 @@ async fn visitors_keep_their_server_when_another_leaves_or_joins() {
     }
     let later = visit(&proxy, new_circuits()).await;
     assert!("bcde".chars().all(|name| later.contains(name)), "{later}");
+}
+
+/// Addresses that join within one millisecond count as equally old.
+async fn next_millisecond() {
+    let began_ms = now_ms();
+    while now_ms() == began_ms {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn visitors_keep_their_server_while_each_answer_lists_three_of_six() {
+    let servers = futures::future::join_all(b"abcdef".map(|name| server(name, HEALTHY))).await;
+    let proxy =
+        ServiceProxy::new(vec![PortConfig { balance: Balance::Circuit, ..port_of(vec![name()]) }]);
+    let answer = |indexes: [usize; 3]| resolve(&proxy, &indexes.map(|at| &servers[at].address));
+    let new_circuits = || [(); 12].map(|()| circuit_number::allocate());
+    let mut visitors = Vec::new();
+    for indexes in [[0, 1, 2], [3, 4, 5], [1, 2, 3], [0, 4, 5], [3, 4, 5], [0, 1, 2]] {
+        next_millisecond().await;
+        answer(indexes);
+        // The first circuits after an answer are older than its new addresses, and the next newer.
+        for _ in 0..2 {
+            let circuits = new_circuits();
+            visitors.push((circuits, visit(&proxy, circuits).await));
+        }
+        for (circuits, first) in &visitors {
+            assert_eq!(visit(&proxy, *circuits).await, *first, "after {indexes:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_address_that_is_gone_gets_no_new_visitor_and_is_held_only_for_sticky_ones() {
+    let (old, new) = (server(b'o', HEALTHY).await, server(b'n', HEALTHY).await);
+    for (balance, held) in [(Balance::Circuit, "o"), (Balance::RoundRobin, "n")] {
+        let proxy = ServiceProxy::new(vec![PortConfig { balance, ..port_of(vec![name()]) }]);
+        resolve(&proxy, &[&old.address]);
+        let early = [circuit_number::allocate()];
+        assert_eq!(visit(&proxy, early).await, "o");
+        next_millisecond().await;
+        for _ in 0..NAME_OMISSIONS_MAX {
+            resolve(&proxy, &[&new.address]);
+            assert_eq!(visit(&proxy, [circuit_number::allocate()]).await, "n");
+            assert_eq!(visit(&proxy, early).await, held);
+        }
+        resolve(&proxy, &[&new.address]);
+        assert_eq!(visit(&proxy, early).await, "n");
+    }
 }
 
 #[tokio::test]
