@@ -108,11 +108,9 @@ async function aggregating(number, isLive) {
   }, TURBO_MS_MAX);
 }
 
-/** Press a button that sends a form, and wait for the page that comes. The keyboard presses it,
-    because a live update can move the button between the two halves of a click. */
+/** Click a button that sends a form, and wait for the page that comes. */
 async function send(button) {
-  await button.click({ trial: true });
-  await Promise.all([page.waitForEvent("load"), button.press("Enter")]);
+  await Promise.all([page.waitForEvent("load"), button.click()]);
 }
 
 const ONE = "Turbo is on, with one instance.";
@@ -167,6 +165,28 @@ const updates = (number) => page.evaluate(`new Promise((done) => {
 const live = () => until("the page is live",
   async () => (await page.locator("#connection").innerText()) === "Live");
 
+/** Check that a button stays under the mouse while an update removes something above and beside it,
+    at the top of the page, where scrolling cannot make up for that. */
+async function staysInPlace(button) {
+  await page.setViewportSize({ width: page.viewportSize().width, height: 4000 });
+  // No update may come before the mouse is on the button.
+  await page.evaluate(() => events.close());
+  await button.evaluate((element) => {
+    const [above, beside] = ["ul", "ul"].map((name) => document.createElement(name));
+    above.style.height = "90px";
+    beside.style.cssText = "display: inline-block; width: 90px";
+    document.getElementById("live").prepend(above);
+    element.before(beside);
+  });
+  await button.hover();
+  const before = await button.boundingBox();
+  await page.evaluate("events = null; listen()");
+  await updates(3);
+  const after = await button.boundingBox();
+  const moved = Math.hypot(after.x - before.x, after.y - before.y);
+  check(moved < 1, `the button has moved by ${moved} px`);
+}
+
 /** Move the slider by keyboard, as a person without a mouse does. */
 async function slide(key, expected) {
   await page.focus("#turbo-slider");
@@ -212,6 +232,13 @@ async function withScript(browser) {
     const focused = await page.evaluate(() => document.activeElement.id);
     check(focused === "turbo-instances", `the focus went to "${focused}"`);
     check(await page.locator(".numbers[open]").count() === 1, "the open details have closed");
+    await page.reload();
+    await live();
+  });
+  await step("live updates leave the button under the mouse in place", async () => {
+    const viewport = page.viewportSize();
+    await staysInPlace(page.locator("#turbo-apply"));
+    await page.setViewportSize(viewport);
     await page.reload();
     await live();
   });

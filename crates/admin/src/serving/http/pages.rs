@@ -7,7 +7,8 @@
 //!
 //! `script.js` is optional. It updates `<main id="live">` with the latest output of [`live`],
 //! element by element, so that the focus, expanded `<details>` and half-filled forms are kept. It
-//! also fills in CSRF tokens, and keeps the slider and the number field of the Turbo form equal.
+//! also keeps the control under the mouse in place, fills in CSRF tokens, and keeps the slider and
+//! the number field of the Turbo form equal.
 //! That form sets the number of instances.
 
 mod backends;

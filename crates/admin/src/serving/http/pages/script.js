@@ -111,6 +111,30 @@ function complete() {
   }
 }
 
+const CONTROLS = ":is(a, button, input, label, summary)";
+
+/** Identifies a control after an update has replaced its element. */
+function markupOf(control) {
+  return (control.form?.outerHTML ?? "") + control.outerHTML;
+}
+
+/** Run `update`, and keep the control under the mouse where it is: the page moves around it. */
+function keepInPlace(update) {
+  const hovered = live.querySelector(`${CONTROLS}:hover`);
+  const before = hovered?.getBoundingClientRect();
+  const markup = hovered && markupOf(hovered);
+  live.style.translate = "";
+  update();
+  if (!hovered) return;
+  const control = hovered.isConnected ? hovered :
+    Array.from(live.querySelectorAll(CONTROLS)).find((other) => markupOf(other) === markup);
+  if (!control?.getClientRects().length) return;
+  scrollBy(0, control.getBoundingClientRect().y - before.y);
+  // The page scrolls neither sideways nor beyond its ends.
+  const after = control.getBoundingClientRect();
+  live.style.translate = `${before.x - after.x}px ${before.y - after.y}px`;
+}
+
 /** Until the server is asked again after it has refused. */
 const RETRY_MS = 10_000;
 
@@ -126,11 +150,15 @@ function listen() {
   if (events) return;
   events = new EventSource("/events");
   events.addEventListener("live", (event) => {
+    say("Live");
+    // Nothing changes between the two halves of a click. The next event has the whole page again.
+    if (live.matches(":active")) return;
     const fresh = document.createElement("template");
     fresh.innerHTML = event.data;
-    patchChildren(live, fresh.content);
-    complete();
-    say("Live");
+    keepInPlace(() => {
+      patchChildren(live, fresh.content);
+      complete();
+    });
   });
   events.addEventListener("error", () => {
     // The browser tries again by itself, unless the server refused: the login has ended, or too
