@@ -16,8 +16,8 @@ use nix::libc;
 /// The byte that Ctrl-D sends.
 const END_OF_INPUT: u8 = 4;
 
-/// Prints `prompt`, and reads lines until they are complete, one is empty, or the input ends. Reads
-/// no byte beyond that, because the answer to a question may follow.
+/// Prints `prompt`, and reads lines until they are complete, a later one is empty, or the input
+/// ends. Reads no byte beyond that, because the answer to a question may follow.
 pub(crate) fn read(
     terminal: &File,
     prompt: &str,
@@ -43,8 +43,11 @@ fn read_lines(
     let mut text = Vec::new();
     let mut byte = [0];
     while text.len() < bytes_max && terminal.read(&mut byte)? == 1 && byte != [END_OF_INPUT] {
+        if text.is_empty() && byte[0].is_ascii_whitespace() {
+            continue;
+        }
         text.extend(byte);
-        let is_empty_line = text == b"\n" || text.ends_with(b"\n\n");
+        let is_empty_line = text.ends_with(b"\n\n");
         if byte == *b"\n" && (is_empty_line || is_complete(&String::from_utf8_lossy(&text))) {
             break;
         }
