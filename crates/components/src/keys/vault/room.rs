@@ -9,12 +9,14 @@ use rustbalance_vault::unlock::Unlocker;
 use crate::memory::free::free_bytes;
 use crate::registry::{ServiceRegistry, ServiceShared};
 
-/// Has `unlocker` refuse a file for lack of memory while a client is connected. Without clients it
-/// tries, as at a start: a refusal could keep a stored key closed for good.
+/// Has `unlocker` refuse a file for lack of memory while a client is connected. Without clients, or
+/// while a service is locked, it tries as at a start: a refusal could keep a key closed for good.
 pub(super) fn with_room_check(unlocker: Unlocker, registry: &Arc<ServiceRegistry>) -> Unlocker {
     let registry = Arc::clone(registry);
     unlocker.with_room_check(move |log_n| {
-        if registry.all().iter().any(|shared| has_clients(shared)) {
+        let services = registry.all();
+        let is_locked = services.iter().any(|shared| shared.is_locked());
+        if !is_locked && services.iter().any(|shared| has_clients(shared)) {
             scrypt_memory::check_room(log_n, free_bytes)
         } else {
             Ok(())
