@@ -5,7 +5,7 @@
 //! nothing has expired, and only these move it, and only forward:
 //!
 //! * the start of a consensus, which the authorities have signed;
-//! * a time that has passed both by our wall clock and by the latest verified relays.
+//! * a time that has passed both by our wall clock and by the latest relays, if one is verified.
 //!
 //! So it equals a right wall clock from the first link on, and neither a wrong clock nor a relay
 //! can put it ahead alone. Each link reports its relay's time here, also if its handshake fails.
@@ -45,7 +45,7 @@ struct OwnClocks {
 /// The time that one relay has reported.
 struct RelayClock {
     link: u64,
-    /// Tells relays apart. `None` behind a proxy, where each link counts as another relay.
+    /// Tells relays apart. `None` behind a proxy, where all count as one relay.
     peer: Option<SocketAddr>,
     booted_at: SystemTime,
     /// Whether arti has accepted the relay's certificates.
@@ -118,7 +118,7 @@ impl KnownClocks {
         time: SystemTime,
         own: OwnClocks,
     ) {
-        let known = self.relays.iter().position(|relay| peer.is_some() && relay.peer == peer);
+        let known = self.relays.iter().position(|relay| relay.peer == peer);
         let first_at = known.map_or(own.since_boot, |index| self.relays.remove(index).first_at);
         if self.relays.len() >= limits::CLOCK_REPORTS_MAX {
             self.relays.remove(0);
@@ -144,8 +144,9 @@ impl KnownClocks {
     }
 
     fn guard_time(&mut self, own: OwnClocks) -> SystemTime {
-        let verified = self.relays.iter().filter(|relay| relay.is_verified);
-        let agreed = verified.map(|relay| relay.booted_at.min(own.booted_at)).min();
+        // A fast clock fails the handshakes of honest relays, so their reports count unverified.
+        let earliest = self.relays.iter().map(|relay| relay.booted_at.min(own.booted_at)).min();
+        let agreed = earliest.filter(|_| self.relays.iter().any(|relay| relay.is_verified));
         self.guard_booted_at = self.guard_booted_at.max(agreed);
         self.guard_booted_at.unwrap_or(SystemTime::UNIX_EPOCH) + own.since_boot
     }

@@ -67,6 +67,10 @@ fn relays_cannot_put_the_guard_time_ahead_or_stop_it() {
     let mut clocks = KnownClocks::new();
     report(&mut clocks, 1, 10, 400 * DAY);
     assert!(clocks.guard_time(own(10, 400 * DAY)) < date(0));
+    // Only the certificates of a hostile relay are valid by our clock.
+    report(&mut clocks, 2, 10, 0);
+    open_link(&mut clocks, 3, 10, 400 * DAY);
+    assert_eq!(clocks.guard_time(own(10, 400 * DAY)), date(10));
 }
 
 #[test]
@@ -92,6 +96,9 @@ fn one_relay_is_believed_only_for_a_while_however_often_it_answers() {
     (0..end).for_each(|second| report(&mut clocks, 1, second, 3 * DAY));
     assert!(clocks.error(own(end - 1, 0)).is_some());
     assert_eq!(clocks.error(own(end, 0)), None);
+    let mut behind_proxy = KnownClocks::new();
+    (0..3).for_each(|link| behind_proxy.note_relay(link, None, date(3 * DAY), own(0, 0)));
+    assert_eq!(behind_proxy.error(own(end, 0)), None);
 }
 
 #[test]
