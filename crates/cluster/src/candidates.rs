@@ -4,8 +4,7 @@
 //!
 //! The input is the members' status reports. A member without a connection to Tor reports
 //! [`Unable::Offline`] and no points. A member that cannot serve clients for another reason reports
-//! its points, with [`Served::percent`] set to 0. This module does no I/O, so `node` and the
-//! simulations share it.
+//! its points, with [`Served::percent`] set to 0. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -28,6 +28,8 @@
 //! `components::cluster` connects this crate to the running services.
 
 mod access;
+#[doc(hidden)]
+pub mod blocking;
 mod candidates;
 mod changes;
 pub mod command;
@@ -58,8 +60,8 @@ mod released;
 pub mod rotation;
 pub mod services;
 mod slots;
+#[doc(hidden)]
+pub mod socket;
 pub mod state;
 pub mod ticket;
 pub mod ticks;
-#[cfg(test)]
-mod worlds;

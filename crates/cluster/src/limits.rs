@@ -127,6 +127,8 @@ pub const CLUSTER_POINTS_SILENCE_MS: u64 = 3000;
 pub const CLUSTER_POLL_MS: u64 = 250;
 /// How long a publish permit is valid, counted from when the publisher asked to renew it.
 pub const CLUSTER_LEASE_MS: u64 = 2000;
+/// After this time without a publisher, each member checks for itself whether visitors get through.
+pub(crate) const CLUSTER_NO_PERMIT_SECONDS: u64 = 10;
 
 // Leaving the cluster, and finding it again.
 
@@ -158,6 +160,8 @@ pub(crate) const SHARED_POINTS_PER_SERVICE_MAX: usize = 256;
 pub(crate) const SHARED_POINTS_MAX: usize = 4096;
 /// A machine is absent after this much silence.
 pub(crate) const CLOSING_ABSENCE_SECONDS: u64 = 10;
+/// The same for a machine that has announced an upgrade or a stop, and is still a member.
+pub(crate) const CLOSING_LEAVING_SECONDS: u64 = 25;
 /// The shortest time between two closings of one point.
 pub const CLOSING_REPEAT_SECONDS: u64 = 600;
 /// A member's attempts at one point in one absence.

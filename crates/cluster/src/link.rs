@@ -43,12 +43,12 @@ use rustls::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::TcpStream;
 use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
 use zeroize::Zeroizing;
 
 use crate::command::{MemberId, Name32};
 use crate::limits::{CLUSTER_FRAME_BYTES_MAX, CLUSTER_HANDSHAKE_SECONDS_MAX};
+use crate::socket::{self, PeerSocket};
 
 /// The version of the frame format. No other version is accepted.
 const VERSION: u8 = 1;
@@ -292,7 +292,7 @@ impl ClientCertVerifier for AnyKeyVerifier {
 
 /// A link to another machine.
 pub struct Link {
-    stream: TlsStream<Compat<TcpStream>>,
+    stream: TlsStream<Compat<PeerSocket>>,
     peer: Name32,
 }
 
@@ -339,8 +339,7 @@ impl Link {
         let connected = async {
             // Host names are not accepted: a DNS lookup would reveal the name to third parties.
             let address: SocketAddr = address.parse().map_err(io::Error::other)?;
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
+            let stream = socket::connect(address).await?;
             let name = match token {
                 Some(token) => ServerName::try_from(token.to_owned()).map_err(io::Error::other)?,
                 // TLS sends no server name for an IP address.
@@ -355,10 +354,10 @@ impl Link {
     }
 
     /// Runs the server's side of the handshake. Accepts a peer with any key.
-    ///
-    /// # Errors
-    /// [`LinkError`].
-    pub async fn accept(stream: TcpStream, identity: &Identity) -> Result<Link, LinkError> {
+    pub(crate) async fn accept_on(
+        stream: PeerSocket,
+        identity: &Identity,
+    ) -> Result<Link, LinkError> {
         let key = Arc::clone(&identity.key);
         let config = ServerConfig::builder_with_provider(Arc::new(tls::provider()))
             .with_protocol_versions(&[&version::TLS13])
@@ -366,7 +365,6 @@ impl Link {
             .with_client_cert_verifier(AnyKeyVerifier::new())
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
         let accepted = async {
-            stream.set_nodelay(true)?;
             let acceptor = TlsAcceptor::from(Arc::new(config));
             Link::new(TlsStream::Server(acceptor.accept(stream.compat()).await?))
         };
@@ -374,7 +372,7 @@ impl Link {
     }
 
     /// Creates the link from a stream whose handshake is complete.
-    fn new(stream: TlsStream<Compat<TcpStream>>) -> Result<Link, LinkError> {
+    fn new(stream: TlsStream<Compat<PeerSocket>>) -> Result<Link, LinkError> {
         let (_, state) = stream.get_ref();
         let certificate = state.peer_certificates().and_then(|chain| chain.first());
         let peer = certificate.and_then(raw_public_key).ok_or(LinkError::OtherMachine)?;

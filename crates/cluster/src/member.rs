@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
@@ -44,6 +43,7 @@ use crate::protocol::{
 use crate::raft::Peer;
 use crate::raft::engine::{EngineError, RaftLog, Wrote};
 use crate::raft::network::{Asker, MemberClient};
+use crate::socket::LinkListener;
 use crate::state::{MemberRecord, State};
 use crate::ticket::{PeerEndpoint, TicketError};
 
@@ -234,7 +234,7 @@ pub struct Member {
     /// The ports of each member's services, including this member's.
     ports: Arc<Mutex<BTreeMap<MemberId, Arc<ServicePorts>>>>,
     /// The points that this machine and the other machines share.
-    shared_points: SharedPoints,
+    pub(crate) shared_points: SharedPoints,
     /// Each other member's view of the absent machines and their points.
     closing_reports: Arc<Mutex<BTreeMap<MemberId, Arc<ClosingReports>>>>,
     /// The random token by which each other member's process identifies itself on its connections.
@@ -287,13 +287,10 @@ impl Member {
     }
 
     /// Founds a cluster with this machine as its only member. Accepts other machines on `listener`.
-    ///
-    /// # Errors
-    /// [`MemberError`].
-    pub async fn found(
+    pub(crate) async fn found_on(
         host: Host,
         founding: Founding,
-        listener: TcpListener,
+        listener: LinkListener,
     ) -> Result<Member, MemberError> {
         let machine = host.identity.public();
         let identity = host.identity.clone();
@@ -308,7 +305,7 @@ impl Member {
         Ok(member)
     }
 
-    fn start_listening(&self, listener: TcpListener) {
+    fn start_listening(&self, listener: LinkListener) {
         let task = tokio::spawn(self.clone().answer_links(listener)).abort_handle();
         *self.listener_task.lock() = Some(task);
     }
@@ -326,13 +323,10 @@ impl Member {
     }
 
     /// Joins a cluster through one of `endpoints`. `listener` is bound to this machine's address.
-    ///
-    /// # Errors
-    /// [`MemberError`].
-    pub async fn join(
+    pub(crate) async fn join_on(
         host: Host,
         endpoints: &[PeerEndpoint],
-        listener: TcpListener,
+        listener: LinkListener,
     ) -> Result<Member, MemberError> {
         let mut last_error =
             MemberError::NotLetIn("no other node is known that could admit this node".to_owned());
@@ -361,7 +355,7 @@ impl Member {
         host: &Host,
         endpoint: &PeerEndpoint,
         welcome: &Welcome,
-        listener: TcpListener,
+        listener: LinkListener,
     ) -> Result<Member, MemberError> {
         let Welcome { id, cluster, list } = welcome.clone();
         let is_endpoint = |(_, machine): &(&MemberId, &Name32)| **machine == endpoint.machine;

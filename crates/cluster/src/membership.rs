@@ -32,9 +32,8 @@ use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY_PAUSE};
 use crate::node::{End, Node, Waits};
-use crate::rediscovery::{
-    clone_listener, find_better_cluster, founding_without_absent, rediscover,
-};
+use crate::rediscovery::{find_better_cluster, founding_without_absent, rediscover_on};
+use crate::socket::LinkListener;
 use crate::state::State;
 use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
 
@@ -195,7 +194,8 @@ impl Membership {
     ///
     /// # Errors
     /// [`CommandError`] if the machine cannot continue.
-    pub async fn run(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
+    #[doc(hidden)]
+    pub async fn run_on(&self, listener: &LinkListener) -> Result<(), CommandError> {
         // Load the rounds here and not in `new`. When `new` runs, this machine's previous process
         // may still be writing the file.
         let stored = Rounds::load(&self.state_dir);
@@ -215,12 +215,12 @@ impl Membership {
             let current = rounds.borrow_and_update().clone();
             let state_dir = self.state_dir.clone();
             // Write on another thread, so that a slow disk delays no heartbeat.
-            let _ = tokio::task::spawn_blocking(move || current.write(&state_dir)).await;
+            let _ = crate::blocking::run(move || current.write(&state_dir)).await;
         }
     }
 
     /// Obtains a member, by a command or by rediscovery, runs it until it ends, and repeats that.
-    async fn run_members(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
+    async fn run_members(&self, listener: &LinkListener) -> Result<(), CommandError> {
         let mut receiver = self.receiver.lock().await;
         loop {
             let member = match self.file.get()? {
@@ -231,9 +231,9 @@ impl Membership {
                 }
                 Some(membership) => {
                     self.stage.send_replace(MembershipStage::Gathering);
-                    let listener_and_timeout = (listener, self.waits.refound);
+                    let timeout = self.waits.refound;
                     tokio::select! {
-                        found = rediscover(&self.host, &membership, listener_and_timeout) => {
+                        found = rediscover_on(&self.host, &membership, listener, timeout) => {
                             self.finish_rediscovery(found)
                         }
                         Some(command) = receiver.recv() => {
@@ -271,7 +271,7 @@ impl Membership {
     async fn run_command(
         &self,
         (command, reply): PendingCommand,
-        listener: &std::net::TcpListener,
+        listener: &LinkListener,
     ) -> Option<Member> {
         if reply.is_closed() {
             // The sender of the command no longer waits for it.
@@ -290,21 +290,21 @@ impl Membership {
     async fn execute(
         &self,
         command: MembershipCommand,
-        listener: &std::net::TcpListener,
+        listener: &LinkListener,
     ) -> Result<Option<Member>, CommandError> {
         let member = match command {
             MembershipCommand::Found if self.file.get()?.is_some() => {
                 return Err(CommandError::Lost);
             }
             MembershipCommand::Found => {
-                Member::found(self.host.clone(), Founding::default(), clone_listener(listener)?)
+                Member::found_on(self.host.clone(), Founding::default(), Arc::clone(listener))
                     .await?
             }
             MembershipCommand::Refound => {
                 let before = self.file.get()?.ok_or(CommandError::Outside)?;
                 let me = self.identity();
                 let founding = founding_without_absent(&before, |entry| entry.machine == me);
-                Member::found(self.host.clone(), founding, clone_listener(listener)?).await?
+                Member::found_on(self.host.clone(), founding, Arc::clone(listener)).await?
             }
             MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
             MembershipCommand::Forget => {
@@ -322,16 +322,12 @@ impl Membership {
         }
     }
 
-    async fn join(
-        &self,
-        ticket: String,
-        listener: &std::net::TcpListener,
-    ) -> Result<Member, MemberError> {
+    async fn join(&self, ticket: String, listener: &LinkListener) -> Result<Member, MemberError> {
         let endpoints = Ticket::read(&ticket)?.doors;
         let mut host = self.host.clone();
         host.arrival.ticket = Some(ticket);
         host.arrival.services = host.keeper.services();
-        Member::join(host, &endpoints, clone_listener(listener)?).await
+        Member::join_on(host, &endpoints, Arc::clone(listener)).await
     }
 
     /// Run this member until it ends.

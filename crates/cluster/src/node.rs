@@ -11,6 +11,7 @@
 //! | the publisher | records descriptors with [`Command::Publish`] before it uploads them |
 
 mod leader;
+mod missing_publisher;
 mod protections;
 mod selection;
 
@@ -108,6 +109,8 @@ pub struct Node {
     /// This member's lease on the publish permit.
     lease: watch::Sender<HeldLease>,
     seen_publisher: Mutex<Option<SeenPublisher>>,
+    /// When a member last had the permit, as far as this one can tell.
+    permit_held_at: Mutex<Duration>,
     seen_selection: Mutex<SeenSelection>,
     /// Decides whose introduction points are published, while this member is the leader.
     scheduler: Mutex<Scheduler>,
@@ -127,6 +130,7 @@ impl Node {
             serves: watch::Sender::default(),
             lease: watch::Sender::default(),
             seen_publisher: Mutex::default(),
+            permit_held_at: Mutex::new(clock::boot_time()),
             seen_selection: Mutex::default(),
             scheduler: Mutex::new(Scheduler::new(waits.naming)),
             failure_timers: Mutex::default(),
@@ -363,6 +367,7 @@ impl Node {
             end = self.report_to_members() => end,
             () = self.lead() => End::Failed,
             () = self.hold_permit() => End::Failed,
+            () = self.watch_renewals() => End::Failed,
             () = self.wait_for_isolation() => End::Alone,
             () = crate::ticks::wall_clock_jump() => End::Resumed,
         };

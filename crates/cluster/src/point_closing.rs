@@ -11,8 +11,9 @@
 //!      +------- heard again -----+--------------------------------------------------------+
 //! ```
 //!
-//! A machine that has taken the address over after visits needs no majority: its visits have
-//! *confirmed* the absence.
+//! An owner that has reported for 10 s that it reaches no relay is absent too, and its own word
+//! replaces the majority. A side whose own descriptor the HSDirs have needs no majority either: its
+//! partition probe has *confirmed* the absence.
 
 pub mod store;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use crate::limits;
 use crate::protocol::shared_points::ClosingReport;
 
 const ABSENCE: Duration = Duration::from_secs(limits::CLOSING_ABSENCE_SECONDS);
+const LEAVING_ABSENCE: Duration = Duration::from_secs(limits::CLOSING_LEAVING_SECONDS);
 const REPEAT: Duration = Duration::from_secs(limits::CLOSING_REPEAT_SECONDS);
 
 /// An introduction point that is or was published, as its owner shares it.
@@ -61,11 +63,14 @@ pub enum ClosingRole {
 }
 
 /// This member's knowledge of another member.
+#[derive(Default)]
 pub(crate) struct PeerPresence {
     /// The time since the member was last heard, if it ever was.
     pub(crate) silence: Option<Duration>,
     /// Whether the member's last report has announced an upgrade or a stop.
     pub(crate) is_leaving: bool,
+    /// Whether the member answers, and reports that it cannot reach Tor.
+    pub(crate) is_offline: bool,
     /// The member's report; `None` if the member is silent, or runs an earlier release.
     pub(crate) report: Option<ClosingReport>,
 }
@@ -74,6 +79,8 @@ pub(crate) struct PeerPresence {
 pub(crate) struct ClosingView {
     pub(crate) me: Name32,
     pub(crate) role: ClosingRole,
+    /// Whether this machine is in rediscovery, and so knows no members.
+    pub(crate) is_alone: bool,
     /// The other members, by machine.
     pub(crate) peers: BTreeMap<Name32, PeerPresence>,
     /// The IDs of the points that HSDirs have accepted from a member that still answers. Empty
@@ -90,6 +97,7 @@ pub(crate) struct PointClosing {
 
 struct OwnerRecord {
     heard_at: Instant,
+    offline_since: Option<Instant>,
     /// The points in the order in which they are closed.
     points: Vec<SharedPoint>,
     /// The points that were closed within [`REPEAT`], in any absence.
@@ -101,7 +109,7 @@ struct OwnerRecord {
 struct Absence {
     /// Whether HSDirs have accepted descriptors without the owner's points.
     is_replaced: bool,
-    /// Whether this member's visits have shown that the owner gives no sign of life.
+    /// Whether this member's partition probe has found that clients no longer get to the owner.
     is_confirmed: bool,
     /// Whether this member closes the points.
     is_closing: bool,
@@ -140,7 +148,7 @@ impl PointClosing {
         for (machine, owner) in &mut self.owners {
             owner.points.retain(|point| is_open && now < point.expires);
             owner.closed_at.retain(|_, closed_at| now < *closed_at + REPEAT);
-            owner.follow_presence(view.peers.get(machine), now);
+            owner.follow_presence(*machine, view, now);
             let reports = view.peers.values().filter_map(|peer| peer.report.as_ref());
             for closed in reports.filter_map(|report| report.closed.get(machine)) {
                 owner.note_closed_by_peer(closed, now);
@@ -219,23 +227,35 @@ impl PointClosing {
 
 impl OwnerRecord {
     fn new(now: Instant) -> OwnerRecord {
-        OwnerRecord { heard_at: now, points: Vec::new(), closed_at: BTreeMap::new(), absence: None }
+        OwnerRecord {
+            heard_at: now,
+            offline_since: None,
+            points: Vec::new(),
+            closed_at: BTreeMap::new(),
+            absence: None,
+        }
     }
 
-    /// Begins or ends the absence. `peer` is `None` if the owner is no longer a member.
-    fn follow_presence(&mut self, peer: Option<&PeerPresence>, now: Instant) {
+    /// Begins or ends the absence.
+    fn follow_presence(&mut self, owner: Name32, view: &ClosingView, now: Instant) {
+        let peer = view.peers.get(&owner);
+        let has_left = peer.is_none() && !view.is_alone;
         if let Some(heard_at) = peer.and_then(|peer| now.checked_sub(peer.silence?)) {
             self.heard_at = heard_at;
         }
         let silence = now.saturating_duration_since(self.heard_at);
         // An owner that leaves while it still answers hands its points over, or closes them itself.
-        if peer.is_none() && silence < Duration::from_millis(limits::CLUSTER_POINTS_SILENCE_MS) {
+        if has_left && silence < Duration::from_millis(limits::CLUSTER_POINTS_SILENCE_MS) {
             self.points.clear();
         }
-        if silence < ABSENCE || peer.is_some_and(|peer| peer.is_leaving) {
-            self.absence = None;
-        } else {
+        let is_offline = peer.is_some_and(|peer| peer.is_offline);
+        self.offline_since = is_offline.then(|| self.offline_since.unwrap_or(now));
+        let is_leaving = peer.is_some_and(|peer| peer.is_leaving);
+        let silence_max = if is_leaving { LEAVING_ABSENCE } else { ABSENCE };
+        if silence >= silence_max || self.offline_since.is_some_and(|at| now >= at + ABSENCE) {
             self.absence.get_or_insert_default();
+        } else {
+            self.absence = None;
         }
     }
 
@@ -264,8 +284,8 @@ impl OwnerRecord {
             absence.is_replaced =
                 !self.points.iter().any(|point| view.accepted.contains(&point.id));
         }
-        absence.is_closing =
-            absence.is_confirmed || (is_first && absence.is_replaced && 2 * votes > machines);
+        let is_agreed = 2 * votes > machines || self.offline_since.is_some();
+        absence.is_closing = absence.is_confirmed || (is_first && absence.is_replaced && is_agreed);
     }
 
     fn is_closing(&self) -> bool {

@@ -11,8 +11,6 @@ pub mod machine;
 pub mod network;
 #[cfg(test)]
 mod released;
-#[cfg(test)]
-mod simulation;
 pub(crate) mod vote_links;
 
 use openraft::impls::{Vote, leader_id_adv};
@@ -56,8 +54,7 @@ type Leader = leader_id_adv::LeaderId<u64, u64>;
 /// The contents of a log entry.
 type Payload = EntryPayload<Written, u64, Peer>;
 
-/// A type configuration that equals [`Types`] except for its async runtime. Code is generic over
-/// this trait so that simulations can run it on a runtime with a simulated clock.
+/// A type configuration that equals [`Types`] except for its async runtime.
 pub trait RaftTypes:
     RaftTypeConfig<
         D = Written,

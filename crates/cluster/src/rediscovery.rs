@@ -35,7 +35,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
-use tokio::net::{TcpListener, TcpStream};
 
 use crate::access::{Access, Caller, access};
 use crate::command::{Name32, NamedMachine, Rejection};
@@ -49,6 +48,7 @@ use crate::member::answers::{answer_vault, frame_bytes_max};
 use crate::member::{Founding, Host, Member, MemberError};
 use crate::protocol::{MeetAnswer, Request};
 use crate::slots::{LinkSlot, accept_links};
+use crate::socket::{self, LinkListener, PeerSocket};
 use crate::ticket::PeerEndpoint;
 
 const POLL: Duration = Duration::from_millis(CLUSTER_GATHER_MS);
@@ -121,6 +121,17 @@ pub async fn rediscover(
     membership: &StoredMembership,
     (listener, timeout): (&std::net::TcpListener, Duration),
 ) -> Result<Member, MemberError> {
+    let listener = socket::duplicate(listener).map_err(LinkError::Io)?;
+    rediscover_on(host, membership, &listener, timeout).await
+}
+
+/// As [`rediscover`].
+pub(crate) async fn rediscover_on(
+    host: &Host,
+    membership: &StoredMembership,
+    listener: &LinkListener,
+    timeout: Duration,
+) -> Result<Member, MemberError> {
     let refound_at = clock::boot_time() + timeout;
     let mut logged_refusal = None;
     let moves = MovedAddresses::default();
@@ -129,15 +140,14 @@ pub async fn rediscover(
     let peers: Vec<&PeerEndpoint> =
         membership.doors.iter().filter(|endpoint| endpoint.machine != me).collect();
     loop {
-        let poll_listener = clone_listener(listener)?;
         // Answer the other machines' polls only until this machine has decided on its step.
         let step = tokio::select! {
             step = poll(host, membership, &peers, &moves, refound_at) => step,
-            never = answer_peers(host, membership, &moves, poll_listener) => match never {},
+            never = answer_peers(host, membership, &moves, Arc::clone(listener)) => match never {},
         };
         match step {
             Step::Join(endpoint) => {
-                match Member::join(host.clone(), &[endpoint], clone_listener(listener)?).await {
+                match Member::join_on(host.clone(), &[endpoint], Arc::clone(listener)).await {
                     Ok(member) => return Ok(member),
                     Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
                     Err(MemberError::NotLetIn(why)) if logged_refusal.as_ref() != Some(&why) => {
@@ -148,7 +158,7 @@ pub async fn rediscover(
                 }
             }
             Step::Found(founding) => {
-                return Member::found(host.clone(), founding, clone_listener(listener)?).await;
+                return Member::found_on(host.clone(), founding, Arc::clone(listener)).await;
             }
             Step::StayOutside => return Err(Rejection::Stranger.into()),
         }
@@ -309,22 +319,12 @@ fn is_better(answer: &MeetAnswer, (cluster, members): (ClusterId, u64)) -> bool 
     }
 }
 
-/// Duplicates the listener's socket. Rediscovery and each new member need their own handle, because
-/// they accept links on the same socket, one after the other.
-///
-/// # Errors
-/// The I/O error of duplicating or registering the socket.
-pub(crate) fn clone_listener(listener: &std::net::TcpListener) -> Result<TcpListener, MemberError> {
-    let cloned = listener.try_clone().and_then(TcpListener::from_std);
-    cloned.map_err(|error| MemberError::Link(LinkError::Io(error)))
-}
-
 /// Answers the other machines' polls with [`MeetAnswer::Waits`], until the future is dropped.
 async fn answer_peers(
     host: &Host,
     membership: &StoredMembership,
     moves: &MovedAddresses,
-    listener: TcpListener,
+    listener: LinkListener,
 ) -> Infallible {
     let known: BTreeSet<Name32> =
         membership.doors.iter().map(|endpoint| endpoint.machine).collect();
@@ -347,13 +347,13 @@ async fn answer_peers(
 /// Serves one incoming link from a `known` machine. Answers a poll with `own_answer`, or records a
 /// move, and then closes the link. Calls to the vault, which holds the keys, keep the link open.
 async fn answer_link(
-    stream: TcpStream,
+    stream: PeerSocket,
     host: &Host,
     known: &BTreeSet<Name32>,
     moves: &MovedAddresses,
     own_answer: MeetAnswer,
 ) -> Result<(), LinkError> {
-    let mut link = Link::accept(stream, &host.identity).await?;
+    let mut link = Link::accept_on(stream, &host.identity).await?;
     if !known.contains(&link.peer()) {
         return Err(LinkError::Astray);
     }
@@ -381,6 +381,3 @@ async fn answer_link(
         timeout = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -8,7 +8,7 @@
 //! * The publisher renews the permit through the Raft log, three times per [`Times::lease`].
 //!   [`HeldLease`] is the publisher's own record of when the permit expires.
 //!
-//! Neither type reads a clock or proposes a command. `node` does that, and so do the simulations.
+//! Neither type reads a clock or proposes a command. `node` does that.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

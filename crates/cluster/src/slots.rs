@@ -11,12 +11,12 @@ use std::sync::Arc;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::sync::Mutex;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use crate::limits::{CLUSTER_LINKS_MAX, CLUSTER_STRANGERS_MAX};
 use crate::link::LinkError;
+use crate::socket::{LinkListener, PeerSocket};
 
 /// Limits the number of incoming links. Each link takes a slot, and members have a separate pool of
 /// slots. Until the handshake proves the peer's key, the peer's IP address selects the pool.
@@ -109,9 +109,9 @@ impl Drop for LinkSlot {
 /// Accepts connections, and spawns `handle` for each that gets a slot. `is_member` returns whether
 /// an IP address belongs to a member.
 pub(crate) async fn accept_links<F>(
-    listener: TcpListener,
+    listener: LinkListener,
     is_member: impl Fn(IpAddr) -> bool,
-    handle: impl Fn(TcpStream, LinkSlot) -> F,
+    handle: impl Fn(PeerSocket, LinkSlot) -> F,
 ) -> Infallible
 where
     F: Future<Output = Result<(), LinkError>> + Send + 'static,

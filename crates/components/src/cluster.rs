@@ -31,12 +31,13 @@ use rustbalance_cluster::membership::Membership;
 use rustbalance_cluster::node::{Node, Waits};
 use rustbalance_cluster::pace::Pace;
 use rustbalance_cluster::protocol::Arrival;
+use rustbalance_cluster::socket::{self, LinkListener};
 use rustbalance_cluster::ticks;
 use rustbalance_config::{Cluster as Config, ClusterPace};
+use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_runtime as runtime;
-use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::runtime::Builder;
@@ -68,6 +69,8 @@ mod removals;
 mod report;
 mod selection;
 mod shared_points;
+#[cfg(feature = "simulation")]
+mod simulation;
 mod status;
 mod stored_level;
 
@@ -274,7 +277,7 @@ impl Cluster {
     }
 
     /// Close the introduction points of absent nodes, for as long as the future is polled.
-    pub async fn close_absent_points(&self, pool: &CircuitPool) {
+    pub async fn close_absent_points(&self, pool: &dyn EstablishShared) {
         let Some(local_node) = &self.0 else { return std::future::pending().await };
         local_node.close_absent_points(pool).await;
     }
@@ -352,7 +355,7 @@ async fn run_membership(
             let listener = listen(&local_node, follows_process).await;
             let membership = async {
                 loop {
-                    if let Err(error) = Box::pin(local_node.membership.run(&listener)).await {
+                    if let Err(error) = Box::pin(local_node.membership.run_on(&listener)).await {
                         tracing::error!("this node is in no cluster: {error}");
                     }
                     tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
@@ -377,13 +380,12 @@ async fn run_membership(
 /// Bind the address at which this node listens for other nodes, and retry until that succeeds. With
 /// `follows_process`, the other process holds the address at first, so a failure is reported only
 /// after a grace period.
-async fn listen(local_node: &LocalNode, follows_process: bool) -> TcpListener {
+async fn listen(local_node: &LocalNode, follows_process: bool) -> LinkListener {
     let grace_seconds = if follows_process { 4 * limits::CLUSTER_LEAVE_SECONDS_MAX } else { 0 };
     let address = local_node.listen;
     let started_at = clock::now();
     loop {
-        let bound = TcpListener::bind(address);
-        match bound.and_then(|listener| listener.set_nonblocking(true).map(|()| listener)) {
+        match socket::bind(address).await {
             Ok(listener) => {
                 local_node.listen_error.send_replace(None);
                 return listener;

@@ -35,8 +35,7 @@ use tokio::sync::watch;
 use crate::command::RunCommand;
 use crate::limits;
 use crate::registry::ServiceShared;
-use crate::serving;
-use crate::stacks::Stacks;
+use crate::serving::{self, StackFaults};
 
 /// The reason shown for an instance whose guards are unreachable, silent, or refuse circuits.
 const REFUSED: &str = "no guard of its Tor stack builds circuits";
@@ -134,7 +133,7 @@ fn reasons_to_give_up(
 /// polled. `command` is that of the whole process.
 pub async fn watch(
     service: &ServiceShared,
-    stacks: &Stacks,
+    stacks: &dyn StackFaults,
     overload: &Overload,
     command: &watch::Receiver<RunCommand>,
 ) {
@@ -242,7 +241,7 @@ pub(crate) fn sync_instances<T>(
 fn check_instances(
     watched: &mut [(Arc<LocalInstance>, WatchedInstance)],
     service: &ServiceShared,
-    stacks: &Stacks,
+    stacks: &dyn StackFaults,
     now: Instant,
 ) {
     let check = |(local, watched): &mut (Arc<LocalInstance>, WatchedInstance)| {

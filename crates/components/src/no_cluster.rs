@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use rustbalance_admin::status::{ClusterStatus, ClusterStatusExtension, RouletteStatus};
 use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
 use rustbalance_config::Cluster as Config;
+use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
-use rustbalance_tor::stack::CircuitPool;
 
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
@@ -79,7 +79,7 @@ impl Cluster {
     }
 
     /// Never returns.
-    pub async fn close_absent_points(&self, _: &CircuitPool) {
+    pub async fn close_absent_points(&self, _: &dyn EstablishShared) {
         std::future::pending().await
     }
 

@@ -33,11 +33,41 @@ use crate::limits::CONSENSUS_GRACE_SECONDS;
 use crate::registry::ServiceShared;
 use crate::stacks::Stacks;
 
+/// The state of the Tor stacks, as the checks read it. The cluster's simulation has a model of it.
+pub trait StackFaults: Sync {
+    /// Returns the number of the stack that a data core uses.
+    fn number_for_core(&self, core: u16) -> u16;
+    /// Returns why no guard of a stack builds circuits.
+    fn guard_fault(&self, number: u16) -> Option<&'static str>;
+    /// Whether a guard of a stack refuses all circuits, and no other takes them.
+    fn is_refused_circuits(&self, number: u16) -> bool;
+    /// Returns the times of the consensus, if there is one.
+    fn consensus_times(&self) -> Option<ConsensusTimes>;
+}
+
+impl StackFaults for Stacks {
+    fn number_for_core(&self, core: u16) -> u16 {
+        Stacks::number_for_core(self, core)
+    }
+
+    fn guard_fault(&self, number: u16) -> Option<&'static str> {
+        Stacks::guard_fault(self, number)
+    }
+
+    fn is_refused_circuits(&self, number: u16) -> bool {
+        self.get(number).is_some_and(|stack| stack.is_refused_circuits())
+    }
+
+    fn consensus_times(&self) -> Option<ConsensusTimes> {
+        Stacks::consensus_times(self)
+    }
+}
+
 /// Checks every step now, and returns the service's new state. `command` is that of the whole
 /// process.
 pub fn check(
     service: &ServiceShared,
-    stacks: &Stacks,
+    stacks: &dyn StackFaults,
     overload: &Overload,
     command: RunCommand,
 ) -> ServingState {
@@ -95,7 +125,7 @@ fn has_points_of(service: &ServiceShared, engines: &[Engine]) -> bool {
     of_engines.any(|external| !external.points().is_empty())
 }
 
-fn guard_fault(service: &ServiceShared, stacks: &Stacks) -> Option<ServingFault> {
+fn guard_fault(service: &ServiceShared, stacks: &dyn StackFaults) -> Option<ServingFault> {
     let locals = service.service.local_instances();
     let of_locals = locals.iter().map(|local| stacks.number_for_core(local.entry.core));
     let mut numbers: BTreeSet<u16> = of_locals.collect();
@@ -112,8 +142,8 @@ fn guard_fault(service: &ServiceShared, stacks: &Stacks) -> Option<ServingFault>
     }
     // In single onion mode only uploads use guards. So guards that refuse circuits stop no client.
     // Guards that do not answer at all show that the network is down.
-    let stops_no_client = service.service.settings.single_onion.is_some()
-        && stacks.get(number).is_some_and(|stack| stack.is_refused_circuits());
+    let stops_no_client =
+        service.service.settings.single_onion.is_some() && stacks.is_refused_circuits(number);
     let others_serve = has_points_of(service, &[Engine::Ctor, Engine::Remote]);
     let scope = if stops_no_client || others_serve { FaultScope::Partial } else { FaultScope::All };
     Some(fault(ServingStep::Guards, scope, cause))

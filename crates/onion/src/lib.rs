@@ -56,6 +56,8 @@ mod rendezvous_request;
 pub mod scaling;
 pub mod service;
 mod simulated_client;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 pub mod speed;
 pub mod status;
 

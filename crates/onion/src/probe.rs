@@ -18,7 +18,7 @@ mod report;
 mod stream;
 pub(crate) mod take_over;
 mod target;
-mod visit;
+pub(crate) mod visit;
 
 use std::time::{Duration, Instant};
 

@@ -14,11 +14,42 @@ use std::time::{Duration, Instant, SystemTime};
 
 use nix::time::{ClockId, clock_gettime};
 
+/// The clocks of a test that runs in virtual time.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct SimulatedClocks {
+    pub now: fn() -> Instant,
+    pub boot_time: fn() -> Duration,
+    pub wall: fn() -> SystemTime,
+}
+
+#[cfg(feature = "testing")]
+thread_local! {
+    static SIMULATED: std::cell::Cell<Option<SimulatedClocks>> =
+        const { std::cell::Cell::new(None) };
+}
+
+/// Makes this thread read `clocks` in place of the system's.
+#[cfg(feature = "testing")]
+pub fn simulate(clocks: SimulatedClocks) {
+    SIMULATED.set(Some(clocks));
+}
+
+/// Returns the clocks that replace the system's on this thread. Only tests have any.
+#[doc(hidden)]
+#[inline]
+pub fn simulated() -> Option<SimulatedClocks> {
+    #[cfg(feature = "testing")]
+    return SIMULATED.get();
+    #[cfg(not(feature = "testing"))]
+    None
+}
+
 /// Reads the monotonic clock.
 #[inline]
 #[expect(clippy::disallowed_methods, reason = "this is the one clock")]
 pub fn now() -> Instant {
-    Instant::now()
+    simulated().map_or_else(Instant::now, |clocks| (clocks.now)())
 }
 
 /// Returns the time from `earlier` until [`now`], or zero if `earlier` is in the future.
@@ -29,6 +60,9 @@ pub fn since(earlier: Instant) -> Duration {
 
 /// Returns the time since the machine's boot (`CLOCK_BOOTTIME`).
 pub fn boot_time() -> Duration {
+    if let Some(clocks) = simulated() {
+        return (clocks.boot_time)();
+    }
     // The call does not fail: Linux has had this clock since 2.6.39.
     clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).unwrap_or_default()
 }
@@ -37,7 +71,7 @@ pub fn boot_time() -> Duration {
 #[inline]
 #[expect(clippy::disallowed_methods, reason = "this is the one clock")]
 pub fn wall() -> SystemTime {
-    SystemTime::now()
+    simulated().map_or_else(SystemTime::now, |clocks| (clocks.wall)())
 }
 
 /// Returns the [`wall`] clock as the time since 1970, or zero if it is set to an earlier date.

@@ -98,7 +98,7 @@ impl MembershipFile {
         loop {
             // Write on another thread, so that a slow disk delays no heartbeat.
             let file = Arc::clone(self);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || file.flush()).await {
+            if let Ok(Err(error)) = crate::blocking::run(move || file.flush()).await {
                 if let Some(more) = failures.say() {
                     tracing::warn!("{error}: a restart would forget a change of the members{more}");
                 }

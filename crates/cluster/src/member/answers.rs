@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustbalance_types::clock;
-use tokio::net::{TcpListener, TcpStream};
 
 use super::{
     Member, MemberError, NON_MEMBER_BYTES_MAX, REQUEST_TIMEOUT, RETRY_PAUSE, ReceivedReport,
@@ -38,11 +37,19 @@ use crate::raft::Peer;
 use crate::raft::engine::Wrote;
 use crate::services::{Configured, difference};
 use crate::slots::{LinkSlot, accept_links};
+use crate::socket::{LinkListener, PeerSocket};
 use crate::state::{State, check_lengths};
 use crate::ticket::Ticket;
 
 /// A link that receives nothing for this long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
+
+/// How long the leader waits for a new member to have the log.
+const TAKE_IN_MS: u64 = 5_000;
+
+/// How long another member waits for the leader to take a new member in. That also takes a new
+/// link, and two commits for the member's vote.
+const PASSED_READY_MS: u64 = 8_000;
 
 /// Returns the size limit for messages from `machine`. The limit is low for unknown machines.
 pub(crate) fn frame_bytes_max(host: &dyn HostServices, machine: Name32, is_member: bool) -> u32 {
@@ -66,7 +73,7 @@ pub(crate) async fn answer_vault(
 
 impl Member {
     /// Answers other machines, for as long as the future is polled.
-    pub(super) async fn answer_links(self, listener: TcpListener) -> Infallible {
+    pub(super) async fn answer_links(self, listener: LinkListener) -> Infallible {
         let handle = |stream, slot| {
             let member = self.clone();
             async move {
@@ -89,8 +96,8 @@ impl Member {
     }
 
     /// Runs the handshake, then answers requests until the link ends.
-    async fn handle_link(&self, stream: TcpStream, mut slot: LinkSlot) -> Result<(), LinkError> {
-        let mut link = Link::accept(stream, &self.asker.identity).await?;
+    async fn handle_link(&self, stream: PeerSocket, mut slot: LinkSlot) -> Result<(), LinkError> {
+        let mut link = Link::accept_on(stream, &self.asker.identity).await?;
         loop {
             let peer = link.peer();
             let is_member_key = self.has_member(|_, machine| machine == peer);
@@ -214,7 +221,7 @@ impl Member {
         let me = self.machine();
         let state = self.log.current();
         // Deriving the keys is slow, and would delay the Raft heartbeats on this thread.
-        let handed = tokio::task::spawn_blocking(move || {
+        let handed = crate::blocking::run(move || {
             hand_out(&*host, cluster, me, machine, &state, &key_request, clock::wall())
         });
         let handed = handed.await.map_err(|error| NotGiven(error.to_string()))?;
@@ -424,10 +431,10 @@ impl Member {
     async fn answer_ready(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
         let Some(leader) = self.log.leader().await else { return false };
         if leader == self.id() {
-            self.log.take_in(id, peer, REQUEST_TIMEOUT).await
+            self.log.take_in(id, peer, self.pace.ms(TAKE_IN_MS)).await
         } else if !passed_on && let Some(mut client) = self.client_for_member(leader) {
             let ready = Request::Ready { id, peer, passed_on: true };
-            client.ask(&ready, REQUEST_TIMEOUT).await.unwrap_or(false)
+            client.ask(&ready, self.pace.ms(PASSED_READY_MS)).await.unwrap_or(false)
         } else {
             false
         }

@@ -107,7 +107,13 @@ impl Member {
         let me = self.machine();
         let live = self.live_reports();
         let last_reports = self.recent_reports(Duration::MAX);
-        let mut view = ClosingView { me, role, peers: BTreeMap::new(), accepted: BTreeSet::new() };
+        let mut view = ClosingView {
+            me,
+            role,
+            is_alone: false,
+            peers: BTreeMap::new(),
+            accepted: BTreeSet::new(),
+        };
         // Of two members on one machine, the later one counts.
         for (id, member) in self.current().members() {
             let is_live = *id == self.id() || live.contains_key(id);
@@ -120,6 +126,7 @@ impl Member {
                 let peer = PeerPresence {
                     silence: self.silence(*id),
                     is_leaving: unable == Some(Unable::Leaves),
+                    is_offline: is_live && unable == Some(Unable::Offline),
                     report: reports.and_then(|reports| reports.get(onion).cloned()),
                 };
                 view.peers.insert(member.machine, peer);
@@ -127,8 +134,7 @@ impl Member {
         }
         // They count against a majority.
         for lost in self.current().lost() {
-            let peer = PeerPresence { silence: None, is_leaving: false, report: None };
-            view.peers.entry(lost.machine).or_insert(peer);
+            view.peers.entry(lost.machine).or_default();
         }
         view
     }

@@ -18,7 +18,7 @@ use crate::member::{Host, Member, MemberError};
 use crate::node::Waits;
 use crate::pace::Pace;
 use crate::protocol::Arrival;
-use crate::rediscovery::clone_listener;
+use crate::socket::duplicate;
 use crate::ticket::Grant;
 
 /// Longest that anything takes here, on a machine that is busy with other tests.
@@ -391,8 +391,8 @@ fn a_copy_of_a_machine_is_not_let_in_while_the_machine_lives() {
         let socket = listener();
         let copy = host(2, &socket);
         let join = async |copy: Host| {
-            let listener = clone_listener(&socket).expect("there are descriptors");
-            Member::join(copy, &node.member().endpoints(), listener).await
+            let listener = duplicate(&socket).expect("there are descriptors");
+            Member::join_on(copy, &node.member().endpoints(), listener).await
         };
         let refused = join(copy.clone()).await.map(|member| member.id());
         assert!(

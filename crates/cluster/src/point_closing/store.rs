@@ -48,6 +48,7 @@ impl SharedPoints {
         let view = |_: &str, role| ClosingView {
             me,
             role,
+            is_alone: true,
             peers: BTreeMap::new(),
             accepted: BTreeSet::new(),
         };
@@ -78,8 +79,8 @@ impl SharedPoints {
         self.0.lock().get(onion)?.of_peers.text(id)
     }
 
-    /// Records that this machine has replaced the descriptors of `onion`, because the absent
-    /// machines gave no sign of life. It then closes their points without a majority.
+    /// Records that this machine has replaced the descriptors of `onion`, or has found its
+    /// side's own at the HSDirs. It then closes the absent machines' points without a majority.
     pub fn confirm_absences(&self, onion: &str) {
         if let Some(address) = self.0.lock().get_mut(onion) {
             address.of_peers.confirm_absences();

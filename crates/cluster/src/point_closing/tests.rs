@@ -25,6 +25,7 @@ struct Survivors {
     accepted: BTreeSet<u32>,
     is_owner_member: bool,
     is_owner_leaving: bool,
+    is_owner_offline: bool,
 }
 
 fn machine(number: usize) -> Name32 {
@@ -53,6 +54,7 @@ impl Survivors {
             accepted: [100].into(),
             is_owner_member: true,
             is_owner_leaving: false,
+            is_owner_offline: false,
         };
         survivors.hear_owner();
         survivors
@@ -74,15 +76,18 @@ impl Survivors {
         for (number, other) in self.all.iter().enumerate().filter(|(number, _)| *number != me) {
             let report = Some(other.closing.report().clone());
             let silence = Some(Duration::ZERO);
-            peers.insert(machine(number), PeerPresence { silence, is_leaving: false, report });
+            peers.insert(
+                machine(number),
+                PeerPresence { silence, report, ..PeerPresence::default() },
+            );
         }
         if self.is_owner_member {
             let silence = Some(self.all[me].silence);
-            let is_leaving = self.is_owner_leaving;
-            peers.insert(OWNER, PeerPresence { silence, is_leaving, report: None });
+            let (is_leaving, is_offline) = (self.is_owner_leaving, self.is_owner_offline);
+            peers.insert(OWNER, PeerPresence { silence, is_leaving, is_offline, report: None });
         }
         let accepted = self.accepted.clone();
-        ClosingView { me: machine(me), role: self.all[me].role, peers, accepted }
+        ClosingView { me: machine(me), role: self.all[me].role, is_alone: false, peers, accepted }
     }
 
     /// Lets time pass. Returns each survivor's number of attempts since the start.
@@ -149,9 +154,10 @@ fn an_owner_that_returns_stops_the_closing_and_loses_no_point_twice_in_ten_minut
 }
 
 #[test]
-fn an_owner_that_announces_an_upgrade_or_leaves_keeps_its_points() {
+fn an_owner_that_announces_an_upgrade_or_leaves_keeps_its_points_unless_it_dies_meanwhile() {
     let mut announced = Survivors { is_owner_leaving: true, ..Survivors::new(2) };
-    assert_eq!(announced.run(60), [0, 0]);
+    assert_eq!(announced.run(25), [0, 0]);
+    assert_eq!(announced.run(5), [3, 0]);
     let mut left = Survivors { is_owner_member: false, ..Survivors::new(2) };
     assert_eq!(left.run(60), [0, 0]);
 }
@@ -222,7 +228,7 @@ fn a_list_of_points_is_bounded_and_a_point_has_one_attempt_at_a_time() {
 fn a_lone_machine_keeps_the_points_and_closes_them_only_once_its_visits_confirm_the_absence() {
     let start = clock::now();
     let (role, peers, accepted) = (ClosingRole::Published, BTreeMap::new(), BTreeSet::new());
-    let alone = ClosingView { me: machine(1), role, peers, accepted };
+    let alone = ClosingView { me: machine(1), role, is_alone: true, peers, accepted };
     let mut closing = PointClosing::default();
     closing.poll(&alone, start);
     closing.set_points(OWNER, vec![point(7, 1, start)], start);
@@ -234,4 +240,12 @@ fn a_lone_machine_keeps_the_points_and_closes_them_only_once_its_visits_confirm_
     assert_eq!(closing.begin(later).map(|(owner, point)| (owner, point.id)), Some((OWNER, 7)));
     closing.poll(&ClosingView { role: ClosingRole::Locked, ..alone }, later);
     assert!(closing.text(7).is_none());
+}
+
+#[test]
+fn the_points_of_an_owner_that_reaches_no_relay_are_closed_on_its_own_word() {
+    let mut survivors = Survivors { is_owner_offline: true, ..Survivors::new(1) };
+    survivors.all[0].hears_owner = true;
+    assert_eq!(survivors.run(10), [0]);
+    assert_eq!(survivors.run(10), [3]);
 }

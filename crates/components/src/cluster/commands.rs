@@ -178,7 +178,7 @@ impl LocalNode {
             self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
         let keys = Arc::clone(&self.keys);
         let vault = Arc::clone(&self.vault);
-        let task = tokio::task::spawn_blocking(move || {
+        let task = rustbalance_cluster::blocking::run(move || {
             let store_keys = |granted: Granted| {
                 let (received, terms) = granted.map_err(|why| why.0)?;
                 let result = keys.install(&received, &terms, &|| vault.locked_ms() <= locked_ms);

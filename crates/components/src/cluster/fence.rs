@@ -38,10 +38,14 @@ impl NodeFence {
     }
 
     /// Whether this node must publish without its cluster: it is still searching for the other
-    /// nodes (`Gathering`), and the partition probe has called for a round.
+    /// nodes (`Gathering`) or they have no publisher, and the partition probe has called for a
+    /// round.
     fn must_publish_alone(&self) -> bool {
-        let is_alone =
-            matches!(*self.local_node.membership.stage().borrow(), MembershipStage::Gathering);
+        let is_alone = match &*self.local_node.membership.stage().borrow() {
+            MembershipStage::Outside => false,
+            MembershipStage::Gathering => true,
+            MembershipStage::Member(node) => !node.is_publisher() && node.lacks_publisher(),
+        };
         is_alone && self.is_open()
     }
 }
@@ -142,8 +146,11 @@ pub(super) fn can_side_serve(service: &ServiceShared) -> bool {
     !fails_here || service.service.best_percent_elsewhere() > 0
 }
 
-/// Returns the part of `node` on its side, if it misses a machine.
+/// Returns the part of `node` on its side, if it misses a machine or a publisher.
 fn role_of_member(node: &Node, service: &ServiceShared) -> Option<PartitionRole> {
+    if node.lacks_publisher() {
+        return Some(PartitionRole::Prober);
+    }
     node.misses_machines().then(|| match node.is_publisher() {
         false => PartitionRole::Follower,
         true if node.may_be_minority() || !can_side_serve(service) => PartitionRole::Prober,
@@ -174,7 +181,11 @@ impl LocalNode {
             MembershipStage::Outside => return Some(Reason::NotJoined),
             _ if self.is_ending() => return Some(Reason::NotDrawn),
             MembershipStage::Gathering => true,
-            MembershipStage::Member(node) if !node.is_publisher() => return Some(Reason::NotDrawn),
+            MembershipStage::Member(node) if !node.is_publisher() => {
+                let steps_in =
+                    node.lacks_publisher() && service.service.publish_right.is_unpublished();
+                return (!steps_in).then_some(Reason::NotDrawn);
+            }
             MembershipStage::Member(node) => {
                 role_of_member(&node, service) == Some(PartitionRole::Prober)
             }

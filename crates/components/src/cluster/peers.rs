@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use rustbalance_cluster::command::MemberId;
 use rustbalance_cluster::member::Serves;
 use rustbalance_cluster::node::Node;
-use rustbalance_cluster::protocol::Served;
+use rustbalance_cluster::protocol::{Served, Unable};
 use rustbalance_cluster::state::State;
 use rustbalance_onion::descriptor::point_text;
 use rustbalance_onion::status::Engine;
@@ -49,6 +49,10 @@ fn follow_accepted_points(
     let reported = |id: &MemberId| node?.member().accepted_points(*id).get(&service.onion).cloned();
     let lists: Vec<_> =
         peers.iter().filter(|(_, list)| has_service(list)).map(|(id, _)| reported(id)).collect();
+    let leaves = |id: &MemberId| {
+        node.is_some_and(|node| node.report(*id).cannot_publish == Some(Unable::Leaves))
+    };
+    service.service.set_peer_stopping(peers.keys().any(leaves));
     service.peer_state.note_all_report_points(lists.iter().all(Option::is_some));
     service.service.set_accepted_points_of_peers(lists.into_iter().flatten().flatten().collect());
 }

@@ -82,6 +82,10 @@ pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
         _ if selection::is_closing_points(service) => {
             OwnPoints { percent: 0, ..service.service.own_points() }
         }
+        // A node keeps its share while it hears no other one, but must not seem to serve.
+        _ if service.serving.lock().stops_all(ServingStep::Backend) => {
+            OwnPoints { percent: 0, ..service.service.own_points() }
+        }
         _ => service.service.own_points(),
     }
 }

@@ -14,10 +14,10 @@ use rustbalance_cluster::point_closing::store::{ClosingAttempt, SharedPoints, Sh
 use rustbalance_cluster::point_closing::{ClosingRole, SharedPoint, closing_gap};
 use rustbalance_cluster::protocol::Unable;
 use rustbalance_cluster::ticks;
-use rustbalance_onion::intro_point::authentication::{PointAuthentication, establish_for_closing};
+use rustbalance_onion::intro_point::authentication::{
+    EstablishShared, HeldPoint, PointAuthentication,
+};
 use rustbalance_runtime as runtime;
-use rustbalance_tor::circuits::ClosingCircuit;
-use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::clock;
 
 use super::fence::can_side_serve;
@@ -63,7 +63,7 @@ impl LocalNode {
     }
 
     /// Closes the points of absent nodes, for as long as the future is polled.
-    pub(super) async fn close_absent_points(&self, pool: &CircuitPool) {
+    pub(super) async fn close_absent_points(&self, pool: &dyn EstablishShared) {
         let points = self.vault.shared_points();
         loop {
             for (owner, results) in close_points(&points, pool).await {
@@ -85,7 +85,7 @@ impl LocalNode {
 /// Returns whether each point that has had an attempt is closed, by its owner and its ID.
 async fn close_points(
     points: &SharedPoints,
-    pool: &CircuitPool,
+    pool: &dyn EstablishShared,
 ) -> BTreeMap<Name32, BTreeMap<u32, bool>> {
     let total = points.points_to_close();
     let mut attempts = FuturesUnordered::new();
@@ -102,7 +102,7 @@ async fn close_points(
                 next_step = clock::now() + closing_gap(total);
             }
             Some(ended) = attempts.next() => {
-                let (attempt, circuit): (ClosingAttempt, Option<ClosingCircuit>) = ended;
+                let (attempt, circuit): (ClosingAttempt, Option<Box<dyn HeldPoint>>) = ended;
                 let is_closed = circuit.is_some();
                 points.finish_closing(&attempt, is_closed);
                 results.entry(attempt.owner).or_default().insert(attempt.point.id, is_closed);
@@ -115,11 +115,12 @@ async fn close_points(
 
 async fn establish(
     points: &SharedPoints,
-    pool: &CircuitPool,
+    pool: &dyn EstablishShared,
     attempt: ClosingAttempt,
-) -> (ClosingAttempt, Option<ClosingCircuit>) {
+) -> (ClosingAttempt, Option<Box<dyn HeldPoint>>) {
     let time_limit = Duration::from_secs(limits::CLOSING_ATTEMPT_SECONDS_MAX);
-    let circuit = establish_for_closing(pool, &attempt.point.text, || points.is_closing(&attempt));
-    let circuit = runtime::timeout(time_limit, Box::pin(circuit)).await.ok().flatten();
+    let is_wanted = || points.is_closing(&attempt);
+    let circuit = pool.establish_shared(&attempt.point.text, &is_wanted);
+    let circuit = runtime::timeout(time_limit, circuit).await.ok().flatten();
     (attempt, circuit)
 }

@@ -115,7 +115,7 @@ async fn on_file<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(move || work(&path)).await?
+    rustbalance_cluster::blocking::run(move || work(&path)).await?
 }
 
 fn read(path: &Path) -> io::Result<Option<StoredLevel>> {

@@ -54,13 +54,14 @@ impl ServiceRunner<'_> {
         // In a cluster, several nodes have the service's key. The fence is the cluster's check that
         // must approve each upload of a descriptor.
         let fence = cluster.fence(&service);
+        let command = &self.components.command;
         tokio::select! {
             () = cluster.run_service(&service) => {}
             // Renews the stored credentials, which let the service publish with locked keys.
             () = renewal::run(&service, vault) => {}
             () = self.publish(&service, control_part, fence) => {}
             () = hydra.watch(&service) => {}
-            () = health::watch(&service, stacks, &memory.overload, &self.components.command) => {}
+            () = health::watch(&service, &**stacks, &memory.overload, command) => {}
             () = serve_late_clients => {}
         }
         self.end(&service).await;

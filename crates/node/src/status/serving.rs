@@ -13,7 +13,7 @@ use crate::wiring::Components;
 pub(super) fn of_service(components: &Components, service: &ServiceShared) -> ServingStatus {
     let Components { stacks, memory, .. } = components;
     let command = *components.command.borrow();
-    let mut answer = serving::check(service, stacks, &memory.overload, command).status();
+    let mut answer = serving::check(service, &**stacks, &memory.overload, command).status();
     // For these two steps, the bootstrap and the cluster can give a more exact cause.
     let better_cause = match answer.step {
         Some(ServingStep::Directory) => components.bootstrap.waiting_for(),

@@ -25,6 +25,8 @@ pub(super) struct AcceptedPoints {
     /// The latest non-empty value of `own` or `of_peers`, and when it was first reported. HSDirs
     /// keep those descriptors while an upload is under way, and when no node can publish.
     last: Option<(Vec<u32>, Instant)>,
+    /// Whether another node waits for new descriptors, and then closes its points.
+    is_peer_stopping: bool,
 }
 
 impl InstanceTable {
@@ -51,6 +53,16 @@ impl InstanceTable {
             lists.last = Some((ids.clone(), clock::now()));
         }
         lists.of_peers = ids;
+    }
+
+    /// Records whether another node is about to stop.
+    #[doc(hidden)]
+    pub fn set_peer_stopping(&self, is_stopping: bool) {
+        self.accepted.lock().is_peer_stopping = is_stopping;
+    }
+
+    pub(crate) fn is_peer_stopping(&self) -> bool {
+        self.accepted.lock().is_peer_stopping
     }
 
     /// Whether clients find a working point: the most recently accepted descriptors have not

@@ -4,6 +4,7 @@
 
 use std::time::Instant;
 
+use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustbalance_tor::circuits::ClosingCircuit;
@@ -38,30 +39,55 @@ impl PointAuthentication {
     }
 }
 
-/// Moves another node's point to a new circuit; dropping that circuit closes the point. `text` is a
-/// [`PointAuthentication::text`]. Has no timeout.
-///
-/// Returns `None` after a failure, for a relay that the consensus does not list, and if `is_wanted`
-/// returns `false` when the circuit has been built.
-pub async fn establish_for_closing(
-    pool: &CircuitPool,
-    text: &SecretText,
-    is_wanted: impl FnOnce() -> bool,
-) -> Option<ClosingCircuit> {
-    let (session_id, relay) = decode(text)?;
-    let netdir = pool.directory().netdir(Timeliness::Timely).ok()?;
-    let relay = OwnedCircTarget::from_circ_target(&netdir.by_id(&relay)?);
-    drop(netdir);
-    let log = |error| tracing::debug!("cannot close another node's introduction point: {error}");
-    let circuit = pool.build_closing_circuit(relay).await.map_err(log).ok()?;
-    if !is_wanted() {
-        return None;
-    }
-    circuit.establish(&session_id).await.map_err(log).ok()?;
-    Some(circuit)
+/// The circuit to which this node has moved another node's point. Dropping it closes the point.
+pub trait HeldPoint: Send + Sync {
+    /// Whether the relay has closed the circuit, as it does when the owner takes the point back.
+    fn is_closed(&self) -> bool;
 }
 
-fn decode(text: &SecretText) -> Option<(Keypair, Ed25519Identity)> {
+/// Establishes other nodes' points.
+#[async_trait]
+pub trait EstablishShared: Send + Sync {
+    /// Moves the point with this [`PointAuthentication::text`] to a new circuit. Has no timeout.
+    ///
+    /// Returns `None` after a failure, for a relay that the consensus does not list, and if
+    /// `is_wanted` returns `false` when the circuit has been built.
+    async fn establish_shared(
+        &self,
+        text: &SecretText,
+        is_wanted: &(dyn Fn() -> bool + Sync),
+    ) -> Option<Box<dyn HeldPoint>>;
+}
+
+impl HeldPoint for ClosingCircuit {
+    fn is_closed(&self) -> bool {
+        ClosingCircuit::is_closed(self)
+    }
+}
+
+#[async_trait]
+impl EstablishShared for CircuitPool {
+    async fn establish_shared(
+        &self,
+        text: &SecretText,
+        is_wanted: &(dyn Fn() -> bool + Sync),
+    ) -> Option<Box<dyn HeldPoint>> {
+        let (session_id, relay) = decode(text)?;
+        let netdir = self.directory().netdir(Timeliness::Timely).ok()?;
+        let relay = OwnedCircTarget::from_circ_target(&netdir.by_id(&relay)?);
+        drop(netdir);
+        let log =
+            |error| tracing::debug!("cannot close another node's introduction point: {error}");
+        let circuit = self.build_closing_circuit(relay).await.map_err(log).ok()?;
+        if !is_wanted() {
+            return None;
+        }
+        circuit.establish(&session_id).await.map_err(log).ok()?;
+        Some(Box::new(circuit))
+    }
+}
+
+pub(crate) fn decode(text: &SecretText) -> Option<(Keypair, Ed25519Identity)> {
     let bytes = Zeroizing::new(STANDARD.decode(text.expose()).ok()?);
     let (key, relay) = bytes.split_first_chunk()?;
     Some((Keypair::from_bytes(key), Ed25519Identity::from_bytes(relay)?))

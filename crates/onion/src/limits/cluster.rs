@@ -78,6 +78,10 @@ pub(crate) const TAKE_OVER_PAUSE_SECONDS: Range<u64> = 60..600;
 /// begins no sooner than this after the last one.
 pub(crate) const PARTITION_CHANGE_SECONDS: u64 = 15;
 
+/// A side without a majority closes the absent machines' points if the HSDirs still have its own
+/// descriptor after this time. A majority would have published by then.
+pub(crate) const PARTITION_CLOSE_SECONDS: u64 = 45;
+
 /// How many of its latest descriptors a node recognizes as its own. This covers four rounds of two
 /// time periods; a node that loses its majority builds one or two rounds that no HSDir gets.
 pub(crate) const PARTITION_OWN_DESCRIPTORS_MAX: usize = 4 * 2 * DOCUMENTS_PER_PERIOD_MAX;

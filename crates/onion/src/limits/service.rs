@@ -101,6 +101,9 @@ pub(crate) const POINTS_USELESS_CLOSE_MS_MAX: u64 = 3_000;
 /// For this long after a round begins, all HSDirs that clients ask must have accepted the
 /// descriptor. Afterwards, half of those HSDirs are enough.
 pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
+/// The same while another node stops. That node serves until then, and a client that gets the old
+/// descriptor afterwards is lost.
+pub(crate) const ACCEPTED_BY_ALL_IN_STOP_SECONDS_MAX: u64 = 15;
 
 /// The most rendezvous requests that wait for one core; a further request is refused.
 pub const RENDEZVOUS_WAITING_MAX: usize = 512;

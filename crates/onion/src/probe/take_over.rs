@@ -13,14 +13,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
-use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::clock;
 use rustbalance_types::secret::SecretText;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
-use super::visit::{VisitOutcome, VisitedService};
+use super::visit::{PointAccess, VisitOutcome, VisitedService};
 use crate::descriptor::period::ReadKeys;
-use crate::intro_point::authentication::establish_for_closing;
 use crate::limits;
 
 /// The arguments of [`run`].
@@ -75,7 +73,7 @@ trait VisitNetwork {
 }
 
 struct TorNetwork<'a, F> {
-    pool: &'a CircuitPool,
+    tor: &'a dyn PointAccess,
     request: &'a VisitRequest,
     /// Returns `false` once the absent nodes are back.
     is_wanted: F,
@@ -84,11 +82,11 @@ struct TorNetwork<'a, F> {
 
 /// Performs the steps of the module's description, for as long as `is_wanted` returns `true`.
 pub(crate) async fn run(
-    pool: &CircuitPool,
+    tor: &dyn PointAccess,
     request: &VisitRequest,
     is_wanted: impl Fn() -> bool + Sync,
 ) -> VisitResult {
-    let network = TorNetwork { pool, request, is_wanted, began_at: clock::now() };
+    let network = TorNetwork { tor, request, is_wanted, began_at: clock::now() };
     decide(&network, &request.contested, request.is_rate_limited).await
 }
 
@@ -133,20 +131,20 @@ async fn contest(network: &impl VisitNetwork, points: &ContestedPoints) -> Optio
     (!lost.is_empty()).then_some(lost)
 }
 
-impl<F: Fn() -> bool> TorNetwork<'_, F> {
+impl<F: Fn() -> bool + Sync> TorNetwork<'_, F> {
     async fn visit(&self, points: &[IntroPointDesc], descriptor: Option<&HsDesc>) -> VisitOutcome {
         if !(self.is_wanted)() {
             return VisitOutcome::NotAsked;
         }
         let VisitRequest { keys, port, .. } = self.request;
-        let service = VisitedService { pool: self.pool, keys, descriptor, port: *port };
-        let outcome = service.visit(points).await;
+        let service = VisitedService { keys, descriptor, port: *port };
+        let outcome = self.tor.visit(service, points).await;
         tracing::debug!("a visit of {} introduction points: {outcome:?}", points.len());
         outcome
     }
 }
 
-impl<F: Fn() -> bool> VisitNetwork for TorNetwork<'_, F> {
+impl<F: Fn() -> bool + Sync> VisitNetwork for TorNetwork<'_, F> {
     async fn visit_others(&self, round: usize, awaits_gap: bool) -> VisitOutcome {
         if awaits_gap {
             let gap = Duration::from_secs(limits::VISIT_GAP_SECONDS_MIN);
@@ -161,7 +159,7 @@ impl<F: Fn() -> bool> VisitNetwork for TorNetwork<'_, F> {
 
     async fn holds_point(&self, text: &SecretText) -> bool {
         let time_max = Duration::from_secs(limits::CONTEST_SECONDS);
-        let establish = Box::pin(establish_for_closing(self.pool, text, &self.is_wanted));
+        let establish = self.tor.establish_shared(text, &self.is_wanted);
         // The relay of a flooded point is the likeliest to fail here.
         let Ok(Some(circuit)) = runtime::timeout(time_max, establish).await else { return false };
         let ends_at = clock::now() + time_max;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use rustbalance_tor::stack::CircuitPool;
@@ -14,12 +15,13 @@ use super::rendezvous::ProbedService;
 use super::report::{ProbeStepError, ProbeStepKind, StepFailure, StepLog};
 use super::stream;
 use crate::descriptor::period::ReadKeys;
+use crate::intro_point::authentication::EstablishShared;
 use crate::limits;
 use crate::puzzle::v1;
 
 /// The end of a visit. A later variant is a stronger sign that a point's owner lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum VisitOutcome {
+pub enum VisitOutcome {
     /// This process has not got as far as the introduction.
     NotAsked,
     /// The relay does not know the point, or limits its rate.
@@ -30,12 +32,13 @@ pub(super) enum VisitOutcome {
     Refused,
     /// The owner has come, and has too many clients.
     Busy,
+    /// A stream has opened.
     Served,
 }
 
 /// A service, as its own node visits it.
-pub(super) struct VisitedService<'a> {
-    pub(super) pool: &'a CircuitPool,
+#[derive(Clone, Copy)]
+pub struct VisitedService<'a> {
     pub(super) keys: &'a ReadKeys,
     /// The descriptor that has the puzzle, if there is one.
     pub(super) descriptor: Option<&'a HsDesc>,
@@ -43,15 +46,28 @@ pub(super) struct VisitedService<'a> {
     pub(super) port: Option<u16>,
 }
 
+/// A node's way to the introduction points of its own service.
+#[async_trait]
+pub trait PointAccess: EstablishShared {
+    /// Visits `points` at the same time, and returns the best outcome.
+    async fn visit(&self, service: VisitedService<'_>, points: &[IntroPointDesc]) -> VisitOutcome;
+}
+
+#[async_trait]
+impl PointAccess for CircuitPool {
+    async fn visit(&self, service: VisitedService<'_>, points: &[IntroPointDesc]) -> VisitOutcome {
+        service.visit(self, points).await
+    }
+}
+
 impl VisitedService<'_> {
-    /// Visits `points` at the same time, and returns the best outcome. Only the first visit solves
-    /// a puzzle.
-    pub(super) async fn visit(&self, points: &[IntroPointDesc]) -> VisitOutcome {
+    /// Only the first visit solves a puzzle.
+    async fn visit(&self, pool: &CircuitPool, points: &[IntroPointDesc]) -> VisitOutcome {
         let suggested = self.descriptor.and_then(|text| v1::suggested_effort(text, clock::wall()));
         let mut effort = suggested.unwrap_or(0).min(limits::CLIENT_PROBE_EFFORT_MAX);
         let mut visits = FuturesUnordered::new();
         for point in points {
-            visits.push(self.open_stream(point, std::mem::take(&mut effort)).boxed());
+            visits.push(self.open_stream(pool, point, std::mem::take(&mut effort)).boxed());
         }
         let mut best = VisitOutcome::NotAsked;
         while best < VisitOutcome::Served
@@ -63,8 +79,13 @@ impl VisitedService<'_> {
         best
     }
 
-    async fn open_stream(&self, point: &IntroPointDesc, effort: u32) -> Result<(), StepFailure> {
-        let VisitedService { pool, keys, descriptor, port } = *self;
+    async fn open_stream(
+        &self,
+        pool: &CircuitPool,
+        point: &IntroPointDesc,
+        effort: u32,
+    ) -> Result<(), StepFailure> {
+        let VisitedService { keys, descriptor, port } = *self;
         let new_log = || StepLog::new(clock::now(), Duration::from_secs(limits::VISIT_SECONDS_MAX));
         let service = ProbedService { pool, descriptor, keys, may_compile: false };
         let tunnel = service.join(&new_log(), (1, point), effort).boxed().await?;

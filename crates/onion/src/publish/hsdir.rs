@@ -19,7 +19,8 @@ use crate::descriptor::period::ReadKeys;
 
 /// Why an HSDir does not have our descriptor.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UploadError {
+#[doc(hidden)]
+pub enum UploadError {
     /// The descriptor was not sent.
     #[error(transparent)]
     NotSent(RequestError),

@@ -37,7 +37,7 @@ mod event_loop;
 mod hsdir_checks;
 mod keys;
 mod live_periods;
-mod network_view;
+pub(crate) mod network_view;
 mod now;
 pub mod pacing;
 mod partition_probe;
@@ -47,6 +47,7 @@ mod puzzles;
 mod queued_upload;
 mod round;
 mod timetable;
+pub(crate) mod tor_access;
 mod uploads;
 mod verifier;
 

@@ -193,7 +193,7 @@ impl ClusterVault {
         let locked_before = self.locked_ms();
         self.state().note_locked(at_ms);
         let vault = Arc::clone(self);
-        let obeyed = tokio::task::spawn_blocking(move || {
+        let obeyed = crate::blocking::run(move || {
             let obeyed = vault.keys.obey(command);
             let mut state = vault.state();
             match obeyed {

@@ -129,7 +129,7 @@ impl ClusterVault {
             VaultCall::Keys(keys) => {
                 let vault = Arc::clone(self);
                 let install = move || vault.install_keys(machine, &keys);
-                let _ = tokio::task::spawn_blocking(install).await;
+                let _ = crate::blocking::run(install).await;
                 Ok(None)
             }
         }
@@ -194,7 +194,7 @@ impl ClusterVault {
         }
         let vault = Arc::clone(self);
         let build = move || vault.build_hand_over(machine, &theirs);
-        let keys = tokio::task::spawn_blocking(build).await;
+        let keys = crate::blocking::run(build).await;
         if let Ok(Some(keys)) = keys {
             let keys = Request::Vault(VaultCall::Keys(keys));
             client.ask::<Option<VaultReport>>(&keys, CALL_TIMEOUT).await?;
@@ -250,7 +250,7 @@ impl ClusterVault {
                 let keys = Arc::clone(&self.keys);
                 let theirs = theirs.clone();
                 let merge = move || keys.merge_clients(&service.onion, &theirs);
-                let _ = tokio::task::spawn_blocking(merge).await;
+                let _ = crate::blocking::run(merge).await;
             }
         }
     }

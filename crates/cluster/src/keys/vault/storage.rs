@@ -72,7 +72,7 @@ impl ClusterVault {
     pub(super) async fn store_in_background(self: &Arc<Self>) {
         if self.state().write_state() != WriteState::Stored {
             let vault = Arc::clone(self);
-            let _ = tokio::task::spawn_blocking(move || vault.store()).await;
+            let _ = crate::blocking::run(move || vault.store()).await;
         }
     }
 

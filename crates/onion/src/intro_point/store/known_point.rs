@@ -39,6 +39,9 @@ pub(crate) struct KnownPoint {
     pub(crate) keys: Arc<PointKeys>,
     pub(crate) relay: RelayIds,
     state: Mutex<KnownPointState>,
+    /// Whether the point has a circuit in a simulated network.
+    #[cfg(feature = "simulation")]
+    pub(crate) is_open_in_simulation: AtomicBool,
 }
 
 pub(super) struct KnownPointState {
@@ -76,7 +79,13 @@ impl KnownPoint {
             claims: Vec::new(),
             circuit: None,
         };
-        KnownPoint { keys, relay, state: Mutex::new(state) }
+        KnownPoint {
+            keys,
+            relay,
+            state: Mutex::new(state),
+            #[cfg(feature = "simulation")]
+            is_open_in_simulation: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn place(&self) -> PointPlace {
@@ -113,6 +122,10 @@ impl KnownPoint {
 
     /// Whether the point has an open circuit in this process.
     pub(super) fn is_open(&self) -> bool {
+        #[cfg(feature = "simulation")]
+        if self.is_open_in_simulation.load(Ordering::Relaxed) {
+            return true;
+        }
         self.state().circuit.as_ref().is_some_and(|circuit| {
             circuit.established.strong_count() > 0 && !circuit.has_closed.load(Ordering::Relaxed)
         })

@@ -17,18 +17,16 @@ use rustbalance_tor::stack::{CircuitPool, TorStack};
 use rustbalance_types::clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tor_linkspec::OwnedCircTarget;
-use tor_netdir::Timeliness;
 
 use super::action::PublisherAction;
 use super::announcement::{Announcement, AnnouncementDone};
-use super::network_view::NetworkView;
 use super::now::Now;
 use super::probe_request::{ProbeRequest, ProbeResult};
 use super::queued_upload::QueuedUpload;
 use super::round::{DueUpload, Question, UploadDone, UploadEnd};
+use super::tor_access::{StackAccess, TorAccess};
 use super::verifier::HsdirAnswer;
-use super::{Publisher, PublisherEvent, SparePool};
-use crate::descriptor::download::download;
+use super::{Publisher, PublisherEvent};
 use crate::descriptor::period::ReadKeys;
 use crate::limits;
 use crate::probe::take_over;
@@ -51,12 +49,7 @@ impl Now {
 /// The handles with which the loop reaches Tor's network, and the queue for the results.
 #[derive(Clone)]
 struct Network {
-    /// Reports the clock skew, and whether guards refuse circuits.
-    stack: Arc<TorStack>,
-    /// Circuits of the control core.
-    pool: CircuitPool,
-    /// Provides circuits of another Tor stack while `stack` has no guard.
-    spare_pool: Option<SparePool>,
+    tor: Arc<dyn TorAccess>,
     /// The service, whose permit to publish is checked again before each upload.
     service: Arc<Service>,
     /// Set if other machines have the key as well.
@@ -71,11 +64,15 @@ struct Network {
 impl Publisher {
     /// Publish for as long as the future is polled, with circuits of this `pool`. Call on the
     /// control core.
-    pub async fn run(mut self, stack: Arc<TorStack>, pool: CircuitPool) {
+    pub async fn run(self, stack: Arc<TorStack>, pool: CircuitPool) {
+        let spare_pool = self.spare_pool.clone();
+        let tor = StackAccess { stack, pool, spare_pool, service: Arc::clone(&self.service) };
+        self.run_through(Arc::new(tor)).await;
+    }
+
+    pub(crate) async fn run_through(mut self, tor: Arc<dyn TorAccess>) {
         let network = Network {
-            stack,
-            pool,
-            spare_pool: self.spare_pool.clone(),
+            tor,
             service: Arc::clone(&self.service),
             fence: self.fence.clone(),
             observer: self.observer.clone(),
@@ -86,7 +83,7 @@ impl Publisher {
         // Introduction points from before a reload or restart get clients without any new upload.
         // So these two calls first give the data cores the subcredentials and the proof-of-work
         // seeds.
-        self.note_directory(&network.view(), clock::now());
+        self.note_directory(&network.tor.view(), clock::now());
         self.follow_puzzles(Now::read());
         // Saves the introduction points, so that they survive a restart.
         let mut writer = self.service.begin_point_writer(self.keys.clone(), self.fence.is_some());
@@ -94,11 +91,10 @@ impl Publisher {
     }
 
     async fn follow_events(&mut self, network: Network) {
-        let mut directory_events = network.pool.directory().events();
+        let mut directory_events = network.tor.directory_events();
         let mut event = PublisherEvent::Directory;
         loop {
-            // Checks the links to relays, and reads the clock skew that new links report.
-            network.stack.meet_links().await;
+            network.tor.meet_links().await;
             let sleep_time = self.handle_event(event, &network);
             event = tokio::select! {
                 () = self.service.points_changed() => PublisherEvent::Points,
@@ -115,7 +111,7 @@ impl Publisher {
     /// Applies an event and starts the resulting actions. Returns how long to sleep if no event
     /// arrives.
     fn handle_event(&mut self, event: PublisherEvent, network: &Network) -> Duration {
-        let view = network.view();
+        let view = network.tor.view();
         for action in self.apply(event, Now::read(), &view, &mut rand::rng()) {
             network.spawn_action(action);
         }
@@ -126,25 +122,12 @@ impl Publisher {
 }
 
 impl Network {
-    /// The current state of the network.
-    fn view(&self) -> NetworkView {
-        let clock_skew_ms = self.stack.clock_skew_ms();
-        let proof = clock_skew_ms.and_then(|_| self.stack.proof_of_fast_clock());
-        NetworkView {
-            netdir: self.pool.directory().netdir(Timeliness::Timely).ok(),
-            clock_skew_ms,
-            proof_of_fast_clock: proof.map(|proof| proof.to_string()),
-            unreachable: self.stack.why_unreachable(),
-            is_refused_circuits: self.stack.is_refused_circuits(),
-        }
-    }
-
     fn spawn_action(&self, action: PublisherAction) {
         let mut network = self.clone();
         let needs_circuits = !matches!(action, PublisherAction::Announce(_));
-        let spare = self.spare_pool.as_ref().filter(|_| needs_circuits).and_then(|spare| spare());
-        let spare_core = spare.map(|(core, pool)| {
-            network.pool = pool;
+        let spare = needs_circuits.then(|| self.tor.spare()).flatten();
+        let spare_core = spare.map(|(core, tor)| {
+            network.tor = tor;
             core
         });
         let task = async move {
@@ -180,9 +163,7 @@ impl Network {
 
     /// Downloads the descriptor that `hsdir` holds for the service, without retries.
     async fn ask_hsdir(&self, hsdir: OwnedCircTarget, keys: &ReadKeys) -> Held {
-        let Service { settings, defence, .. } = &*self.service;
-        let bytes_max = settings.defence.hsdir_bytes_max;
-        match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
+        match self.tor.download(hsdir, keys.blinded).await {
             Ok(Some(text)) => hsdir::read(&text, keys, clock::wall()),
             Ok(None) => Held::Nothing,
             Err(error) => Held::Unreachable(error.to_string()),
@@ -205,7 +186,7 @@ impl Network {
                     self.fence.as_ref().is_some_and(|fence| fence.partition().is_some())
                         || self.service.publish_right.is_withheld(Reason::Alone)
                 };
-                let result = Box::pin(take_over::run(&self.pool, &request, is_wanted)).await;
+                let result = Box::pin(take_over::run(self.tor.points(), &request, is_wanted)).await;
                 ProbeResult::Visits { number, result }
             }
         }
@@ -240,15 +221,12 @@ impl Network {
         // it knows of have failed.
         let notice = queued.notice();
         self.notify(notice, UploadStep::Begun);
-        let rate_limit_wait =
-            self.while_fence_is_open(hsdir::wait_for_rate_limit(&self.pool)).await;
+        let rate_limit_wait = self.while_fence_is_open(self.tor.wait_for_rate_limit()).await;
         let DueUpload { id, hsdir, text, keys } = queued.begin();
         let result = match rate_limit_wait {
             // Another process or node has taken over the publishing.
             Ok(()) if self.service.publish_right.is_elsewhere() => Err(UploadError::NotWanted),
-            Ok(()) => {
-                self.while_fence_is_open(hsdir::upload(&self.pool, hsdir.clone(), text)).await
-            }
+            Ok(()) => self.while_fence_is_open(self.tor.upload(hsdir.clone(), text)).await,
             Err(error) => Err(error),
         };
         // Lets other uploads begin during the download below.

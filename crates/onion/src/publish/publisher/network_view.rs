@@ -6,17 +6,17 @@ use tor_netdir::NetDir;
 
 /// The state of Tor's network at the time of an event.
 #[derive(Clone, Default)]
-pub(super) struct NetworkView {
+pub struct NetworkView {
     /// Tor's directory; `None` if there is no timely one.
-    pub(super) netdir: Option<Arc<NetDir>>,
+    pub netdir: Option<Arc<NetDir>>,
     /// How far our clock is off, as relays report: positive when it is behind theirs.
-    pub(super) clock_skew_ms: Option<i64>,
+    pub clock_skew_ms: Option<i64>,
     /// The evidence, as text, that our clock is too far ahead to publish, if there is any.
-    pub(super) proof_of_fast_clock: Option<String>,
+    pub proof_of_fast_clock: Option<String>,
     /// If no relay can be reached: the reason, as a message for the operator.
-    pub(super) unreachable: Option<String>,
+    pub unreachable: Option<String>,
     /// Whether a guard has recently refused several circuits.
-    pub(super) is_refused_circuits: bool,
+    pub is_refused_circuits: bool,
 }
 
 /// Formats a skew of our clock, such as "90 s slow". A positive skew means that it is behind.

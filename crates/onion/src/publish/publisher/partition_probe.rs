@@ -4,7 +4,7 @@
 //! | the HSDirs have | this machine |
 //! |---|---|
 //! | no descriptor, or one that is about to expire | publishes |
-//! | its side's *own* descriptor | publishes its changes |
+//! | its side's *own* descriptor | publishes its changes, and closes the absent machines' points |
 //! | absent machines' points | visits them, and may [take over](crate::probe::take_over) |
 //!
 //! A descriptor is its side's own if it lists only points of machines that this one reaches, or was
@@ -73,6 +73,8 @@ struct ProbeRound {
 
 /// The state of the probes during one absence of other machines.
 struct PartitionWatch {
+    /// When the absent machines have had their time to publish.
+    may_close_from: Instant,
     role: PartitionRole,
     stage: ProbeStage,
     /// When the next probe is due. During a probe: when that probe is given up.
@@ -129,6 +131,7 @@ impl PartitionProbe {
 impl PartitionWatch {
     fn new(now: Instant) -> PartitionWatch {
         PartitionWatch {
+            may_close_from: now + Duration::from_secs(limits::PARTITION_CLOSE_SECONDS),
             role: PartitionRole::Follower,
             stage: ProbeStage::Idle,
             due: now + Duration::from_secs(*limits::PARTITION_WATCH_SECONDS.end()),
@@ -172,6 +175,7 @@ impl Publisher {
         let rank = self.rank();
         let is_prober = partition.role == PartitionRole::Prober;
         let has_change = self.has_unpublished_change();
+        let may_close = self.may_close_own_points(partition);
         let probe = &mut self.partition_probe;
         let watch = probe.watch.get_or_insert_with(|| PartitionWatch::new(now));
         // A probe that runs is left to end, so that frequent changes cannot keep all from ending.
@@ -183,6 +187,9 @@ impl Publisher {
             } else if is_prober && has_new_change && has_change {
                 let pause = Duration::from_secs(limits::PARTITION_CHANGE_SECONDS);
                 watch.want_full_probe(watch.began_at + pause);
+            } else if may_close {
+                let pause = Duration::from_secs(limits::PARTITION_CHANGE_SECONDS);
+                watch.due = watch.due.min(watch.began_at + pause);
             }
         }
         if now < watch.due {
@@ -241,6 +248,11 @@ impl Publisher {
         partition.or(permit.is_withheld(Reason::Alone).then_some(alone)).filter(|_| !has_successor)
     }
 
+    /// Whether clients can still come to this machine, although its side cannot serve them.
+    fn may_close_own_points(&self, partition: Partition) -> bool {
+        !partition.can_serve && self.service.has_open_points()
+    }
+
     fn rank(&self) -> u64 {
         self.fence.as_ref().map_or(0, |fence| fence.rank())
     }
@@ -271,6 +283,7 @@ impl Publisher {
         now: Instant,
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
+        let may_close = self.may_close_own_points(partition);
         let probe = &mut self.partition_probe;
         let Some(watch) = &mut probe.watch else { return Vec::new() };
         let failed = match std::mem::replace(&mut watch.stage, ProbeStage::Idle) {
@@ -278,8 +291,8 @@ impl Publisher {
             _ => None,
         };
         watch.due = now + Duration::from_secs(rng.random_range(limits::PARTITION_WATCH_SECONDS));
+        watch.began_at = now;
         // A follower probes only to learn whether it should close its own points.
-        let may_close = !partition.can_serve && self.service.is_selected_here();
         if partition.role == PartitionRole::Follower && !may_close && failed.is_none() {
             return Vec::new();
         }
@@ -308,7 +321,6 @@ impl Publisher {
             let findings = HsdirFindings::default();
             watch.stage =
                 ProbeStage::Fetching { pending: actions.len(), is_full, findings, failed };
-            watch.began_at = now;
             watch.due = now + Duration::from_secs(limits::PARTITION_POLL_SECONDS);
             if is_full {
                 watch.full_due = watch.due;
@@ -360,6 +372,14 @@ impl Publisher {
         let is_no_worse = partition.can_serve || !findings.list_others();
         let may_replace = findings.are_own() && is_no_worse;
         self.service.own_descriptors.set_at_hsdirs(is_prober && may_replace);
+        // Returning visitors may still have descriptors with the absent machines' points.
+        if is_prober && partition.can_serve && findings.are_own() {
+            if now < watch.may_close_from {
+                watch.due = watch.due.min(watch.may_close_from);
+            } else if let Some(fence) = &self.fence {
+                fence.close_absent_points();
+            }
+        }
         let failed =
             failed.filter(|failed| newest.is_some_and(|new| new.revision <= failed.revision));
         let reason = if let Some(failed) = failed {
@@ -372,7 +392,7 @@ impl Publisher {
         } else if is_prober && may_replace && self.has_unpublished_change() {
             "the HSDirs have this node's own descriptor, without its last change"
         } else {
-            if !partition.can_serve && newest.is_some_and(|new| !new.is_known && !new.is_own) {
+            if !partition.can_serve && newest.is_some_and(HsdirFinding::is_of_other_side) {
                 // A client whose stream is refused here would not fetch the other side's
                 // descriptor.
                 self.service.retire_points(now);
@@ -388,7 +408,7 @@ impl Publisher {
             service = self.service.settings.name,
             "the other nodes do not answer, and {reason}: this node publishes"
         );
-        let closes_points = failed.is_some_and(|failed| failed.are_owners_dead);
+        let closes_points = failed.is_some();
         self.partition_probe.publishing = Some(ProbeRound { since: now, closes_points });
         self.service.own_descriptors.set_at_hsdirs(true);
         self.service.publish_right.set_unpublished(true);

@@ -192,7 +192,11 @@ impl Publisher {
     /// round is [`ACCEPTED_BY_ALL_SECONDS_MAX`] old, half of those HSDirs are enough.
     pub(super) fn report_accepted(&self, now: Instant) {
         let status = self.status.borrow();
-        let wait_for_all = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
+        let wait_for_all = Duration::from_secs(if self.service.is_peer_stopping() {
+            crate::limits::ACCEPTED_BY_ALL_IN_STOP_SECONDS_MAX
+        } else {
+            ACCEPTED_BY_ALL_SECONDS_MAX
+        });
         let is_half_enough =
             self.periods.rounds().all(|round| now >= round.built_at + wait_for_all);
         let has_enough_hsdirs = |descriptor: &DescriptorStatus| {

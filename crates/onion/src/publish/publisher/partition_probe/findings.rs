@@ -23,6 +23,8 @@ pub(super) struct HsdirFinding {
     pub(super) is_own: bool,
     /// Whether there is no descriptor, or one that a node has announced to this machine.
     pub(super) is_known: bool,
+    /// Whether it lists a point of this machine, or of one that it reaches.
+    lists_this_side: bool,
     /// The points that belong neither to this machine nor to one that it reaches.
     pub(super) others: Vec<IntroPointDesc>,
     pub(super) decrypted: Option<Arc<HsDesc>>,
@@ -41,6 +43,7 @@ impl HsdirFinding {
             is_recent: false,
             is_own: false,
             is_known: true,
+            lists_this_side: false,
             others: Vec::new(),
             decrypted: None,
         }
@@ -74,9 +77,15 @@ impl HsdirFinding {
             is_own: (!ours.is_empty() && others.is_empty())
                 || (is_from_here && !others.iter().any(has_absent_owner)),
             is_known: published.contains(&descriptor.digest),
+            lists_this_side: !ours.is_empty(),
             others,
             decrypted: descriptor.decrypted,
         }
+    }
+
+    /// Whether the absent machines have published the descriptor, or it lists only them.
+    pub(super) fn is_of_other_side(&self) -> bool {
+        !self.is_own && (!self.is_known || !(self.lists_this_side || self.others.is_empty()))
     }
 }
 

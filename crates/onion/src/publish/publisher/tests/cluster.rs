@@ -91,7 +91,7 @@ fn a_publisher_that_is_left_alone_visits_the_shared_points_of_its_own_descriptor
         world.apart.as_mut().expect("they are apart").verdict = verdict;
         let before = world.begun.len();
         world.pass(MINUTE * 3);
-        assert_eq!((world.begun.len() - before, world.closings()), (2 * rounds, rounds));
+        assert_eq!((world.begun.len() - before, world.closings() > 0), (2 * rounds, rounds > 0));
     }
 }
 
@@ -107,10 +107,9 @@ fn a_publisher_without_a_backend_leaves_the_points_of_lost_nodes_at_the_hsdirs()
 }
 
 #[test]
-fn a_survivor_takes_over_once_and_closes_only_the_points_of_dead_nodes() {
+fn a_survivor_takes_over_once_and_closes_points_only_then() {
     use VisitVerdict::{Dead, Served, Unable, Wait};
-    for (verdict, rounds, closings) in [(Served, 0, 0), (Wait, 0, 0), (Unable, 2, 0), (Dead, 2, 1)]
-    {
+    for (verdict, rounds) in [(Served, 0), (Wait, 0), (Unable, 2), (Dead, 2)] {
         let mut world = two_nodes();
         world.lose_each_other();
         let apart = world.apart.as_mut().expect("they have");
@@ -121,7 +120,7 @@ fn a_survivor_takes_over_once_and_closes_only_the_points_of_dead_nodes() {
         assert!(world.counts["visits"] > 0);
         assert_eq!(world.begun.len() - before, rounds, "{verdict:?}: one for each period");
         world.pass(MINUTE * 30);
-        assert_eq!((world.begun.len() - before, world.closings()), (rounds, closings));
+        assert_eq!((world.begun.len() - before, world.closings() > 0), (rounds, rounds > 0));
         assert!(world.counts["visits"] <= if rounds > 0 { 1 } else { 32 }, "{:?}", world.counts);
     }
 }

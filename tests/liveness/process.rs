@@ -1,0 +1,268 @@
+//! One process of a machine. It wires the components as the crate `node` does, but has no thread
+//! and no data core.
+
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::ready;
+use std::time::Duration;
+
+use rustbalance_components::change_lock::ChangeLock;
+use rustbalance_components::cluster::Cluster;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::cores::Cores;
+use rustbalance_components::daemons::{DaemonOptions, Daemons};
+use rustbalance_components::health;
+use rustbalance_components::hydra::Hydra;
+use rustbalance_components::keys::receiving::ReceivingService;
+use rustbalance_components::keys::vault::Vault;
+use rustbalance_components::listeners::Listeners;
+use rustbalance_components::registry::{Common, ServiceRegistry, ServiceShared};
+use rustbalance_components::serving::StackFaults;
+use rustbalance_config::FullConfig;
+use rustbalance_link::CoreGroup;
+use rustbalance_onion::{Instances, Publisher, simulation};
+use rustbalance_proxy::passed::PassedSockets;
+use rustbalance_proxy::status::BackendCommand;
+use rustbalance_runtime::Io;
+use rustbalance_tor::stack::ConsensusTimes;
+use rustbalance_types::clock;
+use rustbalance_vault::unlock::Unlocker;
+use rustbalance_vault::{KeysKind, Locked, MasterKey, ServiceKeys};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::points::Points;
+use crate::random::ms;
+use crate::tor::{self, ModelAccess};
+use crate::world::{self, Fault};
+
+pub const BACKEND: &str = "127.0.0.1:8080";
+
+const POLL: Duration = Duration::from_millis(250);
+/// How long a process takes to find that its guards are silent.
+const TOR_NOTICED: Duration = Duration::from_secs(10);
+/// How long it takes to find that a guard or a backend answers again.
+const RECOVERY_NOTICED: Duration = Duration::from_secs(3);
+/// The time limit of the drain's step `Successor`.
+const HAND_OVER_MAX: Duration = Duration::from_secs(20);
+
+struct Process {
+    machine: usize,
+    registry: Arc<ServiceRegistry>,
+    cluster: Arc<Cluster>,
+    hydra: Hydra,
+}
+
+/// Runs a process with the configuration `text`, until it has stopped or has made room.
+pub async fn run(machine: usize, text: &str, state_dir: &Path) {
+    world::note_runtime(machine);
+    let process = Process::new(machine, text, state_dir);
+    let Process { registry, cluster, hydra, .. } = &process;
+    let follows_process = world::with(|world| {
+        let machine = &mut world.machines[machine];
+        machine.cluster = Some(Arc::clone(cluster));
+        machine.started_at = world::now();
+        machine.is_stopping = false;
+        machine.has_made_room = false;
+        std::mem::take(&mut machine.is_upgrading)
+    });
+    cluster.start_membership(follows_process);
+    let tor = ModelAccess(machine);
+    let mut work = pin!(async {
+        tokio::select! {
+            () = cluster.run_without_thread() => {}
+            () = cluster.run(registry, hydra) => {}
+            () = cluster.close_absent_points(&tor) => {}
+            () = registry.for_each(|service| Box::pin(process.run_service(service))) => {}
+            () = process.end() => {}
+        }
+    });
+    // Tasks that `work` has spawned go on in a freeze, but reach no other machine and no relay.
+    std::future::poll_fn(|context| {
+        ready!(world::poll_until(context, |world| !world.machines[machine].has(Fault::Freeze)));
+        work.as_mut().poll(context)
+    })
+    .await;
+}
+
+impl Process {
+    fn new(machine: usize, text: &str, state_dir: &Path) -> Process {
+        let full = FullConfig::from_text(text, &state_dir.with_extension("toml"));
+        let full = full.unwrap_or_else(|error| panic!("{error}\n{text}"));
+        let service = full.config.services[0].clone();
+        let resolved = full.extension.service("main").resolve(
+            service.settings,
+            service.ports,
+            service.circuit_limits,
+        );
+        let instances = Arc::new(Instances::new(1, 1));
+        let common = Common { state_dir: state_dir.to_owned(), instances, ..Common::default() };
+        let registry = Arc::new(ServiceRegistry::new(common));
+        let key_file = state_dir.join("main.key");
+        if key_file.exists() {
+            let (master, _) = MasterKey::load_or_create(&key_file).expect("the key is valid");
+            let shared = registry.make(resolved.clone(), Arc::new(master.into()), Vec::new());
+            registry.add(vec![shared.expect("the state directory can be read")]);
+        }
+        let credentials_file = state_dir.join("main.periods");
+        let receiving =
+            ReceivingService { resolved, key_file, credentials_file, warn_before: Duration::ZERO };
+        let receiving = Vec::from_iter(service.has_clusters_key.then_some(receiving));
+        let lock = Arc::new(ChangeLock::new(|_| Ok(())));
+        let daemons = Arc::new(Daemons::new(DaemonOptions::default(), &registry));
+        let listeners = Arc::new(Listeners::new(1, PassedSockets::default(), &registry, &daemons));
+        let vault = Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &registry, &lock));
+        let cores = Arc::new(Cores::new(CoreGroup::new(), 1, Io::Epoll, false, Duration::ZERO));
+        let hydra = Hydra::new(full.config.hydra, &registry.common().instances, &cores, &lock);
+        let (config, is_auto) = (&full.config.cluster, full.extension.is_draw_auto);
+        let cluster =
+            Cluster::new(config, is_auto, receiving, &registry, &lock, &listeners, &vault);
+        Process { machine, registry, cluster: Arc::new(cluster.expect("it can be a node")), hydra }
+    }
+
+    /// Waits for a stop or an upgrade, and leaves the cluster in the order of `lifecycle::drain`.
+    async fn end(&self) {
+        let me = self.machine;
+        world::until(|world| {
+            world.machines[me].has(Fault::Stop) || world.machines[me].is_upgrading
+        })
+        .await;
+        if world::with(|world| world.machines[me].has(Fault::Stop)) {
+            if self.cluster.can_hand_over() {
+                let mut hand_over = pin!(timeout(HAND_OVER_MAX, self.cluster.hand_over()));
+                let is_done = futures::poll!(hand_over.as_mut()).is_ready();
+                world::with(|world| world.machines[me].is_stopping = true);
+                if !is_done {
+                    let _ = hand_over.await;
+                }
+            }
+            world::with(|world| world.machines[me].is_stopping = true);
+            self.registry.all().iter().for_each(|shared| shared.advance_to(RunCommand::Drain));
+        }
+        world::with(|world| world.machines[me].left_at = world::now());
+        self.cluster.end().await;
+        world::with(|world| {
+            let machine = &mut world.machines[me];
+            machine.has_made_room = machine.is_upgrading && !machine.is_stopping;
+        });
+    }
+
+    async fn run_service(&self, shared: Arc<ServiceShared>) {
+        let part = shared.take_control_part().expect("a service runs once");
+        shared.service.local_instances()[0].set_alive(true);
+        self.hydra.assign_first_roles(&shared);
+        let service = Arc::clone(&shared.service);
+        let (publisher, mut status) =
+            Publisher::new(service, shared.keys.subscribe(), part.revisions);
+        let publisher = publisher.beside(self.cluster.fence(&shared));
+        let forward_status = async {
+            while status.changed().await.is_ok() {
+                shared.publisher.send_replace(status.borrow_and_update().clone());
+            }
+        };
+        let (_, command) = watch::channel(RunCommand::Serve);
+        tokio::select! {
+            () = self.cluster.run_service(&shared) => {}
+            () = simulation::publish(publisher, Arc::new(ModelAccess(self.machine))) => {}
+            () = forward_status => {}
+            () = self.hydra.watch(&shared) => {}
+            () = health::watch(&shared, self, &self.registry.common().overload, &command) => {}
+            () = self.follow_faults(&shared) => {}
+            () = self.read_introductions(&shared) => {}
+            () = self.serve_clients(&shared) => {}
+            () = shared.wait_until(RunCommand::Drain) => {}
+        }
+    }
+
+    async fn follow_faults(&self, shared: &ServiceShared) {
+        let open_keys = Arc::clone(&shared.keys.borrow());
+        let locked = Arc::new(ServiceKeys::Locked(Locked {
+            address: open_keys.onion_address(),
+            kind: KeysKind::Master,
+            since: clock::wall(),
+            all: true,
+            stored: None,
+        }));
+        let backend_noticed = ms(6000..=12_000);
+        let mut points = Points::default();
+        let mut before = [false; 2];
+        loop {
+            let (lacks_backend, is_locked) = world::with(|world| {
+                let machine = &world.machines[self.machine];
+                if machine.has(Fault::Flood) && world.relays.listed().contains(&self.machine) {
+                    flood(shared);
+                }
+                // The previous process has ended by now, with the points that it has kept.
+                if machine.reaches_tor() && world::now() > machine.started_at + TOR_NOTICED {
+                    world.relays.close_circuits(self.machine, machine.started_at);
+                }
+                let lacks = machine.has_noticed(Fault::Backend, backend_noticed, RECOVERY_NOTICED);
+                (lacks, machine.has(Fault::Lock))
+            });
+            if std::mem::replace(&mut before[0], lacks_backend) != lacks_backend {
+                let order =
+                    if lacks_backend { BackendCommand::Drain } else { BackendCommand::Ready };
+                assert_eq!(shared.proxy.set_order(BACKEND, None, order), 1);
+            }
+            if std::mem::replace(&mut before[1], is_locked) != is_locked {
+                shared.set_keys(Arc::clone(if is_locked { &locked } else { &open_keys }));
+            }
+            points.poll(&shared.service, self.machine, self.guard_fault(0).is_some());
+            sleep(rustbalance_cluster::ticks::until_next(POLL)).await;
+        }
+    }
+
+    async fn read_introductions(&self, shared: &ServiceShared) {
+        let me = self.machine;
+        let (relay, has_introductions) = world::with(|world| {
+            (world.relays.relay(39), Arc::clone(&world.machines[me].has_introductions))
+        });
+        loop {
+            for cookie in world::with(|world| std::mem::take(&mut world.machines[me].introductions))
+            {
+                shared.service.local_instances()[0].counters.note_introduction();
+                simulation::introduce(&shared.service, cookie, &relay);
+            }
+            has_introductions.notified().await;
+        }
+    }
+
+    async fn serve_clients(&self, shared: &ServiceShared) {
+        loop {
+            let cookie = simulation::next_client(&shared.service).await;
+            shared.service.local_instances()[0].counters.note_rendezvous();
+            world::with(|world| tor::join_client(world, self.machine, cookie));
+        }
+    }
+}
+
+/// Counts the introductions of one poll of a flood.
+fn flood(shared: &ServiceShared) {
+    let counters = &shared.service.local_instances()[0].counters;
+    for _ in 0..500 {
+        counters.note_introduction();
+        counters.note_queue_full();
+    }
+}
+
+impl StackFaults for Process {
+    fn number_for_core(&self, _: u16) -> u16 {
+        0
+    }
+
+    fn guard_fault(&self, _: u16) -> Option<&'static str> {
+        let has_noticed = world::with(|world| {
+            world.machines[self.machine].has_noticed(Fault::Tor, TOR_NOTICED, RECOVERY_NOTICED)
+        });
+        has_noticed.then_some("no guard answers")
+    }
+
+    fn is_refused_circuits(&self, _: u16) -> bool {
+        false
+    }
+
+    fn consensus_times(&self) -> Option<ConsensusTimes> {
+        None
+    }
+}

@@ -1,0 +1,428 @@
+//! One run: a cluster under turmoil, whose machines are broken and repaired.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use rustbalance_admin::status::RouletteLevel;
+use rustbalance_admin::{ClusterCommand, ClusterGrant, SecretText};
+use rustbalance_onion::simulation::VisitOutcome;
+use rustbalance_vault::MasterKey;
+use tempfile::TempDir;
+
+use crate::random::ms;
+use crate::tor::Relays;
+use crate::visitors::Visit;
+use crate::world::{self, Fault};
+use crate::{process, rules, sockets, visitors};
+
+/// The step of turmoil's clock. A message arrives up to one step late.
+const TICK: Duration = Duration::from_millis(10);
+const CLOCK_ERROR_SECONDS: i64 = 1800;
+
+/// A cluster as the manual sets it up.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    pub size: usize,
+    pub round_trip_ms: u64,
+    pub is_wan: bool,
+    /// Further tables of the configuration.
+    pub tables: &'static str,
+}
+
+pub const ROULETTE: &str = "[cluster.roulette]\ndraw = \"auto\"\n";
+pub const STANDBY: &str = "[cluster.hydra]\nstandby = 1\nmode = \"auto\"\n";
+pub const PUZZLES: &str = "[service.pow]\nenabled = true\n";
+
+pub struct Run {
+    pub setup: Setup,
+    sim: turmoil::Sim<'static>,
+    directory: TempDir,
+}
+
+impl Setup {
+    pub fn lan(size: usize, tables: &'static str) -> Setup {
+        Setup { size, round_trip_ms: 2, is_wan: false, tables }
+    }
+
+    fn config(&self, machine: usize, state_dir: &std::path::Path) -> String {
+        let key = if machine == 0 { "" } else { "key = \"cluster\"" };
+        let profile = if self.is_wan { "wan" } else { "lan" };
+        let (address, backend) = (sockets::address(machine), process::BACKEND);
+        format!(
+            "state_dir = {state_dir:?}\n\
+             [cluster]\nenabled = true\nname = \"node-{machine}\"\nprofile = \"{profile}\"\n\
+             listen = \"{address}:7400\"\n\
+             [[service]]\nname = \"main\"\n{key}\n\
+             [[service.port]]\nvirtual = 80\nbackends = [\"{backend}\"]\n{}",
+            self.tables
+        )
+    }
+}
+
+impl Run {
+    /// Founds the cluster, lets all machines join, and lets visitors come for half a minute.
+    pub fn new(setup: Setup) -> Run {
+        rustbalance_types::clock::simulate(world::CLOCKS);
+        rustbalance_cluster::socket::simulate(sockets::SOCKETS);
+        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+        let mut builder = turmoil::Builder::new();
+        builder.tick_duration(TICK).simulation_duration(Duration::MAX).tcp_capacity(4096);
+        let sim = builder.rng_seed(rand::random()).build();
+        let mut run = Run { setup, sim, directory: directory.expect("a temporary directory") };
+        for machine in 0..setup.size {
+            let state_dir = run.state_dir(machine);
+            std::fs::DirBuilder::new().mode(0o700).create(&state_dir).expect("a new directory");
+            let text = setup.config(machine, &state_dir);
+            run.sim.host(format!("node-{machine}"), move || {
+                let (text, state_dir) = (text.clone(), state_dir.clone());
+                async move {
+                    Box::pin(process::run(machine, &text, &state_dir)).await;
+                    Ok(())
+                }
+            });
+        }
+        let key = MasterKey::load_or_create(&run.state_dir(0).join("main.key"));
+        let onion = key.expect("the directory is private").0.onion_address().to_string();
+        world::begin(setup.size, Relays::new(&onion));
+        world::with(|world| world.tell(format_args!("{setup:?}")));
+        // Beyond its profile, a machine need not be able to join.
+        run.set_latencies(setup.round_trip_ms.min(1000));
+        run.pass(3);
+        run.command(0, ClusterCommand::Init).expect("the cluster is founded");
+        (1..setup.size).for_each(|machine| run.join(machine));
+        run.pass(10);
+        if setup.tables == ROULETTE {
+            let draw = ClusterCommand::Roulette { level: RouletteLevel::Calm };
+            run.command(0, draw).expect("the cluster has a leader");
+        }
+        let wanted = |run: &Run| match setup.tables {
+            ROULETTE if setup.size > 2 => run.listed().len() == (setup.size / 2).min(3),
+            STANDBY if setup.size > 2 => run.listed().len() == setup.size - 1,
+            _ => run.listed().len() == setup.size,
+        };
+        run.await_that("the configured number of nodes is listed", 150, wanted);
+        run.set_latencies(setup.round_trip_ms);
+        run.pass(10);
+        run.sim.host("visitors", || visitors::run().map(Ok));
+        run.pass(30);
+        run
+    }
+
+    fn state_dir(&self, machine: usize) -> PathBuf {
+        self.directory.path().join(format!("node-{machine}"))
+    }
+
+    /// Runs an operator's command, and returns its text.
+    pub fn command(&mut self, machine: usize, command: ClusterCommand) -> Result<String, String> {
+        let cluster = world::with(|world| world.machines[machine].cluster.clone());
+        let mut answer = cluster.expect("the process runs").command(command);
+        loop {
+            self.step();
+            if let Some(answer) = (&mut answer).now_or_never() {
+                return answer.map(|answer| answer.text.unwrap_or_default()).map_err(|why| why.0);
+            }
+        }
+    }
+
+    fn join(&mut self, machine: usize) {
+        let holder = self.command(machine, ClusterCommand::Identity).ok();
+        let grant = ClusterGrant::Master;
+        let ticket = self.command(0, ClusterCommand::Ticket { holder, seconds: 600, grant });
+        let ticket = SecretText::new(ticket.expect("a member makes tickets"));
+        let joined = self.command(machine, ClusterCommand::Join { ticket });
+        joined.unwrap_or_else(|why| self.fail(&format!("node-{machine} cannot join: {why}")));
+    }
+
+    fn set_latencies(&self, round_trip_ms: u64) {
+        let is_full =
+            |machine: usize| world::with(|world| world.machines[machine].has(Fault::FullLink));
+        let round_trip = Duration::from_millis(round_trip_ms);
+        for one in 0..self.setup.size {
+            for other in 0..one {
+                let queue =
+                    if is_full(one) || is_full(other) { ms(100..=600) } else { Duration::ZERO };
+                let latency = (round_trip / 2).saturating_sub(TICK) + queue;
+                self.sim.set_link_latency(sockets::address(one), sockets::address(other), latency);
+            }
+        }
+    }
+
+    fn step(&mut self) {
+        self.sim.step().expect("no process fails");
+        let now = self.sim.elapsed();
+        world::note_step(now);
+        if !now.subsec_millis().is_multiple_of(100) {
+            return;
+        }
+        for machine in 0..self.setup.size {
+            let has_process = world::with(|world| world.machines[machine].cluster.is_some());
+            if has_process && !self.sim.is_host_running(sockets::address(machine)) {
+                self.end_process(machine);
+                if world::with(|world| world.machines[machine].is_upgrading) {
+                    self.start_process(machine);
+                }
+            }
+        }
+        world::with(rules::poll);
+        if let Some(violation) = world::with(|world| world.violations.pop()) {
+            self.fail(&violation);
+        }
+    }
+
+    pub fn pass(&mut self, seconds: u64) {
+        self.pass_time(Duration::from_secs(seconds));
+    }
+
+    pub fn pass_time(&mut self, time: Duration) {
+        let end = self.sim.elapsed() + time;
+        while self.sim.elapsed() < end {
+            self.step();
+        }
+    }
+
+    /// Lets time pass until `condition` holds, and fails if that takes more than `seconds`.
+    pub fn await_that(&mut self, what: &str, seconds: u64, condition: impl Fn(&Run) -> bool) {
+        let deadline = world::now() + Duration::from_secs(seconds);
+        while !condition(self) {
+            if world::now() >= deadline {
+                self.fail(&format!("not within {seconds} s: {what}"));
+            }
+            self.pass(1);
+        }
+    }
+
+    fn end_process(&mut self, machine: usize) {
+        let cluster = world::with(|world| {
+            world.tell(format_args!("node-{machine} has ended"));
+            world.machines[machine].introductions.clear();
+            world.machines[machine].cluster.take()
+        });
+        drop(cluster);
+        // Only a bounce ends the tasks of a host whose software has returned.
+        self.sim.bounce(sockets::address(machine));
+        self.sim.crash(sockets::address(machine));
+    }
+
+    /// Starts a process, unless one runs or a fault prevents that.
+    fn start_process(&mut self, machine: usize) {
+        let may_start = world::with(|world| {
+            let machine = &world.machines[machine];
+            let obstacles = [Fault::Power, Fault::Kill, Fault::Stop, Fault::Disk];
+            machine.cluster.is_none() && !obstacles.iter().any(|fault| machine.has(*fault))
+        });
+        if may_start {
+            self.sim.bounce(sockets::address(machine));
+        } else {
+            world::with(|world| {
+                if std::mem::take(&mut world.machines[machine].is_upgrading)
+                    && world.machines[machine].reaches_tor()
+                {
+                    world.relays.close_circuits(machine, Duration::MAX);
+                }
+            });
+        }
+    }
+
+    pub fn upgrade(&mut self, machine: usize) {
+        world::with(|world| {
+            let process = &mut world.machines[machine];
+            if process.is_running() && !process.has(Fault::Stop) && !process.has(Fault::Disk) {
+                process.is_upgrading = true;
+                world.tell(format_args!("node-{machine} is upgraded"));
+            }
+        });
+        world::wake_all();
+    }
+
+    pub fn inject(&mut self, machine: usize, fault: Fault) {
+        if world::with(|world| world.machines[machine].has(fault)) {
+            return;
+        }
+        world::with(|world| {
+            world.tell(format_args!("node-{machine}: {fault:?}"));
+            world.machines[machine].faults.insert(fault, world::now());
+            if fault <= Fault::Stop {
+                world.machines[machine].is_upgrading = false;
+            }
+        });
+        let state_dir = self.state_dir(machine);
+        match fault {
+            Fault::Power | Fault::Kill => {
+                self.end_process(machine);
+                world::with(|world| {
+                    if world.machines[machine].reaches_tor() {
+                        world.relays.close_circuits(machine, Duration::MAX);
+                    }
+                });
+            }
+            // Permissions would not stop root.
+            Fault::Disk => {
+                std::fs::rename(&state_dir, state_dir.with_extension("away")).expect("it exists");
+                std::fs::write(&state_dir, "").expect("the name is free");
+            }
+            _ => {}
+        }
+        self.follow_faults(machine, fault);
+    }
+
+    pub fn repair(&mut self, machine: usize, fault: Fault) {
+        if world::with(|world| world.machines[machine].faults.remove(&fault)).is_none() {
+            return;
+        }
+        world::with(|world| {
+            world.tell(format_args!("node-{machine}: {fault:?} is repaired"));
+            world.machines[machine].repaired_at.insert(fault, world::now());
+            let has_new_links = fault != Fault::Freeze || world.machines[machine].cluster.is_none();
+            let was_silent = matches!(fault, Fault::Power | Fault::Tor | Fault::Freeze);
+            if was_silent && has_new_links && world.machines[machine].reaches_tor() {
+                world.relays.close_circuits(machine, Duration::MAX);
+            }
+        });
+        let state_dir = self.state_dir(machine);
+        match fault {
+            Fault::Disk => {
+                std::fs::remove_file(&state_dir).expect("it exists");
+                std::fs::rename(state_dir.with_extension("away"), &state_dir).expect("it exists");
+            }
+            // Points are not used again after a loss of power.
+            Fault::Power => drop(std::fs::remove_dir_all(state_dir.join("points"))),
+            _ => {}
+        }
+        if fault == Fault::Stop {
+            // The operator starts the service once it has stopped.
+            world::with(|world| {
+                world.machines[machine].is_upgrading =
+                    world.machines[machine].is_stopping && world.machines[machine].cluster.is_some()
+            });
+        }
+        if world::with(|world| world.machines[machine].cluster.is_none()) {
+            self.start_process(machine);
+        }
+        self.follow_faults(machine, fault);
+    }
+
+    pub fn repair_all(&mut self, machine: usize) {
+        let faults = world::with(|world| world.machines[machine].faults.clone());
+        faults.into_keys().rev().for_each(|fault| self.repair(machine, fault));
+    }
+
+    fn follow_faults(&self, machine: usize, changed: Fault) {
+        let has = |fault| i64::from(world::with(|world| world.machines[machine].has(fault)));
+        let ahead = CLOCK_ERROR_SECONDS * (has(Fault::FastClock) - has(Fault::SlowClock));
+        world::set_clock(machine, ahead);
+        if changed == Fault::FullLink {
+            self.set_latencies(self.setup.round_trip_ms);
+        }
+        world::wake_all();
+    }
+
+    /// Changes which connections carry nothing.
+    pub fn set_cuts(&mut self, change: impl FnOnce(&mut BTreeSet<(usize, usize)>)) {
+        world::with(|world| {
+            let before = world.cuts.clone();
+            change(&mut world.cuts);
+            if world.cuts != before {
+                let cuts = world.cuts.iter().filter_map(|&(from, to)| {
+                    match (world.cuts.contains(&(to, from)), from < to) {
+                        (true, true) => Some(format!("{from}|{to}")),
+                        (true, false) => None,
+                        (false, _) => Some(format!("{from}>{to}")),
+                    }
+                });
+                let cuts = Vec::from_iter(cuts).join(" ");
+                world.tell(format_args!("cuts: {cuts}"));
+            }
+        });
+        world::wake_all();
+    }
+
+    /// Cuts the machines of `side` off from all others.
+    pub fn part(&mut self, side: &BTreeSet<usize>) {
+        let others = Vec::from_iter(self.all().filter(|machine| !side.contains(machine)));
+        let pairs = side.iter().flat_map(|one| others.iter().map(move |other| (*one, *other)));
+        self.set_cuts(|cuts| {
+            cuts.extend(pairs.flat_map(|(one, other)| [(one, other), (other, one)]))
+        });
+    }
+
+    pub fn all(&self) -> std::ops::Range<usize> {
+        0..self.setup.size
+    }
+
+    pub fn listed(&self) -> BTreeSet<usize> {
+        world::with(|world| world.relays.listed())
+    }
+
+    /// Returns the machine whose node believes that it is the leader.
+    pub fn leader(&self) -> Option<usize> {
+        let leads = |machine: &world::Machine| {
+            machine
+                .cluster
+                .as_ref()
+                .and_then(|cluster| cluster.node())
+                .is_some_and(|node| node.leads())
+        };
+        world::with(|world| world.machines.iter().position(leads))
+    }
+
+    /// Whether all of `machines` are members of one cluster that has only them, and a publisher.
+    pub fn are_one_cluster(&self, machines: &BTreeSet<usize>) -> bool {
+        let node_of = |machine: &usize| {
+            world::with(|world| world.machines[*machine].cluster.as_ref()?.node())
+        };
+        let Some(nodes) = machines.iter().map(node_of).collect::<Option<Vec<_>>>() else {
+            return false;
+        };
+        let is_whole = machines.len() == self.setup.size;
+        nodes.iter().any(|node| node.is_publisher())
+            && nodes.iter().all(|node| {
+                node.member().cluster_id() == nodes[0].member().cluster_id()
+                    && node.member().current().members().len() == machines.len()
+                    && !(is_whole && node.has_lost_machines())
+            })
+    }
+
+    /// Returns the visits that began at `from` or later, and were not served.
+    pub fn lost_visits(&self, from: Duration) -> Vec<Visit> {
+        let mut visits = world::with(|world| world.visits.clone());
+        visits.retain(|visit| visit.began_at >= from);
+        if visits.len() < 10 {
+            self.fail("too few visits have ended");
+        }
+        visits.retain(|visit| visit.outcome != VisitOutcome::Served);
+        visits.sort_by_key(|visit| visit.began_at);
+        visits
+    }
+
+    pub fn describe(&self, visit: &Visit) -> String {
+        let kind = if visit.is_returning { "returning" } else { "new" };
+        let owner = visit.point.map(|point| world::with(|world| world.relays.owners[&point]));
+        let at = visit.began_at.as_secs();
+        format!("a {kind} visitor of second {at} is lost: {:?} at node {owner:?}", visit.outcome)
+    }
+
+    /// Fails if a visit that began at `from` or later was lost.
+    pub fn demand_no_loss(&self, from: Duration) {
+        if let Some(visit) = self.lost_visits(from).last() {
+            self.fail(&self.describe(visit));
+        }
+    }
+
+    pub fn story(&self) -> String {
+        world::with(|world| world.story.join("\n"))
+    }
+
+    pub fn fail(&self, what: &str) -> ! {
+        panic!("\n{}\nFAILED at {} s: {what}", self.story(), world::now().as_secs());
+    }
+}
+
+impl Drop for Run {
+    /// Ends the processes while their hosts exist.
+    fn drop(&mut self) {
+        self.all().for_each(|machine| self.end_process(machine));
+    }
+}

@@ -1,0 +1,124 @@
+//! Cases that random faults meet too seldom, or that demand more than served visitors.
+
+use std::collections::BTreeSet;
+
+use crate::random::with_seed;
+use crate::run::{ROULETTE, Run, STANDBY, Setup};
+use crate::seeds::{Bound, demand_service};
+use crate::world::{self, Fault};
+
+fn scenario(setup: Setup, play: impl FnOnce(&mut Run) + Send) {
+    with_seed(0, || play(&mut Run::new(setup)));
+}
+
+fn others(run: &Run, machines: &BTreeSet<usize>) -> BTreeSet<usize> {
+    run.all().filter(|machine| !machines.contains(machine)).collect()
+}
+
+/// Returns how many descriptors have been the newest.
+fn descriptors() -> usize {
+    world::with(|world| world.relays.published.len())
+}
+
+/// Fails if a descriptor after the first `count` lists a machine that is not among `machines`.
+fn demand_only(run: &Run, count: usize, machines: &BTreeSet<usize>) {
+    let is_kept = world::with(|world| {
+        world.relays.published[count..].iter().all(|(_, text)| text.owners.is_subset(machines))
+    });
+    if !is_kept {
+        run.fail("a standby is published");
+    }
+}
+
+#[test]
+fn a_flooded_majority_is_not_displaced_until_it_dies() {
+    scenario(Setup::lan(3, ROULETTE), |run| {
+        let (listed, before) = (run.listed(), descriptors());
+        let survivor = BTreeSet::from_iter(others(run, &listed).pop_first());
+        let majority = others(run, &survivor);
+        run.part(&survivor);
+        majority.iter().for_each(|machine| run.inject(*machine, Fault::Flood));
+        run.pass(150);
+        demand_only(run, before, &majority);
+        assert!(run.story().contains("takes a point"), "{}", run.story());
+        majority.iter().for_each(|machine| run.inject(*machine, Fault::Power));
+        // A contested point rests, so a death during a flood is seen up to 200 s later.
+        demand_service(run, &survivor, Bound { new: 360, returning: 380 });
+    });
+}
+
+#[test]
+fn the_only_node_with_a_backend_serves_although_it_is_cut_off() {
+    scenario(Setup::lan(3, ROULETTE), |run| {
+        let site = BTreeSet::from_iter(run.listed().pop_first());
+        run.part(&site);
+        others(run, &site).into_iter().for_each(|machine| run.inject(machine, Fault::Backend));
+        demand_service(run, &site, Bound::NO_MAJORITY);
+    });
+}
+
+#[test]
+fn neither_upgrades_nor_the_loss_of_all_backends_publish_a_standby() {
+    scenario(Setup::lan(4, STANDBY), |run| {
+        let (listed, before, began_at) = (run.listed(), descriptors(), world::now());
+        assert_eq!(listed.len(), 3);
+        for machine in run.all() {
+            run.upgrade(machine);
+            run.pass(15);
+        }
+        run.demand_no_loss(began_at);
+        run.all().for_each(|machine| run.inject(machine, Fault::Backend));
+        run.pass(45);
+        run.all().for_each(|machine| run.repair(machine, Fault::Backend));
+        run.pass(30);
+        demand_only(run, before, &listed);
+    });
+}
+
+#[test]
+fn as_many_nodes_as_before_are_listed_when_one_loses_tor_its_backend_or_its_life() {
+    scenario(Setup::lan(4, STANDBY), |run| {
+        for fault in [Fault::Tor, Fault::Backend, Fault::Kill] {
+            let machine = run.listed().pop_first().expect("some are listed");
+            run.inject(machine, fault);
+            let rest = others(run, &BTreeSet::from([machine]));
+            run.await_that("the standby is listed", 45, |run| run.listed() == rest);
+            run.repair(machine, fault);
+            run.pass(75);
+        }
+    });
+}
+
+#[test]
+fn a_change_is_published_although_the_publishers_disk_fails() {
+    scenario(Setup::lan(3, ""), |run| {
+        let publisher =
+            world::with(|world| world.relays.published.last().map(|last| last.1.uploader));
+        let publisher = publisher.expect("the cluster has published");
+        run.inject(publisher, Fault::Disk);
+        let dead = (publisher + 1) % 3;
+        run.inject(dead, Fault::Power);
+        demand_service(run, &others(run, &BTreeSet::from([dead])), Bound::MAJORITY);
+    });
+}
+
+/// The last running machine is the only voter. The stopped ones cannot tell whether it lives.
+#[test]
+fn machines_that_were_stopped_become_a_cluster_without_the_last_voter() {
+    scenario(Setup::lan(3, ""), |run| {
+        let stopped = BTreeSet::from([0, 1]);
+        for machine in &stopped {
+            run.inject(*machine, Fault::Stop);
+            run.pass(35);
+        }
+        run.part(&stopped);
+        let began_at = world::now();
+        stopped.iter().for_each(|machine| run.repair(*machine, Fault::Stop));
+        run.await_that("a cluster of two", 25, |run| run.are_one_cluster(&stopped));
+        run.pass(60);
+        run.set_cuts(BTreeSet::clear);
+        run.await_that("one cluster", 120, |run| run.are_one_cluster(&run.all().collect()));
+        run.pass(25);
+        run.demand_no_loss(began_at);
+    });
+}
