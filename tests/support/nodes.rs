@@ -68,6 +68,7 @@ impl Node {
             top_lines: if more.top_lines.is_empty() { "drain_s = 3" } else { &more.top_lines }
                 .to_owned(),
             fault: more.fault.clone(),
+            binary: more.binary.clone(),
             group: nix::unistd::geteuid().is_root().then(|| GROUPS + number as u32),
             ..Spec::default()
         };

@@ -36,6 +36,8 @@ pub struct Spec {
     pub group: Option<u32>,
     /// A planned fault (see `components::fault`), whenever it is started.
     pub fault: Option<String>,
+    /// Another binary than the one that is tested, such as an earlier release.
+    pub binary: Option<String>,
 }
 
 impl Default for Spec {
@@ -50,6 +52,7 @@ impl Default for Spec {
             top_lines: String::new(),
             group: None,
             fault: None,
+            binary: None,
         }
     }
 }
@@ -143,7 +146,7 @@ impl Service {
         dir: tempfile::TempDir,
         environment: &[(&str, &str)],
     ) -> Service {
-        let mut command = lab.command(crate::binary());
+        let mut command = lab.command(spec.binary.as_deref().unwrap_or(crate::binary()));
         command.envs(spec.fault.iter().map(|fault| ("RUSTBALANCE_FAULT", fault)));
         command.envs(environment.iter().copied());
         Service::launch_by(command, lab, spec, dir)

@@ -2,6 +2,7 @@
 //! dropped and the consensus is hourly, so no relay notices a failure. Each test prints how long
 //! new and returning visitors were lost.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -214,6 +215,38 @@ fn the_drawn_node_is_cut_off_together_with_the_only_web_server() {
 fn two_of_three_nodes_lose_their_power() {
     let Some(cluster) = DrawnCluster::of(3) else { return };
     cluster.recovers_from(|| cluster.cut_power(&[cluster.drawn[0], cluster.standbys()[0]]));
+}
+
+/// Starts three nodes, of which those with these indexes run an earlier release. A new and an
+/// earlier node outlive the power cut of the drawn third one.
+fn mixed_cluster_recovers(earlier: &[usize], dead: usize) {
+    let Ok(binary) = std::env::var("RUSTBALANCE_TEST_OLD_BINARY") else {
+        return rustbalance_lab::skipped("RUSTBALANCE_TEST_OLD_BINARY names no binary");
+    };
+    let started = Cell::new(0);
+    let spec = |_| {
+        let node = started.replace(started.get() + 1);
+        Spec { binary: earlier.contains(&node).then(|| binary.clone()), ..Spec::default() }
+    };
+    let Some(mut cluster) = DrawnCluster::start(3, &spec) else { return };
+    let is_drawn = wait_until("the node is drawn", 300, || {
+        (cluster.drawn == [dead]).then_some(()).or_else(|| {
+            cluster.draw();
+            None
+        })
+    });
+    is_drawn.expect("every third draw is that node");
+    cluster.recovers_from(|| cluster.cut_power(&[dead]));
+}
+
+#[test]
+fn a_leader_of_an_earlier_release_loses_its_power() {
+    mixed_cluster_recovers(&[0, 1], 0);
+}
+
+#[test]
+fn a_leader_of_an_earlier_release_replaces_a_node_of_this_one() {
+    mixed_cluster_recovers(&[0], 1);
 }
 
 #[test]
