@@ -6,9 +6,9 @@
 //! these types are therefore safe to call. The generic code takes a proof as its argument `v`, and
 //! needs no `unsafe`.
 //!
-//! The instructions are enabled only for the functions of this file and of X25519, so the generic
-//! code has to be inlined into them. That is why it is `#[inline(always)]`, and never puts a vector
-//! operation into a closure.
+//! The instructions are enabled only for the functions of this file and of `word_widths`, so the
+//! generic code has to be inlined into them. That is why it is `#[inline(always)]`, and never puts
+//! a vector operation into a closure.
 
 #![expect(unsafe_code, reason = "vector instructions that are chosen at run time")]
 
@@ -23,23 +23,41 @@ mod polyval;
 mod uiv;
 mod vectors;
 mod widths;
+mod word_widths;
 mod words;
 
+use std::arch::x86_64::__cpuid;
 use std::is_x86_feature_detected;
+use std::sync::LazyLock;
 
 #[cfg(test)]
 use self::faults::VectorFault;
 use self::polyval::MESSAGE_BLOCKS;
 use self::vectors::Vectors;
+use self::words::Words;
 use super::keccak::{Absorb, States, Step, absorb_each};
 use super::uiv_keys::UivKeys;
 use super::{Block, KeyPair};
 use crate::cell::Cell;
 
-/// The fewest X25519 agreements for which the vector code runs. On Skylake, one pass for eight
-/// agreements takes as long as five single agreements. Vectors of 256 bits were no faster than
-/// single agreements there.
-const AGREEMENTS_TOGETHER_MIN: usize = 6;
+/// The fewest X25519 agreements for which a pass for eight runs. On Skylake, it takes as long as
+/// five single agreements.
+const EIGHT_AGREEMENTS_MIN: usize = 6;
+
+/// The same for a pass for four. On Zen 3, it takes as long as 2.7 single agreements.
+const FOUR_AGREEMENTS_MIN: usize = 3;
+
+/// Whether a pass for four agreements is faster than single ones, on a processor without AVX-512.
+/// That holds from AMD's Zen 3 on, the first with VAES. It does not hold on Intel's Skylake. Unit
+/// tests run that code on every processor.
+static PREFERS_FOUR_AGREEMENTS: LazyLock<bool> = LazyLock::new(|| {
+    #[expect(clippy::allow_attributes, reason = "only some versions of Rust give the warning")]
+    #[allow(unused_unsafe, reason = "the function is safe only after our oldest Rust")]
+    // SAFETY: every x86-64 processor has CPUID.
+    let vendor = unsafe { __cpuid(0) };
+    let name = [vendor.ebx, vendor.edx, vendor.ecx].map(u32::to_le_bytes);
+    cfg!(test) || (name.as_flattened() == b"AuthenticAMD" && Vaes::detect().is_some())
+});
 
 /// The vector extensions that a back end uses.
 #[derive(Clone, Copy, Debug)]
@@ -170,15 +188,14 @@ impl Extensions {
     /// Computes the first X25519 agreements in one pass of vectors, if that is faster. Returns
     /// their number.
     pub(super) fn agree_together(self, pairs: &[KeyPair<'_>], shared: &mut [[u8; 32]]) -> usize {
-        if self.avx512f().is_none() || pairs.len() < AGREEMENTS_TOGETHER_MIN {
-            return 0;
+        match self.avx512f() {
+            Some(proof) if pairs.len() >= EIGHT_AGREEMENTS_MIN => agree_first(proof, pairs, shared),
+            // Each variant holds a proof that stands for all features of `Avx2`.
+            None if pairs.len() >= FOUR_AGREEMENTS_MIN && *PREFERS_FOUR_AGREEMENTS => {
+                agree_first(Avx2(()), pairs, shared)
+            }
+            _ => 0,
         }
-        let count = pairs.len().min(words::SLOTS);
-        // SAFETY: `self` holds a proof of AVX-512F.
-        unsafe { ladder::agree(&pairs[..count], &mut shared[..count]) };
-        #[cfg(test)]
-        VectorFault::Ladder.apply(shared.get_mut(words::SLOTS - 1).map(|secret| &mut secret[0]));
-        count
     }
 
     /// Returns the smallest number of Keccak states for which `absorb` uses vectors. Without a
@@ -227,6 +244,19 @@ impl Absorb<8> for Avx512F {
     fn parallel_states_min(self) -> usize {
         1
     }
+}
+
+/// Computes as many agreements as a vector has slots, at most. Returns their number.
+fn agree_first<const SLOTS: usize>(
+    proof: impl Words<SLOTS>,
+    pairs: &[KeyPair<'_>],
+    shared: &mut [[u8; 32]],
+) -> usize {
+    let count = pairs.len().min(SLOTS);
+    proof.agree(&pairs[..count], &mut shared[..count]);
+    #[cfg(test)]
+    VectorFault::Ladder(SLOTS).apply(shared.get_mut(SLOTS - 1).map(|secret| &mut secret[0]));
+    count
 }
 
 #[target_feature(enable = "bmi1,bmi2")]

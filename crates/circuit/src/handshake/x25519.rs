@@ -1,8 +1,8 @@
 //! The X25519 key agreement (RFC 7748), which all handshakes use.
 //!
 //! The crate `graviola` computes it in half the time of `curve25519-dalek`. The latter is the
-//! fallback on processors that lack the instructions that `graviola` needs. With AVX-512, our own
-//! vector code is faster still if it computes several agreements at once.
+//! fallback on processors that lack the instructions that `graviola` needs. With AVX-512, and on
+//! AMD's Zen 3, our own vector code is faster still if it computes several agreements at once.
 
 use curve25519_dalek::MontgomeryPoint;
 use zeroize::Zeroizing;

@@ -3,7 +3,7 @@
 use rustbalance_types::clock;
 use rustbalance_types::testing::skipped_in_part;
 
-use super::{Backend, CheckedBackend};
+use super::{Backend, CheckedBackend, are_agreements_right};
 use crate::crypto::x86::faults::{FAULT, VectorFault};
 
 #[test]
@@ -26,7 +26,7 @@ fn a_back_end_with_a_wrong_bit_is_named_and_the_fastest_right_one_is_chosen() {
         (VectorFault::Keccak(2), "SHA3-256", "avx"),
         (VectorFault::Keccak(4), "SHA3-256", "avx"),
         (VectorFault::EightStateKeccak, "SHA3-256", "avx512"),
-        (VectorFault::Ladder, "X25519", "avx512"),
+        (VectorFault::Ladder(8), "X25519", "avx512"),
     ] {
         let names = Vec::from_iter(Backend::available().iter().rev().map(Backend::name));
         let wrong = names.iter().take_while(|name| name.starts_with(family)).count();
@@ -42,4 +42,15 @@ fn a_back_end_with_a_wrong_bit_is_named_and_the_fastest_right_one_is_chosen() {
             assert!(warning.contains(&format!("`{name}` computes {algorithm} ")), "{warning}");
         }
     }
+}
+
+#[test]
+fn a_wrong_bit_in_the_ladder_for_four_agreements_is_noticed() {
+    let Some(avx2) = Backend::available().into_iter().find(|backend| backend.name() == "avx2")
+    else {
+        return skipped_in_part(format_args!("this processor has no AVX2"));
+    };
+    assert!(are_agreements_right(avx2));
+    FAULT.set(Some(VectorFault::Ladder(4)));
+    assert!(!are_agreements_right(avx2));
 }

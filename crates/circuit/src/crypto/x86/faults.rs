@@ -12,8 +12,8 @@ pub(in crate::crypto) enum VectorFault {
     Keccak(u32),
     /// The last of eight Keccak states.
     EightStateKeccak,
-    /// The last of eight agreements.
-    Ladder,
+    /// The last of so many agreements.
+    Ladder(usize),
 }
 
 thread_local! {

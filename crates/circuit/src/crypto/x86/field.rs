@@ -1,4 +1,4 @@
-//! Arithmetic modulo 2^255 - 19 on eight elements at once, for the module `ladder`.
+//! Arithmetic modulo 2^255 - 19 on four or eight elements at once, for the module `ladder`.
 //!
 //! An element has ten *limbs*, of 26 and 25 bits in turn, because the vector instructions multiply
 //! 32 bits by 32. One vector holds the same limb of all elements, and a *slot* is the position of
@@ -11,10 +11,7 @@
 //! 2^width. It may be used only as a factor in a multiplication. That cannot overflow: 19 times
 //! such a limb fits into 32 bits, and each column of the product fits into 63 bits.
 
-use super::words::{
-    SLOTS, Words, add, and, load, multiply_halves, multiply_opaquely, shift_left, shift_right,
-    splat, store, sub, xor,
-};
+use super::words::Words;
 
 /// The number of limbs in an element.
 const LIMBS: usize = 10;
@@ -22,7 +19,7 @@ const LIMBS: usize = 10;
 /// An element for each slot, indexed by limb and then by slot.
 #[derive(Clone, Copy)]
 #[repr(align(64))]
-pub(super) struct Elements(pub [[u64; SLOTS]; LIMBS]);
+pub(super) struct Elements<const SLOTS: usize>(pub [[u64; SLOTS]; LIMBS]);
 
 /// Runs the body for each limb, in ten copies, so that every index is a constant.
 macro_rules! each_limb {
@@ -47,7 +44,7 @@ const fn mask(limb: usize) -> u64 {
     (1 << width(limb)) - 1
 }
 
-impl Elements {
+impl<const SLOTS: usize> Elements<SLOTS> {
     /// Returns a number below 2^26 in every slot.
     pub(super) fn small(number: u64) -> Self {
         let mut limbs = [[0; SLOTS]; LIMBS];
@@ -98,49 +95,66 @@ impl Elements {
 }
 
 /// Sets `sum` to `a + b` and `difference` to `a - b`, for carried elements.
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn add_and_subtract([sum, difference]: [&mut Elements; 2], a: &Elements, b: &Elements) {
+#[inline(always)]
+pub(super) fn add_and_subtract<const SLOTS: usize, V: Words<SLOTS>>(
+    v: V,
+    [sum, difference]: [&mut Elements<SLOTS>; 2],
+    a: &Elements<SLOTS>,
+    b: &Elements<SLOTS>,
+) {
     each_limb!(limb, {
-        store(&mut sum.0[limb], add(load(&a.0[limb]), load(&b.0[limb])));
+        v.store(&mut sum.0[limb], v.add(v.load(&a.0[limb]), v.load(&b.0[limb])));
     });
-    subtract(difference, a, b);
+    subtract(v, difference, a, b);
 }
 
 /// Sets `out` to `a - b`, for carried elements.
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn subtract(out: &mut Elements, a: &Elements, b: &Elements) {
+#[inline(always)]
+pub(super) fn subtract<const SLOTS: usize, V: Words<SLOTS>>(
+    v: V,
+    out: &mut Elements<SLOTS>,
+    a: &Elements<SLOTS>,
+    b: &Elements<SLOTS>,
+) {
     each_limb!(limb, {
         // Adding twice the prime keeps every limb positive.
         let prime = if limb == 0 { mask(0) - 18 } else { mask(limb) };
-        let raised = add(load(&a.0[limb]), splat(2 * prime));
-        store(&mut out.0[limb], sub(raised, load(&b.0[limb])));
+        let raised = v.add(v.load(&a.0[limb]), v.splat(2 * prime));
+        v.store(&mut out.0[limb], v.sub(raised, v.load(&b.0[limb])));
     });
 }
 
 /// Replaces `out` by `other` in the slots in which `choice` has all bits set. The other slots of
 /// `choice` must be zero.
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn replace_if(out: &mut Elements, other: &Elements, choice: Words) {
+#[inline(always)]
+pub(super) fn replace_if<const SLOTS: usize, V: Words<SLOTS>>(
+    v: V,
+    out: &mut Elements<SLOTS>,
+    other: &Elements<SLOTS>,
+    choice: V::Vector,
+) {
     each_limb!(limb, {
-        let own = load(&out.0[limb]);
-        let change = and(xor(own, load(&other.0[limb])), choice);
-        store(&mut out.0[limb], xor(own, change));
+        let own = v.load(&out.0[limb]);
+        let change = v.and(v.xor(own, v.load(&other.0[limb])), choice);
+        v.store(&mut out.0[limb], v.xor(own, change));
     });
 }
 
 /// Sets `out` to `a * factor + b`, for a factor below 2^17.
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn scale_and_add(out: &mut Elements, a: &Elements, factor: u64, b: &Elements) {
-    let mut columns = [splat(0); LIMBS];
+#[inline(always)]
+pub(super) fn scale_and_add<const SLOTS: usize, V: Words<SLOTS>>(
+    v: V,
+    out: &mut Elements<SLOTS>,
+    a: &Elements<SLOTS>,
+    factor: u64,
+    b: &Elements<SLOTS>,
+) {
+    let mut columns = [v.splat(0); LIMBS];
     each_limb!(limb, {
-        let product = multiply_halves(load(&a.0[limb]), splat(factor));
-        columns[limb] = add(product, load(&b.0[limb]));
+        let product = v.multiply_halves(v.load(&a.0[limb]), v.splat(factor));
+        columns[limb] = v.add(product, v.load(&b.0[limb]));
     });
-    carry(out, columns);
+    carry(v, out, columns);
 }
 
 /// Sets `out` to `a * b`.
@@ -149,45 +163,49 @@ pub(super) fn scale_and_add(out: &mut Elements, a: &Elements, factor: u64, b: &E
 /// both odd, because its bit position is then one above that of the column. A product for column 10
 /// or higher is multiplied by 19 and added ten columns lower, because 2^255 equals 19 modulo the
 /// prime.
-///
-/// Neither this nor [`square`] is inlined, so that a step of the ladder fits into the processor's
-/// cache of decoded instructions.
-#[inline(never)]
-#[target_feature(enable = "avx512f")]
-pub(super) fn multiply(out: &mut Elements, a: &Elements, b: &Elements) {
-    let mut right = [splat(0); LIMBS];
+#[inline(always)]
+pub(super) fn multiply<const SLOTS: usize, V: Words<SLOTS>>(
+    v: V,
+    out: &mut Elements<SLOTS>,
+    a: &Elements<SLOTS>,
+    b: &Elements<SLOTS>,
+) {
+    let mut right = [v.splat(0); LIMBS];
     let mut wrapped = right;
     let mut columns = right;
     each_limb!(j, {
-        right[j] = load(&b.0[j]);
-        wrapped[j] = multiply_opaquely(right[j], splat(19));
+        right[j] = v.load(&b.0[j]);
+        wrapped[j] = v.barrier(v.multiply_halves(right[j], v.splat(19)));
     });
     each_limb!(i, {
-        let left = load(&a.0[i]);
-        let twice = add(left, left);
+        let left = v.load(&a.0[i]);
+        let twice = v.add(left, left);
         each_limb!(j, {
             let left = if i % 2 == 1 && j % 2 == 1 { twice } else { left };
             let right = if i + j >= LIMBS { wrapped[j] } else { right[j] };
             let column = &mut columns[(i + j) % LIMBS];
-            *column = add(*column, multiply_halves(left, right));
+            *column = v.add(*column, v.multiply_halves(left, right));
         });
     });
-    carry(out, columns);
+    carry(v, out, columns);
 }
 
 /// Sets `out` to `a * a`. Each product of two different limbs is computed once, and doubled.
-#[inline(never)]
-#[target_feature(enable = "avx512f")]
-pub(super) fn square(out: &mut Elements, a: &Elements) {
-    let mut limbs = [splat(0); LIMBS];
+#[inline(always)]
+pub(super) fn square<const SLOTS: usize, V: Words<SLOTS>>(
+    v: V,
+    out: &mut Elements<SLOTS>,
+    a: &Elements<SLOTS>,
+) {
+    let mut limbs = [v.splat(0); LIMBS];
     let mut twice = limbs;
     let mut wrapped = limbs;
     let mut columns = limbs;
     each_limb!(i, {
-        limbs[i] = load(&a.0[i]);
-        twice[i] = add(limbs[i], limbs[i]);
+        limbs[i] = v.load(&a.0[i]);
+        twice[i] = v.add(limbs[i], limbs[i]);
         // An odd limb has a bit to spare, and so takes one of the product's factors of 2.
-        wrapped[i] = multiply_opaquely(limbs[i], splat(19 << (i % 2)));
+        wrapped[i] = v.barrier(v.multiply_halves(limbs[i], v.splat(19 << (i % 2))));
     });
     each_limb!(i, {
         each_limb!(j, {
@@ -201,26 +219,29 @@ pub(super) fn square(out: &mut Elements, a: &Elements) {
                 };
                 let left = if doublings == 1 { twice[i] } else { limbs[i] };
                 let column = &mut columns[(i + j) % LIMBS];
-                *column = add(*column, multiply_halves(left, right));
+                *column = v.add(*column, v.multiply_halves(left, right));
             }
         });
     });
-    carry(out, columns);
+    carry(v, out, columns);
 }
 
 /// Stores columns below 2^63 as a carried element. Two chains of carries run side by side.
-#[inline]
-#[target_feature(enable = "avx512f")]
-fn carry(out: &mut Elements, mut columns: [Words; LIMBS]) {
+#[inline(always)]
+fn carry<const SLOTS: usize, V: Words<SLOTS>>(
+    v: V,
+    out: &mut Elements<SLOTS>,
+    mut columns: [V::Vector; LIMBS],
+) {
     each_limb!(limb, {
-        let mut excess = shift_right(columns[limb], width(limb));
-        columns[limb] = and(columns[limb], splat(mask(limb)));
+        let mut excess = v.shift_right(columns[limb], width(limb));
+        columns[limb] = v.and(columns[limb], v.splat(mask(limb)));
         if limb == LIMBS - 1 {
             // Multiply by 19 with shifts: `multiply_halves` takes only 32 bits.
-            excess = add(add(excess, shift_left(excess, 1)), shift_left(excess, 4));
+            excess = v.add(v.add(excess, v.shift_left(excess, 1)), v.shift_left(excess, 4));
         }
         let next = &mut columns[(limb + 1) % LIMBS];
-        *next = add(*next, excess);
+        *next = v.add(*next, excess);
     }, 0 4 1 5 2 6 3 7 4 8 9 0);
-    each_limb!(limb, { store(&mut out.0[limb], columns[limb]) });
+    each_limb!(limb, { v.store(&mut out.0[limb], columns[limb]) });
 }

@@ -1,57 +1,35 @@
-//! Operations on the eight 64-bit words of an AVX-512 vector, for the modules `field` and `ladder`.
+//! Operations on the 64-bit words of a vector, for the modules `field` and `ladder`. The module
+//! `word_widths` implements them.
 
-use std::arch::asm;
-use std::arch::x86_64::*;
-pub(super) use std::arch::x86_64::{
-    __m512i as Words, _mm512_add_epi64 as add, _mm512_and_si512 as and,
-    _mm512_mul_epu32 as multiply_halves, _mm512_sub_epi64 as sub, _mm512_xor_si512 as xor,
-};
+use super::field::Elements;
+use crate::crypto::KeyPair;
 
-/// The number of words in a vector.
-pub(super) const SLOTS: usize = 8;
+/// The operations of one instruction set on vectors of `SLOTS` words. `self` is its proof.
+pub(super) trait Words<const SLOTS: usize>: Copy {
+    type Vector: Copy;
 
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn load(words: &[u64; SLOTS]) -> Words {
-    // SAFETY: `words` has the 64 bytes that are read.
-    unsafe { _mm512_loadu_si512(words.as_ptr().cast()) }
-}
+    fn load(self, words: &[u64; SLOTS]) -> Self::Vector;
+    fn store(self, words: &mut [u64; SLOTS], a: Self::Vector);
+    fn splat(self, word: u64) -> Self::Vector;
+    fn add(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
+    fn sub(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
+    fn and(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
+    fn xor(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
+    fn shift_left(self, a: Self::Vector, bits: u32) -> Self::Vector;
+    fn shift_right(self, a: Self::Vector, bits: u32) -> Self::Vector;
+    /// Multiplies the lower halves of the words.
+    fn multiply_halves(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
+    /// Returns `a`, and hides it from the optimizer. Use it for a product that is multiplied again.
+    /// Otherwise the compiler would see that only the product's lower half is used, and would emit
+    /// five instructions instead of one.
+    fn barrier(self, a: Self::Vector) -> Self::Vector;
 
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn store(words: &mut [u64; SLOTS], vector: Words) {
-    // SAFETY: `words` has the 64 bytes that are written.
-    unsafe { _mm512_storeu_si512(words.as_mut_ptr().cast(), vector) }
-}
-
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn splat(word: u64) -> Words {
-    _mm512_set1_epi64(word.cast_signed())
-}
-
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn shift_left(vector: Words, bits: u32) -> Words {
-    _mm512_sllv_epi64(vector, splat(bits.into()))
-}
-
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn shift_right(vector: Words, bits: u32) -> Words {
-    _mm512_srlv_epi64(vector, splat(bits.into()))
-}
-
-/// Like [`multiply_halves`], but hides the product from the optimizer. Use it for a product that is
-/// multiplied again. Otherwise the compiler would see that only the product's lower half is used,
-/// and would emit five instructions instead of one.
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn multiply_opaquely(a: Words, b: Words) -> Words {
-    let mut product = multiply_halves(a, b);
-    // SAFETY: the assembly is only a comment.
-    unsafe {
-        asm!("/* {} */", inout(zmm_reg) product, options(pure, nomem, nostack, preserves_flags))
-    };
-    product
+    /// `field::multiply`, compiled for these instructions. Neither this nor [`Self::square`] is
+    /// inlined, so that a step of the ladder fits into the processor's cache of decoded
+    /// instructions.
+    fn multiply(self, out: &mut Elements<SLOTS>, a: &Elements<SLOTS>, b: &Elements<SLOTS>);
+    /// `field::square`, likewise.
+    fn square(self, out: &mut Elements<SLOTS>, a: &Elements<SLOTS>);
+    /// `ladder::agree`, likewise.
+    fn agree(self, pairs: &[KeyPair<'_>], shared: &mut [[u8; 32]]);
 }

@@ -18,17 +18,17 @@ fn assert_all_agree(keys: &[[[u8; 32]; 2]]) {
     let pairs = Vec::from_iter(keys.iter().map(|[secret, public]| KeyPair { secret, public }));
     let alone = |pair: &KeyPair<'_>| *agree(pair.secret, pair.public).unwrap_or_default();
     let expected = Vec::from_iter(pairs.iter().map(alone));
-    // Without AVX-512, both sides of the comparison are the same code.
-    let backend = Backend::detect();
-    let mut start = 0;
-    for size in (1..20).cycle() {
-        let end = pairs.len().min(start + size);
-        let shared = agree_all(backend, &pairs[start..end]);
-        let name = backend.name();
-        assert!(shared[..] == expected[start..end], "{name}: {:02x?}", &keys[start..end]);
-        start = end;
-        if start == pairs.len() {
-            break;
+    for backend in Backend::available() {
+        let mut start = 0;
+        for size in (1..20).cycle() {
+            let end = pairs.len().min(start + size);
+            let shared = agree_all(backend, &pairs[start..end]);
+            let name = backend.name();
+            assert!(shared[..] == expected[start..end], "{name}: {:02x?}", &keys[start..end]);
+            start = end;
+            if start == pairs.len() {
+                break;
+            }
         }
     }
 }
