@@ -12,3 +12,4 @@ mod stall;
 mod take_overs;
 mod uplink;
 mod vanguards;
+mod waits;

@@ -169,6 +169,20 @@ impl Control {
         Ok(messages)
     }
 
+    /// What tor logs about its links when it is asked for statistics.
+    pub(crate) fn link_statistics(&mut self) -> Result<String> {
+        self.command("SETEVENTS INFO")?;
+        // `command` would skip the events that come before its answer.
+        self.writer.write_all(b"SIGNAL DUMP\r\n")?;
+        let mut text = String::new();
+        loop {
+            match self.reply_line()?.2 {
+                line if line.contains("Dumping memory") => return Ok(text),
+                line => text += &line,
+            }
+        }
+    }
+
     /// Make tor forget descriptors and circuits.
     ///
     /// # Errors

@@ -304,6 +304,12 @@ pub fn random_guard_core(is_allowed: impl Fn(u16) -> bool) -> Option<u16> {
     cores.iter().map(|(_, core)| *core).filter(|core| is_allowed(*core)).choose(&mut rand::rng())
 }
 
+/// Returns the data core of each link to a guard.
+pub fn guard_link_cores() -> Vec<u16> {
+    let Some(group) = current_group() else { return Vec::new() };
+    group.registry.guard_cores.read().iter().map(|(_, core)| *core).collect()
+}
+
 /// Returns the part of the links to guards that data core `number` owns, from 0 to 1.
 pub fn guard_link_share(number: u16) -> f64 {
     let Some(group) = current_group() else { return 0.0 };

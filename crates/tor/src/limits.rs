@@ -66,8 +66,12 @@ pub(crate) const BUSY_MEMORY_DIVISOR: usize = 4;
 /// limit.
 pub(crate) const MEMORY_REPORT_DIVISOR: usize = 32;
 
-/// The number of stems that a core keeps ready even if no client arrives.
-pub(crate) const STEMS_MIN: usize = 2;
+/// The stems that a process keeps ready while no client arrives, on the cores of its links to
+/// guards. So many visitors can come at once, and none waits for a build.
+pub(crate) const STEMS_IDLE_MAX: usize = 12;
+
+/// The stems that a core keeps beyond those that its recent clients call for.
+pub(crate) const STEMS_SPARE: usize = 2;
 
 /// The most stems that a core keeps ready. A client that finds none waits for a whole circuit to be
 /// built.

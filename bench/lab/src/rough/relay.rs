@@ -143,6 +143,18 @@ impl RoughRelay {
         Ok(log.contains(&mark))
     }
 
+    /// Returns the circuits that the relay holds on its links from a machine.
+    ///
+    /// # Errors
+    /// When the relay does not run.
+    pub fn circuits_from(&self, machine: &Machine) -> Result<usize> {
+        let from = format!("remote address is {},", machine.address());
+        let count = |link: &str| -> Option<usize> {
+            link.split_once("active circuits out of ")?.1.split_once(' ')?.0.parse().ok()
+        };
+        Ok(self.control()?.link_statistics()?.split(&from).skip(1).filter_map(count).sum())
+    }
+
     /// Starts the process.
     pub(super) fn spawn(&self) -> Result<Child> {
         let mut tor = namespaces::inside(&self.host.namespace, "env");

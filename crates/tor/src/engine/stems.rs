@@ -3,9 +3,9 @@
 //! in advance, so that a client waits only for the last hop.
 //!
 //! The pool's target size is the recent peak rate of new clients, multiplied by the time of two
-//! builds. A client that finds no stem in the pool starts a build, and takes the first stem that
-//! becomes ready. If that stem comes from another build, the stem of the client's own build later
-//! goes to another client.
+//! builds. Without clients, only the cores of the links to guards keep stems. A client that finds
+//! no stem in the pool starts a build, and takes the first stem that becomes ready. If that stem
+//! comes from another build, the stem of the client's own build later goes to another client.
 //!
 //! Stems are replaced in groups, which share wake-ups, writes and the vector code for their key
 //! agreements. So the pool can exceed its target by the stems of a few seconds.
@@ -35,7 +35,9 @@ use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rand::RngExt as _;
-use rustbalance_runtime::core::is_busy;
+use rustbalance_link::group::stack_count;
+use rustbalance_link::registry::guard_link_cores;
+use rustbalance_runtime::core::{is_busy, is_serving};
 use rustbalance_runtime::{self as runtime, CoreId, current_core, time};
 use rustbalance_types::sync::Mutex;
 use tor_linkspec::{CircTarget, RelayIds};
@@ -409,15 +411,25 @@ impl StemPool {
             pool.builder.driver.with(DrivenEngine::update_memory_limit);
             let passed_over = pool.builder.planner.paths.guards.health.passed_over();
             let has_other_guards = pool.set_passed_over(passed_over);
+            let lacks_idle_stems = pool.follow_links();
             if changes.borrow_and_update().has_changed() {
                 pool.drop_unneeded_stems();
                 pool.refill();
-            } else if has_other_guards && has_clients {
+            } else if lacks_idle_stems || (has_other_guards && has_clients) {
                 pool.refill();
             }
             drop(pool);
             runtime::sleep(Duration::from_millis(limits::health::POLL_MS)).await;
         }
+    }
+
+    /// Sets the number of idle stems by the cores of the links; returns whether it has grown.
+    fn follow_links(&self) -> bool {
+        let Some(core) = current_core().and_then(CoreId::data_index) else { return false };
+        let mut link_cores = guard_link_cores();
+        link_cores.retain(|core| is_serving(*core));
+        let idle_stems = sizing::idle_stems(core, &link_cores, stack_count());
+        std::mem::replace(&mut self.state.lock().demand.idle_stems, idle_stems) < idle_stems
     }
 
     /// Stores the guards that new clients pass over; returns whether they have changed.

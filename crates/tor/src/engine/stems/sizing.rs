@@ -27,6 +27,20 @@ pub(crate) struct StemDemand {
     last_client_at: Instant,
     /// The moving average of a stem's build time.
     build_seconds: f64,
+    /// The stems that the core keeps even without clients; see [`idle_stems`].
+    pub(crate) idle_stems: usize,
+}
+
+/// Returns how many stems `core` keeps ready without clients. `link_cores` has the core of each
+/// link to a guard, of all `stacks`, since a client goes to the core of its link first.
+pub(crate) fn idle_stems(core: u16, link_cores: &[u16], stacks: u16) -> usize {
+    if !link_cores.iter().any(|other| other % stacks == core % stacks) {
+        // These stems dial the guards, or use links on cores that serve no clients.
+        return limits::STEMS_SPARE;
+    }
+    // A lone link leaves room for the second guard's.
+    let for_each_link = (limits::STEMS_IDLE_MAX / link_cores.len().max(2)).max(1);
+    for_each_link * link_cores.iter().filter(|other| **other == core).count()
 }
 
 impl StemBuilds {
@@ -76,6 +90,7 @@ impl StemDemand {
             group_clients: 0.0,
             last_client_at: now,
             build_seconds: 1.0,
+            idle_stems: limits::STEMS_SPARE,
         }
     }
 
@@ -113,8 +128,9 @@ impl StemDemand {
 
     /// Returns the pool's target size: how many stems should be ready or being built.
     pub(crate) fn target_size(&self, now: Instant) -> usize {
-        let peak_clients = self.decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now) as usize;
-        peak_clients.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
+        let peak_clients = self.decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now);
+        let spare = if peak_clients >= 0.5 { limits::STEMS_SPARE } else { 0 };
+        (peak_clients as usize).saturating_add(spare).max(self.idle_stems).min(limits::STEMS_MAX)
     }
 }
 
@@ -124,8 +140,8 @@ mod tests {
 
     use rustbalance_types::clock;
 
-    use super::{StemBuilds, StemDemand};
-    use crate::limits::{STEMS_BUILDING_MAX, STEMS_MAX, STEMS_MIN};
+    use super::{StemBuilds, StemDemand, idle_stems};
+    use crate::limits::{STEMS_BUILDING_MAX, STEMS_MAX, STEMS_SPARE};
 
     #[test]
     fn late_builds_are_replaced_by_one_and_by_all_once_a_stem_is_built() {
@@ -171,13 +187,35 @@ mod tests {
         let start = clock::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut demand = StemDemand::new(start);
-        assert_eq!(demand.target_size(start), STEMS_MIN);
+        assert_eq!(demand.target_size(start), STEMS_SPARE);
         (0..2000).for_each(|client| demand.note_client(at(50 * client)));
-        assert_eq!(demand.target_size(at(99_950)), STEMS_MIN + 40, "20 a second, for two builds");
+        assert_eq!(demand.target_size(at(99_950)), STEMS_SPARE + 40, "20 a second, for two builds");
         (0..100).for_each(|_| demand.note_built(Duration::from_secs(10)));
         (2000..3000).for_each(|client| demand.note_client(at(50 * client)));
         assert_eq!(demand.target_size(at(150_000)), STEMS_MAX);
-        assert_eq!(demand.target_size(at(3_600_000)), STEMS_MIN);
+        assert_eq!(demand.target_size(at(3_600_000)), STEMS_SPARE);
+    }
+
+    #[test]
+    fn twelve_idle_stems_are_on_the_cores_of_the_links() {
+        let of = |links: &[u16], stacks| [0, 1, 2, 3].map(|core| idle_stems(core, links, stacks));
+        assert_eq!(of(&[0, 1], 1), [6, 6, 0, 0]);
+        assert_eq!(of(&[0, 0], 1), [12, 0, 0, 0]);
+        assert_eq!(of(&[1], 1), [0, 6, 0, 0]);
+        assert_eq!(of(&[0, 1, 1], 1), [4, 8, 0, 0]);
+        assert_eq!(of(&[0, 2, 1, 3], 2), [3; 4]);
+        assert_eq!(of(&[0, 2], 2), [6, 2, 6, 2], "the second stack has no link");
+        assert_eq!(of(&Vec::from_iter(0..16), 8), [1; 4]);
+    }
+
+    #[test]
+    fn a_core_without_a_link_keeps_stems_only_for_minutes_after_a_client() {
+        let start = clock::now();
+        let mut demand = StemDemand { idle_stems: 0, ..StemDemand::new(start) };
+        assert_eq!(demand.target_size(start), 0);
+        demand.note_client(start);
+        let after = |seconds| demand.target_size(start + Duration::from_secs(seconds));
+        assert_eq!([60, 300].map(after), [STEMS_SPARE, 0]);
     }
 
     #[test]
@@ -186,6 +224,6 @@ mod tests {
         let mut demand = StemDemand::new(start);
         (0..24).for_each(|_| demand.note_client(start));
         demand.note_client(start + Duration::from_secs(10));
-        assert_eq!(demand.target_size(start + Duration::from_secs(30)), STEMS_MIN + 21);
+        assert_eq!(demand.target_size(start + Duration::from_secs(30)), STEMS_SPARE + 21);
     }
 }

@@ -17,7 +17,7 @@ use rustbalance_types::clock;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::{LAYERS, id};
-use crate::engine::stems::sizing::{StemBuilds, StemDemand};
+use crate::engine::stems::sizing::{StemBuilds, StemDemand, idle_stems};
 use crate::health::hops::HopRecords;
 use crate::health::verdict::{HopPosition, Verdicts};
 use crate::limits::{self, health};
@@ -95,6 +95,8 @@ impl Service {
     /// Returns the hostile relay's percentage of the clients, from the start of the attack.
     fn share(attack: &Attack, (pause_ms, clients): (u64, u32)) -> u32 {
         let now = clock::now();
+        let mut demand = StemDemand::new(now);
+        demand.idle_stems = idle_stems(0, &[0, 1], 1);
         let mut service = Service {
             rng: StdRng::seed_from_u64(SEED),
             now,
@@ -104,7 +106,7 @@ impl Service {
             hops: HopRecords::new(2, [0; 32]),
             running: BTreeMap::new(),
             builds: StemBuilds::default(),
-            demand: StemDemand::new(now),
+            demand,
             ready: Vec::new(),
             waiting: 0,
             served: 0,
