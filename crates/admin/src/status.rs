@@ -16,6 +16,7 @@ mod disk_key;
 mod full;
 mod hydra;
 mod merged;
+pub mod pairs;
 pub mod questions;
 pub mod recent;
 pub mod view;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::status::FullStatus;
-use rustbalance_admin::status::view::{effect_text, services_of};
+use rustbalance_admin::status::pairs::services_of;
+use rustbalance_admin::status::view::effect_text;
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use serde_json::Value;
 

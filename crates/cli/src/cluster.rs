@@ -18,10 +18,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use rustbalance_admin::status::pairs::members_of;
 use rustbalance_admin::status::view::{node_flood_label, node_label};
 use rustbalance_admin::status::{
     ClusterStatus, FullStatus, HydraState, KeysState, NodeRole, NodeStatus, NodeStatusExtension,
-    NodesHydraStatus, RouletteLevel, RouletteState, RouletteStatus,
+    NodesHydraStatus, RouletteLevel, RouletteState, RouletteStatus, StatusExtension,
 };
 use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 
@@ -226,12 +227,11 @@ fn format_nodes(full: &FullStatus) -> String {
     let Some(status) = &full.cluster else {
         return "this process is not a cluster node: [cluster] is not enabled\n".to_owned();
     };
-    let fields = full.extension.cluster.as_ref().map(|cluster| &cluster.members[..]);
-    format_status(status, fields.unwrap_or_default())
+    format_status(status, &full.extension)
 }
 
 /// Formats the cluster's status as text.
-fn format_status(status: &ClusterStatus, fields: &[NodeStatusExtension]) -> String {
+fn format_status(status: &ClusterStatus, extension: &StatusExtension) -> String {
     let ClusterStatus { node, publisher, next_draw_at, members, .. } = status;
     let state = match status.role {
         NodeRole::Outside => {
@@ -271,34 +271,35 @@ fn format_status(status: &ClusterStatus, fields: &[NodeStatusExtension]) -> Stri
     let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
     let reason = |peer: &NodeStatus| Some(format!("{}: {}\n", peer.node, peer.reason.as_ref()?));
     let reasons: String = members.iter().filter_map(reason).collect();
-    let table = node_table(status, fields);
+    let table = node_table(status, extension);
     state + &missing + &lost + &away + &table + &reasons + &format_hydra(&status.hydra)
 }
 
 /// Formats a table of the cluster's nodes.
-fn node_table(status: &ClusterStatus, fields: &[NodeStatusExtension]) -> String {
-    let disk = |node: &NodeStatus| {
-        let fields = fields.get(status.members.iter().position(|other| other == node)?)?;
+fn node_table(status: &ClusterStatus, extension: &StatusExtension) -> String {
+    let disk = |fields: &NodeStatusExtension| {
         let unstored = if fields.unstored { ", NOT STORED" } else { "" };
         Some(format!("{}{unstored}", variant_name(fields.key_on_disk?)))
     };
-    TextTable::new(&status.members)
-        .column("NODE", |node| &node.node)
-        .column("MEMBER", |node| node.member)
-        .column("STATE", |node| {
+    TextTable::new(members_of(status, extension))
+        .column("NODE", |(node, _)| &node.node)
+        .column("MEMBER", |(node, _)| node.member)
+        .column("STATE", |(node, _)| {
             let standby = if node.named { "" } else { ", stands by" };
             let flooded = if node.flooded { ", flooded" } else { "" };
             format!("{}{standby}{flooded}", node_label(status, node).word)
         })
-        .column("POINTS", |node| node.points)
-        .column("DISK", |node| or_dash(disk(node)))
-        .column("HEARD", |node| match node.heard_ms {
+        .column("POINTS", |(node, _)| node.points)
+        .column("DISK", |(_, fields)| or_dash(disk(fields)))
+        .column("HEARD", |(node, _)| match node.heard_ms {
             _ if Some(node.member) == status.member => "this node".to_owned(),
             Some(ms @ 0..10_000) => format!("{ms} ms ago"),
             Some(ms) => format!("{} s ago", ms / 1000),
             None => "not yet".to_owned(),
         })
-        .column("CLOCK", |node| node.skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")))
+        .column("CLOCK", |(node, _)| {
+            node.skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms"))
+        })
         .render()
 }
 
@@ -348,7 +349,7 @@ mod tests {
             members,
             ..ClusterStatus::default()
         };
-        let text = format_status(&cluster, &[]);
+        let text = format_status(&cluster, &Default::default());
         assert!(
             text.starts_with("a publishes\n1 of 2 nodes answer; b was last heard 9 s"),
             "{text}"
@@ -358,9 +359,12 @@ mod tests {
         assert!(!text.contains("swaps"), "{text}");
         let state = HydraState::Exhausted;
         let hydra = NodesHydraStatus { state, swaps_total: 12, ..NodesHydraStatus::default() };
-        let text = format_status(&ClusterStatus { hydra, ..cluster.clone() }, &[]);
+        let text = format_status(&ClusterStatus { hydra, ..cluster.clone() }, &Default::default());
         assert!(text.ends_with("too many swaps already; 12 swaps\n"), "{text}");
-        let outside = format_status(&ClusterStatus { role: NodeRole::Outside, ..cluster }, &[]);
+        let outside = format_status(
+            &ClusterStatus { role: NodeRole::Outside, ..cluster },
+            &Default::default(),
+        );
         assert!(outside.contains("cluster init"), "{outside}");
     }
 }

@@ -5,10 +5,11 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use rustbalance_admin::client;
+use rustbalance_admin::status::pairs::{FullBackend, backends_of, links_of, services_of};
 use rustbalance_admin::status::questions;
 use rustbalance_admin::status::view::{
-    FullBackend, ShownBackendState, addresses_text, age, backends_of, engine_word, format_seconds,
-    instance_label, is_down, service_label,
+    ShownBackendState, addresses_text, age, engine_word, format_seconds, instance_label, is_down,
+    service_label,
 };
 use rustbalance_admin::status::{
     BackendStatusExtension, ClusterStatus, FullStatus, ProcessStatus, ServiceStatus,
@@ -47,7 +48,7 @@ fn format_readiness(status: &FullStatus) -> String {
     }
     let mut text = cluster_problems(status);
     // `added` marks a service that was added at run time, and so is not in the configuration.
-    let services = status.services.iter().zip(&status.extension.services);
+    let services = services_of(&status.process, &status.extension);
     for (service, extension) in services.filter(|(_, extension)| !extension.added) {
         // A process of an earlier release has no `serving`.
         let (serves, cause) = match &extension.serving {
@@ -79,7 +80,7 @@ fn format_status(status: &FullStatus) -> String {
     // The lines on reachability, speed and limits concern the whole process. They follow the first
     // service's state, because scripts read the summary from the first line.
     let mut replies = format_replies(status);
-    for (service, extension) in status.services.iter().zip(&status.extension.services) {
+    for (service, extension) in services_of(&status.process, &status.extension) {
         text.push_str(&service.summary);
         text.push('\n');
         let state = service_label(service.state, is_down(extension.serving.as_ref())).word;
@@ -292,7 +293,7 @@ pub(crate) fn last_error(backend: &BackendStatusExtension, now: SystemTime) -> S
 }
 
 fn link_table(status: &FullStatus) -> String {
-    TextTable::new(status.links.iter().zip(&status.extension.links))
+    TextTable::new(links_of(&status.process, &status.extension))
         .column("link to relay", |(link, _)| link.guard)
         .column("purpose", |(_, extension)| text_or_dash(extension.purpose.as_deref()))
         .column("stack", |(link, _)| link.stack)

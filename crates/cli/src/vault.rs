@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::{KeyOnDisk, VaultStatus};
 use rustbalance_admin::{
     ClusterVaultAnswer, ClusterVaultCommand, SecretText, VaultAnswer, VaultCommand,
@@ -142,7 +143,7 @@ fn format_removed_files(answer: &VaultAnswer) -> String {
 /// Prints the state of each service's keys, as a table or as JSON.
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
     show(target, client::status, |status| {
-        let services = status.services.iter().zip(&status.extension.services);
+        let services = services_of(&status.process, &status.extension);
         let vaults = services.map(|(service, extension)| KeysRow {
             name: &service.name,
             vault: &service.vault,

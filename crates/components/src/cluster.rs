@@ -285,7 +285,7 @@ impl Cluster {
     /// The name of the node that publishes, if one does.
     pub fn publisher(&self) -> Option<String> {
         let node = self.0.as_ref()?.membership.node().ok()?;
-        status::publisher(&node)
+        status::publisher(&node, &node.member().current())
     }
 
     /// If this node lacks keys of a service, returns a message with the cause and the remedy.
@@ -329,9 +329,9 @@ impl Cluster {
         self.0.as_ref().map(|local_node| local_node.status())
     }
 
-    /// The further fields of `status`, which [`Self::status`] has just returned.
-    pub fn status_extension(&self, status: &ClusterStatus) -> Option<ClusterStatusExtension> {
-        self.0.as_ref().map(|local_node| local_node.status_extension(status))
+    /// [`Self::status`] and its further fields, both of the same replicated state.
+    pub fn full_status(&self) -> Option<(ClusterStatus, ClusterStatusExtension)> {
+        self.0.as_ref().map(|local_node| local_node.full_status())
     }
 }
 

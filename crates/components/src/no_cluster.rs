@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     /// Returns `None`: there is no cluster.
-    pub fn status_extension(&self, _: &ClusterStatus) -> Option<ClusterStatusExtension> {
+    pub fn full_status(&self) -> Option<(ClusterStatus, ClusterStatusExtension)> {
         None
     }
 }

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustbalance_admin::status::pairs::{backends_of, change_backends, links_of, services_of};
 use rustbalance_admin::status::recent::{instance_failures, service_failures, service_refusals};
-use rustbalance_admin::status::view::{backends_of, guard_links, services_of};
+use rustbalance_admin::status::view::guard_links;
 use rustbalance_admin::status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
 use rustbalance_types::clock;
@@ -75,13 +76,12 @@ impl RecentCounts {
         recent.seconds =
             samples.front().map_or(0, |(at, _)| now.saturating_duration_since(*at).as_secs());
         let percentiles = |key: SampledCounter| Percentiles::of(increase.get(&key)?);
-        let extensions = status.extension.services.iter_mut();
-        for (service, extension) in status.process.services.iter().zip(extensions) {
-            for (backend, figures) in service.backends.iter().zip(&mut extension.backends) {
-                let name = backend_name(service, backend);
-                figures.recent_connect = percentiles(SampledCounter::Connect(name.clone()));
-                figures.recent_first_byte = percentiles(SampledCounter::FirstByte(name));
-            }
+        change_backends(status, |service, backend, figures| {
+            let name = backend_name(service, backend);
+            figures.recent_connect = percentiles(SampledCounter::Connect(name.clone()));
+            figures.recent_first_byte = percentiles(SampledCounter::FirstByte(name));
+        });
+        for (service, extension) in services_of(&status.process, &status.extension) {
             if !is_dashboard(service) {
                 // RFC 3339 timestamps sort as text in the order of their times.
                 let last_at = extension.answers.as_ref().and_then(|all| all.last_at.clone());
@@ -154,7 +154,7 @@ fn sample(status: &FullStatus) -> CounterSample {
             sample.extend(core.cpu_ms.map(|ms| (SampledCounter::Cpu(number), vec![ms])));
         }
     }
-    for (link, extension) in status.process.links.iter().zip(&status.extension.links) {
+    for (link, extension) in links_of(&status.process, &status.extension) {
         if let Some(number) = extension.number {
             sample.insert(
                 SampledCounter::Link(number),

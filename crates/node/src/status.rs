@@ -1,30 +1,28 @@
 //! Builds the status document, which `rustbalance status` shows, from the status of each component.
 //!
-//! The submodules have the parts about instances, about recent activity, and about whether a new
-//! client gets through. The *publisher* builds and uploads a service's descriptors.
+//! Each list is read once, and an entry is built together with its extension, so the two trees of
+//! [`FullStatus`] always describe the same services, backends, links and nodes.
 
-mod activity;
 mod capacity;
 mod instance_counts;
 mod instances;
+mod links;
 mod serving;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::{
-    ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus, DiskStatus,
-    FullStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, ServingStatus,
-    VaultStatus, VerificationStatus,
+    BackendStatus, ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus,
+    DiskStatus, FullStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus,
+    ServiceStatusExtension, ServingStatus, VaultStatus, VerificationStatus,
 };
 use rustbalance_components::admission;
 use rustbalance_components::bootstrap::Bootstrap;
 use rustbalance_components::cores::Cores;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::stacks::Stacks;
-use rustbalance_link::LinkRecord;
 use rustbalance_link::group::SpawnKind;
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{
@@ -35,7 +33,7 @@ use rustbalance_runtime::{CoreHandle, LookUpCounts, net};
 use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_tor::stack::native;
-use rustbalance_tor::status::{LinkStatus, NetworkStatus};
+use rustbalance_tor::status::NetworkStatus;
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::lost_lines;
@@ -43,33 +41,57 @@ use rustbalance_vault::service::days_left;
 use rustbalance_vault::{KeysKind, ServiceKeys};
 
 use self::instance_counts::InstanceCounts;
+use self::links::LinksSnapshot;
 use crate::wiring::Components;
 
 /// Returns the status of the process and of all its services.
 pub(crate) fn full_status(components: &Components) -> FullStatus {
+    let now = clock::now();
     let served = components.registry.served();
-    let answers =
-        Vec::from_iter(served.iter().map(|shared| serving::of_service(components, shared)));
-    let mut status = FullStatus::from(process_status(components, &served, &answers));
-    status.extension.capacity = capacity::estimate(components);
-    activity::add_activity(&mut status, components, &served);
+    let (cluster, cluster_extension) = components.cluster.full_status().unzip();
+    let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
+    let links = LinksSnapshot::of(&components.cores.group.links(), &components.stacks, now);
+    let mut status = FullStatus::from(process_status(components, &served));
+    let FullStatus { process, extension, .. } = &mut status;
+    let services =
+        served.iter().map(|shared| full_service_status(components, shared, missing_nodes.as_ref()));
+    (process.services, extension.services) = services.unzip();
+    (process.cluster, extension.cluster) = (cluster, cluster_extension);
+    (process.links, extension.links) = links.listed.into_iter().unzip();
+    process.direct_links = links.direct;
+    extension.full_links = links.full;
+    extension.answers_abandoned_total =
+        components.stacks.running().map(|stack| native::answers_abandoned_total(&stack)).sum();
+    extension.capacity = capacity::estimate(components);
+    extension.sockets_bytes = components.memory.sockets_bytes();
+    extension.config_file = components.config_file.clone();
+    extension.disk = disk_status(&components.registry.common().state_dir);
+    extension.consensus = components.stacks.consensus_times().map(consensus_status);
+    components.recent.add_figures(&mut status, now);
     capacity::add_limit(&mut status, components);
-    status.extension.cluster =
-        status.cluster.as_ref().and_then(|cluster| components.cluster.status_extension(cluster));
-    status.extension.sockets_bytes = components.memory.sockets_bytes();
-    status.extension.config_file = components.config_file.clone();
-    status.extension.disk = disk_status(&components.registry.common().state_dir);
-    status.extension.consensus = components.stacks.consensus_times().map(consensus_status);
-    for (service, shared) in status.extension.services.iter_mut().zip(&served) {
-        service.tightened = admission::limits(shared);
-        service.key_on_disk = components.vault.key_on_disk(shared);
-        service.added = shared.is_added;
-        service.needs_unlock = components.cluster.needs_unlock(shared);
-        service.hostname_file_error = components.hostname_files.error(shared.name());
-        service.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
-    }
-    serving::add_answers(&mut status, components, answers);
+    serving::add_answers(&mut status, components);
     status
+}
+
+fn full_service_status(
+    components: &Components,
+    shared: &Arc<ServiceShared>,
+    missing_nodes: Option<&String>,
+) -> (ServiceStatus, ServiceStatusExtension) {
+    let answer = serving::of_service(components, shared);
+    let (backends, backend_extensions) = shared.proxy.full_status();
+    let status = service_status(components, shared, backends, &answer, missing_nodes);
+    let mut extension = ServiceStatusExtension::default();
+    extension.serving = Some(answer);
+    extension.backends = backend_extensions;
+    extension.answers = Some(shared.proxy.answers());
+    extension.tightened = admission::limits(shared);
+    extension.key_on_disk = components.vault.key_on_disk(shared);
+    extension.added = shared.is_added;
+    extension.needs_unlock = components.cluster.needs_unlock(shared);
+    extension.hostname_file_error = components.hostname_files.error(shared.name());
+    extension.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
+    (status, extension)
 }
 
 fn consensus_status(times: ConsensusTimes) -> ConsensusStatus {
@@ -89,19 +111,11 @@ fn disk_status(state_dir: &Path) -> Option<DiskStatus> {
     Some(disk)
 }
 
-fn process_status(
-    components: &Components,
-    served: &[Arc<ServiceShared>],
-    answers: &[ServingStatus],
-) -> ProcessStatus {
+/// Returns the status without its services, links and cluster.
+fn process_status(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessStatus {
     let skew = served.iter().find_map(|shared| shared.publisher.borrow().clock_skew_ms);
     let turbo_status = components.turbo.status();
-    let cluster = components.cluster.status();
-    let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
     let network = network_status(&components.cores, &components.bootstrap, &components.stacks);
-    // A direct link carries the one-hop circuits of single onion mode.
-    let (direct, indirect): (Vec<_>, _) =
-        components.cores.group.links().into_iter().partition(|link| link.is_direct());
     ProcessStatus {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -119,18 +133,12 @@ fn process_status(
         cores: core_statuses(&components.cores),
         memory: components.memory.status(),
         look_ups: dns_look_up_status(),
-        links: link_statuses(&indirect, &components.stacks),
-        direct_links: direct.len() as u64,
         daemons: components.daemons.status(),
-        services: served
-            .iter()
-            .zip(answers)
-            .map(|(shared, answer)| {
-                service_status(components, shared, answer, missing_nodes.as_ref())
-            })
-            .collect(),
         listens: components.listeners.all().iter().map(|listener| listener.status()).collect(),
-        cluster,
+        links: Vec::new(),
+        direct_links: 0,
+        services: Vec::new(),
+        cluster: None,
     }
 }
 
@@ -197,26 +205,6 @@ fn wall_clock_time(at: Instant) -> String {
     rfc3339(clock::wall() + at.saturating_duration_since(clock::now()))
 }
 
-/// Returns the status of each link to a relay. The field `guard` does not reveal the relay: it is
-/// the number of the first link in `records` that leads to the same relay.
-fn link_statuses(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus> {
-    let relay_number = |record: &LinkRecord| {
-        let first = records.iter().find(|other| other.has_relay_of(record));
-        first.map_or(record.number, |other| other.number)
-    };
-    let circuit_counts = |record: &LinkRecord| stacks.get(record.stack)?.circuits_on(record.number);
-    let link = |record: &Arc<LinkRecord>| LinkStatus {
-        stack: record.stack,
-        core: record.data_core(),
-        guard: relay_number(record),
-        circuits: circuit_counts(record).map(|(open, _)| open),
-        bytes_in_total: record.bytes_in.load(Relaxed),
-        bytes_out_total: record.bytes_out.load(Relaxed),
-        creates_refused_total: circuit_counts(record).map(|(_, refused)| refused),
-    };
-    records.iter().map(link).collect()
-}
-
 /// Returns a service's state, and the reason for that state. This is the state that the publisher
 /// reports, unless the other nodes have a problem, or `answer` says that new clients do not get
 /// through. `missing_nodes` is the cluster's message about absent nodes, if any.
@@ -256,6 +244,7 @@ fn service_state(
 fn service_status(
     components: &Components,
     shared: &Arc<ServiceShared>,
+    backends: Vec<BackendStatus>,
     answer: &ServingStatus,
     missing_nodes: Option<&String>,
 ) -> ServiceStatus {
@@ -296,7 +285,7 @@ fn service_status(
         ),
         instances: instances::of_service(components, shared),
         descriptors: publisher.descriptors.iter().map(descriptor).collect(),
-        backends: shared.proxy.status(),
+        backends,
         circuits: shared.proxy.circuits(),
         verification,
         uploads: publisher.uploads,

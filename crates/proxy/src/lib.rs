@@ -416,11 +416,10 @@ impl ServiceProxy {
         self.ports().iter().flat_map(Port::status).collect()
     }
 
-    /// Returns the further status fields of every backend, in the order of
-    /// [`ServiceProxy::status`].
+    /// Returns [`ServiceProxy::status`], and the further fields of the same backends.
     #[doc(hidden)]
-    pub fn status_extensions(&self) -> Vec<BackendStatusExtension> {
-        self.ports().iter().flat_map(Port::status_extensions).collect()
+    pub fn full_status(&self) -> (Vec<BackendStatus>, Vec<BackendStatusExtension>) {
+        self.ports().iter().flat_map(Port::full_status).unzip()
     }
 
     /// Returns how many streams got an answer, and when the last one did.

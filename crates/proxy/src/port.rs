@@ -337,8 +337,12 @@ impl Port {
             .unwrap_or(BackendAvailability::Open)
     }
 
-    pub(crate) fn status_extensions(&self) -> impl Iterator<Item = BackendStatusExtension> + '_ {
-        self.backends.iter().map(|entry| entry.backend.status_extension(self.check_rule))
+    pub(crate) fn full_status(
+        &self,
+    ) -> impl Iterator<Item = (BackendStatus, BackendStatusExtension)> + '_ {
+        let extensions =
+            self.backends.iter().map(|entry| entry.backend.status_extension(self.check_rule));
+        self.status().zip(extensions)
     }
 
     pub(crate) fn status(&self) -> impl Iterator<Item = BackendStatus> + '_ {

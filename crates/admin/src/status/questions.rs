@@ -9,9 +9,9 @@ use std::time::SystemTime;
 
 use rustbalance_types::histogram::Percentiles;
 
+use super::pairs::{FullBackend, backends_of, links_of, services_of};
 use super::view::{
-    FullBackend, ShownBackendState, StateGrade, age, backends_of, format_bytes, format_seconds,
-    guard_links, services_of, tightening_text,
+    ShownBackendState, StateGrade, age, format_bytes, format_seconds, guard_links, tightening_text,
 };
 use super::{
     LinkStatusExtension, ProcessStatus, RecentStatus, ServingLevel, ServingStatus, StatusExtension,
@@ -224,7 +224,7 @@ fn full_link_facts(status: &ProcessStatus, extension: &StatusExtension) -> Vec<(
     if extension.full_links == 0 {
         return Vec::new();
     }
-    let links = status.links.iter().zip(&extension.links);
+    let links = links_of(status, extension);
     let full = links.filter(|(_, link)| link.full).map(|(link, _)| link.guard.to_string());
     let full = Vec::from_iter(full);
     let which = match extension.full_links.saturating_sub(full.len() as u64) {

@@ -1,16 +1,15 @@
 //! The status as people read it. `rustbalance status`, `top` and the dashboard take their states,
 //! words and units from here, and only lay them out. The values in JSON do not pass through here.
 
-use std::sync::LazyLock;
 use std::time::SystemTime;
 
 use rustbalance_types::clock::unix_seconds;
 
+use super::pairs::FullBackend;
 use super::{
-    BackendState, BackendStatus, BackendStatusExtension, Engine, HydraState, HydraStatus,
-    InstanceRole, InstanceState, InstanceStatus, LinkStatusExtension, NodesHydraStatus,
-    ProcessStatus, ServiceState, ServiceStatus, ServiceStatusExtension, ServingStatus,
-    StatusExtension,
+    BackendState, BackendStatusExtension, Engine, HydraState, HydraStatus, InstanceRole,
+    InstanceState, InstanceStatus, LinkStatusExtension, NodesHydraStatus, ProcessStatus,
+    ServiceState, ServiceStatus, ServingStatus,
 };
 #[cfg(feature = "admin")]
 use super::{ClusterStatus, NodeState, NodeStatus};
@@ -61,9 +60,6 @@ pub enum ShownBackendState {
     /// See [`BackendState::Maintenance`].
     Maintenance,
 }
-
-/// A backend with its *extension fields*: those that were added after the type's release.
-pub type FullBackend<'a> = (&'a BackendStatus, &'a BackendStatusExtension);
 
 impl ShownBackendState {
     /// Returns the state to show for a backend.
@@ -197,26 +193,6 @@ pub fn addresses_text(backend: &BackendStatusExtension) -> Option<String> {
 pub fn tightening_text(AdmissionLimits { rate, effort, seconds }: AdmissionLimits) -> String {
     let time = format_seconds(seconds);
     format!("at most {rate} new clients a second, effort {effort} or more, for {time}")
-}
-
-/// Returns each service with its extension fields, which are empty if `extension` lacks them.
-pub fn services_of<'a>(
-    status: &'a ProcessStatus,
-    extension: &'a StatusExtension,
-) -> impl Iterator<Item = (&'a ServiceStatus, &'a ServiceStatusExtension)> {
-    static EMPTY: LazyLock<ServiceStatusExtension> = LazyLock::new(ServiceStatusExtension::default);
-    let empty: &'a ServiceStatusExtension = &EMPTY;
-    status.services.iter().zip(extension.services.iter().chain(std::iter::repeat(empty)))
-}
-
-/// Returns each backend of a service with its extension fields, as [`services_of`] does.
-pub fn backends_of<'a>(
-    service: &'a ServiceStatus,
-    extension: &'a ServiceStatusExtension,
-) -> impl Iterator<Item = FullBackend<'a>> {
-    static EMPTY: LazyLock<BackendStatusExtension> = LazyLock::new(BackendStatusExtension::default);
-    let empty: &'a BackendStatusExtension = &EMPTY;
-    service.backends.iter().zip(extension.backends.iter().chain(std::iter::repeat(empty)))
 }
 
 /// Returns the instances of all services, each with its service.

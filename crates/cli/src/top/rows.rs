@@ -3,11 +3,11 @@
 
 use std::time::SystemTime;
 
+use rustbalance_admin::status::pairs::{FullBackend, backends_of, links_of, services_of};
 use rustbalance_admin::status::view::{
-    FullBackend, ShownBackendState, backends_of, engine_word, format_seconds, instance_label,
-    is_down, services_of,
+    ShownBackendState, engine_word, format_seconds, instance_label, is_down,
 };
-use rustbalance_admin::status::{InstanceStatus, ServiceStatus};
+use rustbalance_admin::status::{InstanceStatus, LinkStatus, LinkStatusExtension, ServiceStatus};
 use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_admin::{BackendCommand, BackendRequest};
 use rustbalance_types::clock;
@@ -118,7 +118,8 @@ impl TopTable {
     pub(super) fn rows(self, samples: &StatusSamples) -> Vec<Row> {
         let status = &samples.latest.status;
         if self == TopTable::Links {
-            return (0..status.links.len()).map(|index| link_row(samples, index)).collect();
+            let links = links_of(status, &samples.latest.extension).enumerate();
+            return links.map(|(index, link)| link_row(samples, index, link)).collect();
         }
         if self == TopTable::Circuits {
             return samples.latest.circuits.iter().map(circuit_row).collect();
@@ -241,21 +242,21 @@ fn circuit_row(listed: &BusyCircuit) -> Row {
     Row { key: listed.circuit.clone(), cells, backend: None }
 }
 
-fn link_row(samples: &StatusSamples, index: usize) -> Row {
-    let link = &samples.latest.status.links[index];
+fn link_row(
+    samples: &StatusSamples,
+    index: usize,
+    (link, extension): (&LinkStatus, &LinkStatusExtension),
+) -> Row {
     let refused = link.creates_refused_total;
-    let extension = samples.latest.extension.links.get(index);
-    let purpose = extension.and_then(|link| link.purpose.as_deref());
-    let is_full = extension.is_some_and(|link| link.full);
     let cells = vec![
         Cell::count(Some(link.guard)),
-        Cell::text(&or_dash(purpose), Tone::Plain),
+        Cell::text(&or_dash(extension.purpose.as_deref()), Tone::Plain),
         Cell::count(Some(link.stack.into())),
         Cell::text(&link.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
         Cell::count(link.circuits),
         byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_in_total))),
         byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_out_total)))
-            .with_tone_if(Tone::Bad, is_full),
+            .with_tone_if(Tone::Bad, extension.full),
         Cell::count(refused).with_tone_if(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
     ];
     Row { key: format!("{}/{}/{index}", link.stack, link.guard), cells, backend: None }

@@ -28,11 +28,13 @@ use super::local_node::LocalNode;
 use super::selection;
 use crate::registry::ServiceShared;
 
+/// A member, and the replicated state that it had at one moment.
+type MemberSnapshot = (Arc<Node>, Arc<State>);
+
 /// Returns the name of the node that the cluster has chosen to publish descriptors. Returns `None`
 /// if there is no such node, if that node lacks the keys to sign for any service, or if there is no
 /// quorum that could renew its permit.
-pub(super) fn publisher(node: &Node) -> Option<String> {
-    let state = node.member().current();
+pub(super) fn publisher(node: &Node, state: &State) -> Option<String> {
     let holder = state.publisher().filter(|_| node.has_quorum())?.holder;
     let report = node.report(holder);
     let lacks_keys = matches!(report.cannot_publish, Some(Unable::NoCredentials | Unable::NoKeys));
@@ -120,6 +122,11 @@ impl LocalNode {
 
     /// Returns the status of the cluster, as this node knows it.
     pub(super) fn status(&self) -> ClusterStatus {
+        self.snapshot().0
+    }
+
+    /// Returns [`Self::status`], and for a member its node and the state that the status shows.
+    fn snapshot(&self) -> (ClusterStatus, Option<MemberSnapshot>) {
         let base = ClusterStatus {
             node: self.membership.name().to_owned(),
             islands_total: self.membership.islands_total(),
@@ -129,15 +136,17 @@ impl LocalNode {
             ..ClusterStatus::default()
         };
         let node = match &*self.membership.stage().borrow() {
-            MembershipStage::Outside => return base,
-            MembershipStage::Gathering => return ClusterStatus { role: NodeRole::Island, ..base },
+            MembershipStage::Outside => return (base, None),
+            MembershipStage::Gathering => {
+                return (ClusterStatus { role: NodeRole::Island, ..base }, None);
+            }
             MembershipStage::Member(node) => Arc::clone(node),
         };
         let state = node.member().current();
         let (next_draw, takeovers_total) = node.turns();
         let members = self.members(&node, &state);
         let cluster_id = node.member().cluster_id();
-        ClusterStatus {
+        let status = ClusterStatus {
             hydra: self.hydra_status(&node, &members),
             id: Some(cluster_id.iter().map(|byte| format!("{byte:02x}")).collect()),
             member: Some(node.member().id()),
@@ -148,7 +157,7 @@ impl LocalNode {
                 (false, false) => NodeRole::Learner,
             },
             quorum: node.has_quorum(),
-            publisher: publisher(&node),
+            publisher: publisher(&node, &state),
             token: state.publisher().map(|lease| lease.token),
             next_draw_at: next_draw.map(rfc3339),
             members,
@@ -159,34 +168,35 @@ impl LocalNode {
             away: self.membership.away(&state),
             published: self.published_revisions(&state),
             ..base
-        }
+        };
+        (status, Some((node, state)))
     }
 
-    /// Returns the further fields of `status`, which [`Self::status`] has just returned.
-    pub(super) fn status_extension(&self, status: &ClusterStatus) -> ClusterStatusExtension {
+    /// Returns [`Self::status`] and its further fields.
+    pub(super) fn full_status(&self) -> (ClusterStatus, ClusterStatusExtension) {
+        let (status, as_member) = self.snapshot();
         let mut extension = ClusterStatusExtension::default();
-        let node = self.membership.node();
-        if let Ok(node) = &node {
+        if let Some((node, state)) = as_member {
             // `status` may show a change that the next poll has yet to see.
-            self.update_history(node);
+            self.update_history(&node);
+            let lease = state.publisher().filter(|_| status.publisher.is_some());
+            let fields = |member: &NodeStatus| {
+                let mut fields = NodeStatusExtension::default();
+                fields.publishes = lease.is_some_and(|lease| lease.holder == member.member);
+                let record = state.members().get(&member.member);
+                let disk = record.and_then(|record| self.vault.disk_of(record.machine));
+                fields.unstored = disk.is_some_and(|disk| disk.write == WriteState::Failed);
+                fields.key_on_disk = disk.map(|disk| match disk.keys {
+                    StoredKeys::None => KeyOnDisk::None,
+                    StoredKeys::Sealed => KeyOnDisk::Sealed,
+                    StoredKeys::Plain => KeyOnDisk::Plain,
+                });
+                fields
+            };
+            extension.members = status.members.iter().map(fields).collect();
         }
         extension.events = self.history.lock().events();
-        extension.members = vec![NodeStatusExtension::default(); status.members.len()];
-        let Ok(node) = node else { return extension };
-        let state = node.member().current();
-        let lease = state.publisher().filter(|_| status.publisher.is_some());
-        for (member, fields) in status.members.iter().zip(&mut extension.members) {
-            fields.publishes = lease.is_some_and(|lease| lease.holder == member.member);
-            let record = state.members().get(&member.member);
-            let disk = record.and_then(|record| self.vault.disk_of(record.machine));
-            fields.unstored = disk.is_some_and(|disk| disk.write == WriteState::Failed);
-            fields.key_on_disk = disk.map(|disk| match disk.keys {
-                StoredKeys::None => KeyOnDisk::None,
-                StoredKeys::Sealed => KeyOnDisk::Sealed,
-                StoredKeys::Plain => KeyOnDisk::Plain,
-            });
-        }
-        extension
+        (status, extension)
     }
 
     /// Returns the status of each member.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::{FullStatus, RouletteLevel, ServiceStatus, ServiceStatusExtension};
 
 use super::event::Event;
@@ -17,7 +18,7 @@ pub(super) struct EventStates {
 
 impl EventStates {
     pub(super) fn of(status: &FullStatus, roulette: RouletteLevel) -> EventStates {
-        let services = status.services.iter().zip(&status.extension.services);
+        let services = services_of(&status.process, &status.extension);
         let services = services.map(|(base, more)| (base.name.clone(), of_service(base, more)));
         EventStates { services: services.collect(), cluster: of_cluster(status, roulette) }
     }

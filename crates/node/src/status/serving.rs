@@ -2,6 +2,9 @@
 //! each Tor stack, and through the whole process. Each of these results is a [`ServingStatus`],
 //! here called an *answer*. The process is ready if its own answer says that it serves.
 
+use std::cmp::Reverse;
+
+use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::serving;
@@ -24,15 +27,8 @@ pub(super) fn of_service(components: &Components, service: &ServiceShared) -> Se
     answer
 }
 
-/// Adds the `answers` of the services to `status`, and those of the stacks and of the process.
-pub(super) fn add_answers(
-    status: &mut FullStatus,
-    components: &Components,
-    answers: Vec<ServingStatus>,
-) {
-    for (extension, answer) in status.extension.services.iter_mut().zip(answers) {
-        extension.serving = Some(answer);
-    }
+/// Adds the answers of the stacks and of the process to a `status` that has those of the services.
+pub(super) fn add_answers(status: &mut FullStatus, components: &Components) {
     let stacks = &components.stacks;
     status.extension.stacks = (0..stacks.count()).map(|number| of_stack(stacks, number)).collect();
     let answer = of_process(status, components);
@@ -62,13 +58,12 @@ fn of_process(status: &FullStatus, components: &Components) -> ServingStatus {
             return down(ServingStep::Key, "this node has no service".to_owned());
         }
     }
-    let services = status.services.iter().zip(&status.extension.services);
+    let services = services_of(&status.process, &status.extension);
     let configured = services.filter(|(_, extension)| !extension.added);
     let answers = configured
         .filter_map(|(service, extension)| Some((&service.name, extension.serving.as_ref()?)));
-    // A higher level is worse. `max_by_key` returns the last of several maxima, so the reversed
-    // order selects the first service with the worst level.
-    let Some((name, worst)) = answers.rev().max_by_key(|(_, answer)| answer.level) else {
+    // A higher level is worse. `min_by_key` returns the first of several such services.
+    let Some((name, worst)) = answers.min_by_key(|(_, answer)| Reverse(answer.level)) else {
         let waiting_for = components.bootstrap.waiting_for();
         return waiting_for.map_or_else(up, |cause| down(ServingStep::Directory, cause));
     };

@@ -262,7 +262,7 @@ fn content(
             div {
                 (without_green_if(is_down, cluster::nodes(view.status, extension)))
                 (process::attack_signs(view))
-                (process::links(view.status, &extension.links))
+                (process::links(view.status, extension))
                 (process::details(view.status))
             }
         }

@@ -5,7 +5,8 @@ use rustbalance_types::clock::unix_seconds;
 
 use super::backends::{BACKEND_LABELS, visit_backends};
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram};
-use crate::status::view::{backends_of, guard_links, services_of};
+use crate::status::pairs::{backends_of, services_of};
+use crate::status::view::guard_links;
 use crate::status::{
     AnswersStatus, BackendStatusExtension, FullStatus, ServingLevel, ServingStatus, ServingStep,
 };
@@ -175,6 +176,6 @@ fn add_backends<V: Into<MetricValue>>(
 
 /// Returns each service's name, and whether a new client gets through to that service.
 fn serving_of(status: &FullStatus) -> impl Iterator<Item = (&str, &ServingStatus)> {
-    let services = status.services.iter().zip(&status.extension.services);
+    let services = services_of(&status.process, &status.extension);
     services.filter_map(|(service, extension)| Some((&*service.name, extension.serving.as_ref()?)))
 }

@@ -6,6 +6,7 @@
 
 use super::family::{Family, counter, gauge, seconds};
 use super::services::{HYDRA_STATES, coarse_timestamp};
+use crate::status::pairs::services_of;
 use crate::status::{ClusterStatus, FullStatus, HydraMode, KeysState, NodeState};
 
 pub(super) static FAMILIES: &[Family] = &[
@@ -76,7 +77,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "Whether a service runs on credentials while no node has its sealed master key open.",
         |status, out| {
             if status.cluster.is_some() {
-                for (service, extension) in status.services.iter().zip(&status.extension.services) {
+                for (service, extension) in services_of(&status.process, &status.extension) {
                     out.add(&[&service.name], extension.needs_unlock);
                 }
             }

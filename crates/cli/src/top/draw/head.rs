@@ -8,8 +8,9 @@ use std::time::Instant;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
+use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::questions;
-use rustbalance_admin::status::view::{StateLabel, is_down, service_label, services_of};
+use rustbalance_admin::status::view::{StateLabel, is_down, service_label};
 use rustbalance_admin::status::{
     ClusterStatus, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
 };

@@ -7,7 +7,7 @@
 //! such commands, and the new process forwards its own.
 
 use rustbalance_admin::client;
-use rustbalance_admin::status::view::{backends_of, services_of};
+use rustbalance_admin::status::pairs::{backends_of, services_of};
 use rustbalance_components::admission;
 
 use crate::lifecycle::context::ProcessContext;

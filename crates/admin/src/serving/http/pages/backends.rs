@@ -7,7 +7,8 @@ use rustbalance_types::histogram::Percentiles;
 
 use super::parts::{csrf_field, table_head};
 use super::words::{UNKNOWN, ago, bytes, count, count_or_unknown, label, truncate};
-use crate::status::view::{FullBackend, ShownBackendState, addresses_text, backends_of};
+use crate::status::pairs::{FullBackend, backends_of};
+use crate::status::view::{ShownBackendState, addresses_text};
 use crate::status::{BackendState, BackendStatus, ServiceStatus, ServiceStatusExtension};
 
 /// Renders the table: a row for each backend, with its command buttons.

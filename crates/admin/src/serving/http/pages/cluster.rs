@@ -8,6 +8,7 @@ use maud::{Markup, html};
 use super::parts::table_head;
 use super::service::key_on_disk;
 use super::words::{UNKNOWN, byte_rate, count, duration, label, truncate};
+use crate::status::pairs::members_of;
 use crate::status::view::node_label;
 use crate::status::{
     ClusterStatus, NodeState, NodeStatus, NodeStatusExtension, ProcessStatus, StatusExtension,
@@ -16,7 +17,6 @@ use crate::status::{
 /// Renders the table; empty if this process is not a member of a cluster.
 pub(super) fn nodes(status: &ProcessStatus, extension: &StatusExtension) -> Markup {
     let Some(cluster) = &status.cluster else { return html! {} };
-    let fields = |index: usize| extension.cluster.as_ref()?.members.get(index);
     let sum = |rate: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(rate).sum();
     html! {
         @if !cluster.members.is_empty() {
@@ -28,8 +28,8 @@ pub(super) fn nodes(status: &ProcessStatus, extension: &StatusExtension) -> Mark
                         &["Points", "To clients", "From clients", "Last heard"],
                     ))
                     tbody {
-                        @for (index, node) in cluster.members.iter().enumerate() {
-                            (node_row(cluster, node, fields(index)))
+                        @for (node, fields) in members_of(cluster, extension) {
+                            (node_row(cluster, node, fields))
                         }
                     }
                     tfoot {
@@ -47,11 +47,7 @@ pub(super) fn nodes(status: &ProcessStatus, extension: &StatusExtension) -> Mark
 }
 
 /// Renders a row of the table of nodes.
-fn node_row(
-    cluster: &ClusterStatus,
-    node: &NodeStatus,
-    fields: Option<&NodeStatusExtension>,
-) -> Markup {
+fn node_row(cluster: &ClusterStatus, node: &NodeStatus, fields: &NodeStatusExtension) -> Markup {
     let last_heard = match node.heard_ms {
         Some(ms @ 10_000..) => format!("{} ago", duration(Duration::from_millis(ms))),
         Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
@@ -69,8 +65,8 @@ fn node_row(
                 @if let Some(reason) = &node.reason { span .why { (truncate(reason)) } }
             }
             td {
-                (key_on_disk(fields.and_then(|fields| fields.key_on_disk)))
-                @if fields.is_some_and(|fields| fields.unstored) {
+                (key_on_disk(fields.key_on_disk))
+                @if fields.unstored {
                     span .why { "cannot store changes" }
                 }
             }

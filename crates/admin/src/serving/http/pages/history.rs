@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime};
 
 use super::node_history::{NodeCondition, NodeHistory, NodeRow};
 use crate::limits;
+use crate::status::pairs::services_of;
 use crate::status::recent::{instance_failures, service_failures};
-use crate::status::view::services_of;
 use crate::status::{CoreStatus, InstanceStatus, ProcessStatus, ServiceStatus, StatusExtension};
 
 /// The quantities that the history counts.

@@ -14,6 +14,7 @@ use super::parts::csrf_field;
 use super::timeline;
 use super::view::PageView;
 use super::words::{StateGrade, duration, label, plural, state_label, truncate, within};
+use crate::status::pairs::members_of;
 use crate::status::view::{node_flood_label, variant_name};
 use crate::status::{
     ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, RouletteLevel, RouletteState,
@@ -28,9 +29,8 @@ pub(super) fn section(
     now: SystemTime,
 ) -> Markup {
     let Some(cluster) = &view.status.cluster else { return html! {} };
-    let extension = extension.cluster.as_ref();
-    let events = extension.map_or(&[][..], |extension| &extension.events);
-    let mut members = cluster.members.iter().zip(extension.iter().flat_map(|all| &all.members));
+    let events = extension.cluster.as_ref().map_or(&[][..], |extension| &extension.events);
+    let mut members = members_of(cluster, extension);
     let publisher = members.find(|(_, fields)| fields.publishes && cluster.quorum);
     let rows = NodeRow::all(cluster);
     html! {

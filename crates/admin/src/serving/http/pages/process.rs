@@ -14,8 +14,11 @@ use super::words::{
     time_until, truncate,
 };
 use crate::limits;
+use crate::status::pairs::links_of;
 use crate::status::view::{StateLabel, service_label};
-use crate::status::{ClusterStatus, EventStatus, LinkStatusExtension, ProcessStatus, ServiceState};
+use crate::status::{
+    ClusterStatus, EventStatus, LinkStatusExtension, ProcessStatus, ServiceState, StatusExtension,
+};
 
 /// Introductions count as a flood above this multiple of their usual number.
 const FLOOD_FACTOR: u64 = 4;
@@ -153,8 +156,7 @@ fn introductions_sign(series: &Series) -> Sign {
 }
 
 /// Renders the table of links to relays, and a warning in single onion mode.
-pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) -> Markup {
-    let empty = LinkStatusExtension::default();
+pub(super) fn links(status: &ProcessStatus, extension: &StatusExtension) -> Markup {
     let figures = ["Circuits", "Received", "Sent", "Refusals", "Abandoned"];
     html! {
         @if status.single_onion {
@@ -170,8 +172,8 @@ pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) 
                 table {
                     (table_head(&["Relay"], &figures))
                     tbody {
-                        @for (index, link) in status.links.iter().enumerate() {
-                            (link_row(link, extensions.get(index).unwrap_or(&empty)))
+                        @for (link, extension) in links_of(status, extension) {
+                            (link_row(link, extension))
                         }
                     }
                 }

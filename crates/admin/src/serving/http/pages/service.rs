@@ -16,8 +16,9 @@ use super::words::{
 };
 use super::{backends, charts, descriptor};
 use crate::limits;
+use crate::status::pairs::services_of;
 use crate::status::view::{
-    engine_word, flood_label, instance_label, is_down, service_label, services_of, variant_name,
+    engine_word, flood_label, instance_label, is_down, service_label, variant_name,
 };
 use crate::status::{
     AnswersStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
