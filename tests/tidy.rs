@@ -37,6 +37,8 @@ mod paths;
 mod scripts;
 #[path = "tidy/shape.rs"]
 mod shape;
+#[path = "tidy/terms.rs"]
+mod terms;
 #[path = "tidy/tree.rs"]
 mod tree;
 #[path = "tidy/words.rs"]
@@ -60,6 +62,11 @@ fn no_circle_of_imports_joins_folders_or_more_than_three_files() {
 #[test]
 fn a_name_of_a_type_has_one_meaning() {
     expect_none("names", names::check(Tree::of_this_repository()));
+}
+
+#[test]
+fn no_module_doc_defines_a_term_again() {
+    expect_none("terms", terms::check(Tree::of_this_repository()));
 }
 
 #[test]

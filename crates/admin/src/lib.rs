@@ -17,16 +17,12 @@
 //!
 //! The commands use these terms:
 //!
-//! - An *instance* is a set of introduction points and circuits that carries part of a service.
-//! - *Turbo* runs several instances in one process.
-//! - A *cluster* is a set of machines, the *nodes*, that serve the same onion services.
-//! - A *standby* is an instance or a node whose introduction points are not published. In a *swap*
-//!   a standby replaces a published instance or node.
-//! - *Roulette* publishes a different selection of a cluster's nodes at intervals.
 //! - *Credentials* are the keys that publishing needs for some time periods, without the master
 //!   key.
 //! - Keys are *sealed* if their file is encrypted, and *unsealed* if their file is not encrypted.
 //!   To *lock* sealed keys is to wipe the decrypted keys from memory.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod clients;
 pub mod limits;

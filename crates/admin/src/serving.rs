@@ -12,7 +12,9 @@
 //! - `{"command":"status"}`, and the deprecated requests in the module `deprecated_lines`.
 //!
 //! A request's length and duration and the number of connections are bounded. The server runs on
-//! the control core, the thread that carries no client traffic.
+//! the control core.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod client;
 pub mod compat;

@@ -5,10 +5,9 @@
 //! [`StatusExtension`]. The status of an earlier release lacks some fields. These are an `Option`
 //! or have `#[serde(default)]`, so that such a status still parses.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. It is
-//! *local* if it runs in this process, on one of the threads that carry clients (the *data cores*).
-//! Otherwise it is *external*. *Turbo* is the mode with several local instances. A *link* is a TLS
-//! connection to a relay.
+//! An instance is *local* if it runs in this process, and otherwise *external*.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod capacity;
 mod cluster;

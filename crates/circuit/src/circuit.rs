@@ -1,9 +1,11 @@
 //! The state that the circuit engine keeps for one circuit.
 //!
 //! A [`Circuit`] has a layer of encryption for each of its relays. A rendezvous circuit also has a
-//! [`Client`]: the state of the *virtual hop*, which is the end-to-end layer between the service
-//! and its client. The cells for the client wait in a queue. The engine moves the cells of several
-//! circuits into a *batch*, encrypts them together, and sends them on the *link* to the guard.
+//! [`Client`]: the state of the virtual hop. The cells for the client wait in a queue. The engine
+//! moves the cells of several circuits into a *batch*, encrypts them together, and sends them on
+//! the link to the guard.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;

@@ -1,5 +1,4 @@
-//! The circuit engine, which holds the circuits of one core and does no I/O itself. A *link* is a
-//! TLS connection to a relay (a channel, in tor-spec).
+//! The circuit engine, which holds the circuits of one core and does no I/O itself.
 //!
 //! The caller begins a circuit with [`Engine::create`] and adds relays with [`Engine::extend`];
 //! [`Event::Extended`] reports each completed hop. The circuit then gets one of two uses:
@@ -9,13 +8,12 @@
 //! * [`Engine::establish`] makes its last relay an introduction point. After
 //!   [`Event::Established`], [`Engine::poll_introduction`] returns the introductions.
 //!
-//! The client at the far end of a rendezvous circuit shares one more layer of encryption with the
-//! service: the *virtual hop*.
-//!
 //! After any call, the caller takes the events with [`Engine::poll_event`]. For each link for which
 //! [`Engine::has_cells`] is true, it takes a batch of cells with [`Engine::transmit`], and sends
 //! it. Streams' cells are encrypted only in that call. So a link that accepts no cells blocks the
 //! streams' writes, and a circuit's cells never change their order.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod answers;
 mod build;

@@ -5,14 +5,15 @@
 //!   Engine -- link -- guard -- vanguards -- middle -- rendezvous point == client (virtual hop)
 //! ```
 //!
-//! Each core has one engine. A *link* is a TLS connection to a relay (a channel, in tor-spec), and
-//! may carry circuits of several engines and of arti. The crate `rustbalance_link` routes each cell
-//! by its circuit ID, on the core that owns the link.
+//! Each core has one engine. A link may carry circuits of several engines and of arti. The crate
+//! `rustbalance_link` routes each cell by its circuit ID, on the core that owns the link.
 //!
 //! An [`Engine`] builds circuits along the relays that its caller has chosen, joins each circuit
 //! with a client's circuit, and carries the client's streams. If a client or relay breaks the
 //! protocol, the engine closes only that circuit, with a [`CloseCause`]. `rustbalance_tor::engine`
 //! drives the engine and does its I/O.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod answer;
 mod buffer;

@@ -1,8 +1,10 @@
 //! The bounds of the circuit engine, each with what happens when it is reached.
 //!
-//! Each circuit queues its outgoing cells. When its link (the connection to its first relay) has
-//! room, the engine takes cells from the link's circuits round-robin, and encrypts them as one
-//! *batch*. A *writer* or *reader* is the caller that writes to a stream or reads from it.
+//! Each circuit queues its outgoing cells. When its link has room, the engine takes cells from the
+//! link's circuits round-robin, and encrypts them as one *batch*. A *writer* or *reader* is the
+//! caller that writes to a stream or reads from it.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! `rustbalance backend`: lists the backends (the servers behind the onion service) of the running
-//! process, and stops or resumes sending new streams to one of them.
+//! `rustbalance backend`: lists the backends of the running process, and stops or resumes sending
+//! new streams to one of them.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,9 +1,9 @@
 //! `rustbalance cluster`: shows and manages the cluster of machines that serve one onion address.
 //!
-//! Each machine is a *node*, and one node at a time, the *publisher*, uploads the descriptors. A
-//! node is *published* (in the status: `named`) while the descriptors list its introduction points.
-//! Otherwise it is a *standby*. *Roulette* changes the published nodes by a random *draw* after
-//! each interval (*epoch*). *Hydra* detects that a node is flooded, and *swaps* it for a standby.
+//! A node is *published* (in the status: `named`) while the descriptors list its introduction
+//! points.
+//!
+//! Terms: `docs/concepts.md`.
 
 #[cfg(feature = "cluster")]
 mod setup;

@@ -1,9 +1,10 @@
 //! `rustbalance descriptor`: `show` prints the descriptors that the running process has published.
 //! `verify` makes the process fetch them back from the HSDirs, and prints what each HSDir holds.
 //!
-//! A descriptor lists introduction points (*points*) of several *instances*, each of which carries
-//! a part of the service. A service has an *alarm* if another process seems to publish with the
-//! service's key.
+//! A descriptor lists introduction points of several instances. A service has an *alarm* if another
+//! process seems to publish with the service's key.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::io::Write as _;
 use std::process::ExitCode;

@@ -1,9 +1,7 @@
 //! `rustbalance hydra`: shows the state of Hydra, which detects floods of introductions, and swaps
 //! an instance on the operator's command.
 //!
-//! An *instance* is a set of introduction points that carries a part of a service. A *swap*
-//! replaces an instance in the descriptors with a *standby*, an instance whose points are not
-//! published yet.
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::path::Path;

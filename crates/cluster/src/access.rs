@@ -2,8 +2,8 @@
 //! before it is handled. `docs/reference/cluster.md` has the same rules as a table, and the tests
 //! check that table row by row.
 //!
-//! A *member* is one process of a machine that the cluster has admitted. A restarted process is not
-//! a member until it has rejoined. The rules also apply to the requests that it receives meanwhile.
+//! A restarted process is not a member until it has rejoined. The rules also apply to the requests
+//! that it receives meanwhile.
 //!
 //! The TLS handshake proves only that the peer has a machine's key. A copy of the machine's state
 //! directory has that key too. So a request may change state only if its sender is also known to be
@@ -13,6 +13,8 @@
 //!   by connecting to the member's address and asking for it.
 //! * The vaults, which hold the nodes' service keys, send each other status reports. A vault trusts
 //!   a report only if it has itself connected to the sender's stored address to get the report.
+//!
+//! Terms: `docs/concepts.md`.
 
 use crate::protocol::Request;
 use crate::protocol::vault::VaultCall;

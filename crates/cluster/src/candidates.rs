@@ -1,10 +1,11 @@
 //! Finds the candidates for the two choices that the Raft leader makes. The leader chooses the
-//! *publisher*, the one member with the *permit* to upload descriptors. It also chooses the
-//! machines whose introduction points these descriptors list.
+//! publisher. It also chooses the machines whose introduction points the descriptors list.
 //!
 //! The input is the members' status reports. A member without a connection to Tor reports
 //! [`Unable::Offline`] and no points. A member that cannot serve clients for another reason reports
 //! its points, with [`Served::percent`] set to 0. This module does no I/O.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

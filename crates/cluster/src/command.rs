@@ -1,14 +1,14 @@
 //! The commands that a cluster writes into its Raft log, and their outcomes.
 //!
-//! * A *machine* is identified by its public key. A *member* is one process of a machine.
-//! * A *ticket* is a one-time text that admits a new machine.
-//! * The *publisher* is the one member that may upload descriptors. Its permission to do so is the
-//!   *publish permit*.
+//! * A *machine* is identified by its public key.
+//! * The publisher's permission to upload descriptors is the *publish permit*.
 //! * A cluster that has lost its majority is *refounded*: its machines create a new cluster.
 //!
 //! The log stores a command as JSON text, which is parsed only when the command is applied. So a
 //! member of an earlier version can store and replicate a command that it does not know. It skips
 //! that command when it applies the log.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

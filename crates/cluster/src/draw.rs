@@ -1,8 +1,9 @@
-//! Chooses at random the *publisher*: the one member of a cluster that uploads descriptors. The
-//! Raft leader calls this module through [`crate::rotation`].
+//! Chooses the publisher at random. The Raft leader calls this module through [`crate::rotation`].
 //!
 //! The nodes whose introduction points are published are chosen separately, in
 //! [`rustbalance_policy::roulette`].
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeSet;
 

@@ -6,8 +6,10 @@
 //! | `node.key` | the machine's Ed25519 key (PKCS#8 in PEM), readable only by the file's owner |
 //! | `cluster.json` | the cluster's ID, and the public keys and addresses of its machines |
 //!
-//! A new machine needs a *ticket*, a one-time text, to join a cluster. With `cluster.json`, a
-//! restarted process rejoins without a ticket.
+//! A new machine needs a ticket to join a cluster. With `cluster.json`, a restarted process rejoins
+//! without a ticket.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod membership_file;
 

@@ -1,8 +1,10 @@
 //! Entry points of the fuzz targets for a cluster's two untrusted inputs: *frames*, the messages
-//! between machines, and *tickets*, the signed texts that an operator pastes to join a cluster.
+//! between machines, and tickets.
 //!
 //! Called by `fuzz/` and by the tests that replay its corpora. Each entry point panics when an
 //! invariant is broken, and returns whether the input was accepted. None opens a socket or a file.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::pin::Pin;
 use std::sync::LazyLock;

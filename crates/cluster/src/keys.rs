@@ -1,11 +1,13 @@
 //! Transfers services' keys between a cluster's nodes, and decides which nodes may have them.
 //!
-//! * [`join`]: a new node joins with a one-time *ticket*, and gets the keys from the node that has
-//!   made that ticket.
+//! * [`join`]: a new node joins with a ticket, and gets the keys from the node that has made that
+//!   ticket.
 //! * [`vault`]: a restarted node gets its keys from any node whose keys are unlocked. That module
 //!   also locks and wipes the keys of all nodes.
 //!
 //! This file has the types that both modules use.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod join;
 pub mod vault;

@@ -1,8 +1,7 @@
 //! Lets several machines serve one onion address.
 //!
-//! A *machine*, or *node*, has an identity key. A *member* is one process of a machine in one
-//! cluster; [`node::Node`] runs a member's tasks. One member, the *publisher*, uploads the
-//! descriptors. Another member takes over that role every few minutes, or when the publisher fails.
+//! A *machine* has an identity key. [`node::Node`] runs a member's tasks. One member is the
+//! publisher. Another member takes over that role every few minutes, or when the publisher fails.
 //!
 //! The members replicate their shared state through a Raft log. The Raft leader chooses the next
 //! publisher at random (`Command::Assign`). It also selects the nodes whose introduction points the
@@ -26,6 +25,8 @@
 //! | Where is a key handed to a restarted node? | `build_hand_over` in `keys/vault/exchange.rs` |
 //!
 //! `components::cluster` connects this crate to the running services.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod access;
 #[doc(hidden)]

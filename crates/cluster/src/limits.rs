@@ -1,12 +1,10 @@
 //! The limits and timeouts of a cluster, and assertions of the relations between them.
 //!
-//! * A *member* is one process of a machine in the cluster. A machine is also called a *node*.
 //! * The members replicate their shared state through a Raft log, whose entries are *commands*.
-//! * A *ticket* is a one-time text that admits a machine. After an *eviction*, the machine needs a
-//!   new ticket.
-//! * The *publisher* is the member that holds the *publish permit*, the permission to upload
-//!   descriptors.
+//! * The *publish permit* is the publisher's permission to upload descriptors.
 //! * A *link* is a TLS connection between machines. A *frame* is a message on a link.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;

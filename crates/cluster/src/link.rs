@@ -9,8 +9,7 @@
 //!   bytes:     1    |   16    |  8   | 8  |   4    | length
 //! ```
 //!
-//! `from` and `to` are the IDs of the sending and the receiving *member*. A member is one process
-//! of a machine.
+//! `from` and `to` are the IDs of the sending and the receiving member.
 //!
 //! A machine with any key may connect. The code that handles its requests has to authorize them by
 //! [`Link::peer`]. A frame ends the link if it has another version, is too long, or is addressed to
@@ -19,6 +18,8 @@
 //! Each process has a random *token*, which distinguishes it from other processes with the same
 //! key. On a link between members, the connecting side sends its token as the TLS server name. A
 //! frame has no field for the token, and earlier releases ignore the server name.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

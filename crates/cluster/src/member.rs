@@ -1,11 +1,13 @@
 //! A *member*: one process of a machine in a cluster. It founds or joins the cluster, answers the
 //! other members, and proposes commands for the Raft log. Members send each other periodic status
-//! *reports*. One member at a time, the *publisher*, uploads the descriptors.
+//! *reports*.
 //!
-//! To join, a machine sends `Request::Join` with its *ticket*, a one-time text, to any member. That
-//! member commits `Command::Admit`, and answers with the new member's ID and the list of members.
-//! The new member then sends `Request::Ready`. The leader replicates the log to the new member, and
-//! makes it a voter if there are not enough voters yet.
+//! To join, a machine sends `Request::Join` with its ticket to any member. That member commits
+//! `Command::Admit`, and answers with the new member's ID and the list of members. The new member
+//! then sends `Request::Ready`. The leader replicates the log to the new member, and makes it a
+//! voter if there are not enough voters yet.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) mod answers;
 pub mod granted_keys;

@@ -1,7 +1,7 @@
 //! Keeps this machine in its cluster, and carries out the operator's `cluster` commands.
 //! `components::cluster` runs it.
 //!
-//! The machine becomes a new *member*, with a new ID, after each restart and each time it has lost
+//! The machine becomes a new member, with a new ID, after each restart and each time it has lost
 //! contact with the other nodes. In between it is in *rediscovery*: it searches for those nodes. If
 //! it finds no running cluster, the machine may *refound* the cluster, that is, found it anew.
 //!
@@ -11,6 +11,8 @@
 //! | member | the machine restarts, or loses contact with the other nodes | rediscovery |
 //! | rediscovery | the machine rejoins or refounds the cluster | member |
 //! | member, rediscovery | the machine leaves, or is evicted | outside |
+//!
+//! Terms: `docs/concepts.md`.
 
 mod eviction;
 mod storage;

@@ -1,7 +1,7 @@
 //! Runs the tasks of one member of a cluster. `Membership` starts a [`Node`] for each new member.
 //!
-//! Only the *publisher*, the member with the *publish permit*, uploads descriptors. Its permit
-//! expires by its own clock unless it is renewed: it is a *lease* ([`HeldLease`]).
+//! Only the member with the *publish permit* uploads descriptors. Its permit expires by its own
+//! clock unless it is renewed: it is a lease ([`HeldLease`]).
 //!
 //! | member | task |
 //! |---|---|
@@ -9,6 +9,8 @@
 //! | the Raft leader | picks the next publisher at random, and commits [`Command::Assign`] |
 //! | the publisher | renews its lease by committing [`Command::Renew`] |
 //! | the publisher | records descriptors with [`Command::Publish`] before it uploads them |
+//!
+//! Terms: `docs/concepts.md`.
 
 mod leader;
 mod missing_publisher;

@@ -1,8 +1,9 @@
 //! The requests and answers that the machines of a cluster exchange on a [`Link`](crate::link).
 //!
-//! A *member* is one process of a machine in one cluster. The *publisher* is the member that
-//! uploads descriptors. A machine in *rediscovery* was a member, and searches for the others. The
-//! names of fields and variants appear in the messages, and so must not change.
+//! A machine in *rediscovery* was a member, and searches for the others. The names of fields and
+//! variants appear in the messages, and so must not change.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) mod key_request;
 pub(crate) mod shared_points;

@@ -1,9 +1,10 @@
 //! The data cores as a whole: how many there are, which I/O driver each uses, and whether they are
 //! up.
 //!
-//! A data core is a thread that carries clients. When it starts, it gets its driver here, and then
-//! reports that it is up. The control core waits until all data cores are up. The status document
-//! shows their drivers.
+//! When a data core starts, it gets its driver here, and then reports that it is up. The control
+//! core waits until all data cores are up. The status document shows their drivers.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::io;

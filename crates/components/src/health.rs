@@ -2,7 +2,7 @@
 //! control core runs [`watch`] for each service, which checks [`crate::serving`] each second.
 //!
 //! * *Clients* go to another core or node at the first check that finds a fault.
-//! * An instance's *share* of the introduction points in the descriptors moves when the fault has
+//! * An instance's share of the introduction points in the descriptors moves when the fault has
 //!   lasted, and returns after a recovery time. Otherwise each wave of clients would cause new
 //!   descriptors with other points.
 //!
@@ -16,6 +16,8 @@
 //! A machine that has one dead port and one that works keeps its clients and half its share, unless
 //! another machine serves every port. If all instances that have points would give up their share,
 //! all keep it.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

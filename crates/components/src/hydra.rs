@@ -5,11 +5,11 @@
 //! | term | meaning |
 //! |---|---|
 //! | baseline | an instance's usual number of introductions a second |
-//! | standby | an instance whose introduction points are up, but not published |
-//! | swap | publishing a standby in place of another instance, usually a flooded one |
 //! | point holder | an instance that keeps introduction points, published or on standby |
 //! | named | published: of an instance (`Role::Named`), or of this node in a cluster |
 //! | selected | of a node: chosen by its cluster to have its points published |
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -15,9 +15,9 @@
 //! | [`cluster`] | this process's part in a cluster |
 //! | [`command`], [`change_lock`] | the stage of shutdown; the lock for changing services |
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. A
-//! *data core* is a thread that carries clients. The crate `node` creates the components, and runs
-//! their loops on the *control core*, the thread that manages keys and descriptors.
+//! The crate `node` creates the components, and runs their loops on the control core.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod admission;
 pub mod bootstrap;

@@ -1,12 +1,14 @@
 //! The service registry: the running services, as all threads see them.
 //!
-//! Each service has a [`RunCommand`], which says whether it should serve, drain or stop. A service
-//! with one configuration is a *generation* of that service. A reload that changes the
-//! configuration starts a new generation beside the old one. Once the new generation has published,
-//! the old one serves the clients that still arrive, then drains, stops and leaves the registry.
+//! Each service has a [`RunCommand`], which says whether it should serve, drain or stop. A reload
+//! that changes the configuration starts a new generation beside the old one. Once the new
+//! generation has published, the old one serves the clients that still arrive, then drains, stops
+//! and leaves the registry.
 //!
 //! A *configured* service is in the configuration. An *added* service is not: it was created at run
 //! time. [`ServiceRegistry::add`] puts services of both kinds into the registry.
+//!
+//! Terms: `docs/concepts.md`.
 
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;

@@ -1,11 +1,12 @@
-//! Holds the Tor stacks of the process. A *stack* is arti's link, guard and circuit managers with a
-//! directory.
+//! Holds the Tor stacks of the process.
 //!
 //! The control core creates stack 0, and data core N creates stack N. A data core that uses another
 //! core's stack waits for it here, and is notified here when that stack is replaced.
 //!
 //! Guards limit how fast one address may open circuits. While another process on this machine uses
 //! the same guards, this module also holds this process's *share* of that limit.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Turbo: adds and removes in-process instances at run time, until their number equals the
-//! *target*. An *instance* is a set of introduction points and circuits that carries part of each
-//! service. The configuration or the operator sets the target.
+//! *target*. The configuration or the operator sets the target.
 //!
 //! The command `turbo on|off|set N` stores the operator's choice on disk, and replaces the target
 //! at once, even while an earlier change is under way.
@@ -10,6 +9,8 @@
 //! points. A surplus instance first *drains*: it is dropped from the descriptors. Once clients get
 //! the new descriptors, it *leaves*: its introduction points close. It is removed after its last
 //! client has gone.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod daemons;
 

@@ -7,12 +7,14 @@
 //!   descriptors:  tor daemons --(one each)--> HSDirs --> OnionBalance --(merged)--> HSDirs
 //! ```
 //!
-//! Each daemon runs an *instance* of each service, with an onion address of its own. OnionBalance
-//! reaches the HSDirs through one more daemon, the *publisher*. The instances' keys are made here,
+//! Each daemon runs an instance of each service, with an onion address of its own. OnionBalance
+//! reaches the HSDirs through one more daemon, the `publisher`. The instances' keys are made here,
 //! so that OnionBalance's list of addresses is complete before a daemon has run.
 //!
 //! All files go into one new directory that other users cannot read, and no existing file is
 //! overwritten. All checks are made before the first file is written.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod haproxy;
 mod layout;

@@ -1,14 +1,11 @@
 //! The limits and defaults of the configuration's keys, and compile-time checks of the relations
 //! between them.
 //!
-//! Names in backticks, such as `queue_max`, are keys of the configuration file. Other terms:
+//! Names in backticks, such as `queue_max`, are keys of the configuration file.
 //!
-//! * An *instance* is a set of introduction points and circuits that carries part of a service. A
-//!   *remote* instance is a C tor on another machine.
-//! * A *node* is one machine of a cluster. The *publisher* is the node that uploads descriptors.
-//! * *Hydra* replaces a flooded instance in the descriptor with a standby. This is a *swap*.
-//! * *Roulette* changes which nodes are in the descriptors once per *epoch*.
-//! * A *round* is one pass of building a time period's descriptors and uploading them.
+//! A *remote* instance is a C tor on another machine.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_onion::limits::*;

@@ -4,15 +4,10 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | instance | a set of introduction points and circuits that carries part of a service |
-//! | data core | the thread that runs one instance and carries its clients |
-//! | control core | the thread that has the Tor directory and the keys, and publishes descriptors |
-//! | Tor stack | arti's link, guard and circuit managers, with a Tor directory |
 //! | credentials | the keys for publishing in some time periods, without the master key |
 //! | sealed key | an encrypted key file |
-//! | node, publisher | a machine of a cluster; the node that uploads the descriptors |
-//! | standby | an instance or node whose introduction points are not published |
-//! | swap | a standby takes the place of another instance or node in the descriptors |
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

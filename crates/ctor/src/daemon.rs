@@ -5,17 +5,19 @@
 //! circuit changes. After a failure the next run begins; the wait before it doubles with each
 //! failure in a row.
 //!
-//! The daemon runs an *instance* of every service, as an OnionBalance backend does: an onion
-//! service with its own address, whose introduction points are published under the service's
-//! address. The daemon itself publishes no descriptor. The crate `components` calls [`run`],
-//! receives the instances' descriptors as reports, and passes their introduction points on to the
-//! code that publishes the service's descriptor.
+//! The daemon runs an instance of every service, as an OnionBalance backend does: an onion service
+//! with its own address, whose introduction points are published under the service's address. The
+//! daemon itself publishes no descriptor. The crate `components` calls [`run`], receives the
+//! instances' descriptors as reports, and passes their introduction points on to the code that
+//! publishes the service's descriptor.
 //!
 //! tor closes all its introduction points at once when the shared random value changes. The next
 //! query, within a second, finds the new points.
 //!
 //! In an *upgrade*, a new RustBalance process takes over while the old one still runs. The new
 //! process starts its daemon only after the old process has ended its own.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::convert::Infallible;
 use std::fs::{DirBuilder, File, TryLockError};

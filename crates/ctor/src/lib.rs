@@ -1,5 +1,5 @@
 //! Runs C tor daemons as child processes: writes their files, starts them, and talks to their
-//! control ports. Each daemon is an *instance* of an onion service: it has keys and introduction
+//! control ports. Each daemon is an instance of an onion service: it has keys and introduction
 //! points of its own, and answers for the service's address, as under OnionBalance.
 //!
 //! | module | job |
@@ -14,6 +14,8 @@
 //! write torrc files. Both callers say which onion services a daemon carries. This crate does not
 //! use arti, parse descriptors or connect to backends. The files that it writes contain no secret:
 //! tor generates the instances' keys itself, and never gets a service's master key.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod control;
 pub mod daemon;

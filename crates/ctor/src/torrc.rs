@@ -2,11 +2,13 @@
 //! service directories. Neither file contains a secret. [`crate::daemon`] and `config::generate`
 //! write the files.
 //!
-//! Each hidden service is an OnionBalance *instance*: it has keys of its own, and also answers for
+//! Each hidden service is an OnionBalance instance: it has keys of its own, and also answers for
 //! the *master address*, the onion address that clients use.
 //!
 //! In a torrc, `"` begins a C string, and outside of such a string `#` begins a comment. A value
 //! that tor would misread is therefore written as a C string, as tor itself would write it.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

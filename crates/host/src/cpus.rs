@@ -1,12 +1,12 @@
 //! Plans which CPU each of RustBalance's main threads is pinned to. These threads are called
-//! *cores*. A *data core* carries clients, and runs one *instance* of the service (a set of
-//! introduction points and circuits). The single *control core* handles the directory, keys and
-//! descriptors.
+//! *cores*. A data core runs one instance of the service. There is one control core.
 //!
 //! The plan respects the CPUs that this process may use (`sched_getaffinity(2)`, which reflects
 //! cpusets and `taskset`) and the CPU time that its cgroup grants (`cpu.max`). With four or more
 //! CPUs the control core has a CPU to itself; with fewer it shares the first data core's CPU.
 //! [`Topology`] decides in which order the CPUs are assigned.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::path::Path;
 

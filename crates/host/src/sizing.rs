@@ -1,10 +1,10 @@
-//! Decides how many instances to start, and on which CPUs. An *instance* is a set of introduction
-//! points and circuits that carries part of a service. It runs either on a *data core*, a pinned
-//! thread of this process, or in a C tor daemon. *Turbo* is the feature that runs several
-//! instances.
+//! Decides how many instances to start, and on which CPUs. An instance runs either on a data core
+//! or in a C tor daemon.
 //!
 //! The inputs are the configuration's `[turbo]` section, the machine's CPUs, and the operator's
 //! override of the number, which `rustbalance turbo` stores in the state directory.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod choice;
 

@@ -1,7 +1,8 @@
-//! Implements arti's TLS traits for a *link*, a TLS connection to a relay. [`Connector`] does the
-//! TLS handshake and puts the connection into a [`SharedLink`], which arti shares with
-//! RustBalance's own circuit code. arti gets a [`LinkPipe`], a plaintext stream that carries only
-//! arti's cells.
+//! Implements arti's TLS traits for a link. [`Connector`] does the TLS handshake and puts the
+//! connection into a [`SharedLink`], which arti shares with RustBalance's own circuit code. arti
+//! gets a [`LinkPipe`], a plaintext stream that carries only arti's cells.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::borrow::Cow;
 use std::io;

@@ -1,11 +1,12 @@
 //! [`CoreGroup`]: the cores of one process, and the state that they share about links.
 //!
-//! A *stack* is one set of arti's link, guard and circuit managers, and every core belongs to one
-//! stack. A *reactor* is arti's task for a link or a circuit.
+//! Every core belongs to one stack. A *reactor* is arti's task for a link or a circuit.
 //!
 //! `rustbalance_node` creates an empty group. Each core's thread enters the group once when it
 //! starts. From then on the free functions of this crate, such as [`open_links`], find the group in
 //! a thread-local variable. On a thread that is not a core they find no group, and so no links.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -12,8 +12,10 @@
 //!    TLS states. The exporter is then the guest until it exits.
 //!
 //! `rustbalance_node` calls these steps. They act on the links of the whole process, and must be
-//! called on a *core*, one of RustBalance's executor threads. A *stack* is one set of arti's link,
-//! guard and circuit managers; a process may have several, and each link belongs to one.
+//! called on a *core*, one of RustBalance's executor threads. A process may have several stacks,
+//! and each link belongs to one.
+//!
+//! Terms: `docs/concepts.md`.
 
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,8 @@
 //! link through [`CoreRuntime`] and verifies the relay's identity. After the TLS handshake, this
 //! crate encrypts and decrypts the link's TLS records, and routes its cells.
 //!
-//! arti shares each link with RustBalance's own circuit *engines*, which build clients' circuits
-//! and carry their cells. Each data core (a pinned thread) has one engine. `LinkPipe` is arti's end
-//! of a link, and `LinkPort` is an engine's end.
+//! arti shares each link with RustBalance's own circuit engines. Each data core has one engine.
+//! `LinkPipe` is arti's end of a link, and `LinkPort` is an engine's end.
 //!
 //! ```text
 //!   arti's reactor <--> LinkPipe <--.
@@ -15,6 +14,8 @@
 //! [`multiplexer`] and [`tls::RecordLayer`] do no I/O; [`shared`] connects them to the socket.
 //! [`handover`] passes open links to another process. [`stream`] opens the sockets, and
 //! [`registry`] and [`group`] have the state of all links of the process.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod attempts;
 mod connector;

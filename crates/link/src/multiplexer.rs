@@ -1,12 +1,13 @@
-//! Routes the cells of one link (a TLS connection to a relay) by circuit ID, so that several
-//! *parties* can share the link. The parties are arti and RustBalance's own circuit *engines*, one
-//! on each data thread. They share it because a second link could trigger the relay's
-//! denial-of-service defence.
+//! Routes the cells of one link by circuit ID, so that several *parties* can share the link. The
+//! parties are arti and RustBalance's own circuit engines, one on each data thread. They share it
+//! because a second link could trigger the relay's denial-of-service defence.
 //!
 //! Each party chooses its IDs at random from the whole range, so the relay cannot tell the parties
 //! apart. An ID belongs to the party that sent its CREATE, until a DESTROY in either direction. A
 //! CREATE for an ID in use is not sent, and is answered locally with DESTROY. Received cells
 //! without an owner go to arti, which also does the link's handshake.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod framing;
 mod handover;

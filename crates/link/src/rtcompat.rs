@@ -5,14 +5,15 @@
 //! runs on the core that requested the circuit.
 //!
 //! The one exception is a link's reactor. arti spawns it on whichever core first requested the
-//! link. That may be the *control core*, which keeps the directory and publishes. [`CoreRuntime`]
-//! moves the reactor to a *data core*, a thread that carries clients. Otherwise the link would give
-//! the control core a third of a data core's load.
+//! link. That may be the control core. [`CoreRuntime`] moves the reactor to a data core. Otherwise
+//! the link would give the control core a third of a data core's load.
 //!
 //! A link's reactor is recognised by the source file that spawns it: `spawn_obj` is
 //! `#[track_caller]`, and arti's `SpawnExt::spawn` passes its caller's location on. This works only
 //! with the pinned version of arti. If another version breaks it, the test
 //! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod expiry_task;
 

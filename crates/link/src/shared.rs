@@ -1,5 +1,5 @@
-//! A link to a relay that arti and RustBalance's circuit engines share. Each data core (a thread
-//! that carries clients) has one engine.
+//! A link to a relay that arti and RustBalance's circuit engines share. Each data core has one
+//! engine.
 //!
 //! Each link has a task, which runs on *the link's core*: the core whose io_uring has the socket.
 //! The task ends when the socket fails or arti drops its end of the link.
@@ -16,6 +16,8 @@
 //!
 //! In a [hand-over](crate::handover), a process *inherits* the links of another one. It first sends
 //! its cells through that process, and later takes over each link's socket and TLS state.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod budget;
 mod connection;

@@ -2,8 +2,10 @@
 //! guard and circuit managers), publishes the services' descriptors, serves the admin socket and
 //! the control port, and performs the steps of the [life cycle](crate::lifecycle).
 //!
-//! Other threads, the *data cores*, carry the clients. The control core cannot stall them: it
-//! shares queues and atomics with them, but no lock that is held across an await.
+//! The control core cannot stall the data cores: it shares queues and atomics with them, but no
+//! lock that is held across an await.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod add_onion;
 pub(crate) mod calls;

@@ -1,12 +1,13 @@
-//! Runs one data core: a pinned thread that carries clients. A core that panics or fails is
-//! restarted with back-off.
+//! Runs one data core. A core that panics or fails is restarted with back-off.
 //!
-//! The core runs its instances of every service, and proxies their streams to the backends. An
-//! instance is a set of introduction points and circuits. The core also serves connections from
-//! listeners, which are sockets on which other programs forward clients.
+//! The core runs its instances of every service, and proxies their streams to the backends. The
+//! core also serves connections from listeners, which are sockets on which other programs forward
+//! clients.
 //!
-//! Circuits are built through a Tor stack, which is arti's link, guard and circuit managers. The
-//! core either runs a stack of its own, or uses the stack of another core.
+//! Circuits are built through a Tor stack. The core either runs a stack of its own, or uses the
+//! stack of another core.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;

@@ -1,9 +1,10 @@
-//! Starts and joins the threads of the data cores, which carry clients. A core has a thread while
-//! it runs an instance (a set of introduction points and circuits). After losing its last instance,
-//! it keeps the thread until its links and streams have ended.
+//! Starts and joins the threads of the data cores. A core has a thread while it runs an instance.
+//! After losing its last instance, it keeps the thread until its links and streams have ended.
 //!
 //! The module `start` starts the first threads. Turbo, which changes the number of instances at run
 //! time, starts more through [`InstanceThreads`].
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::io;

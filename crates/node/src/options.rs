@@ -2,8 +2,7 @@
 //! a configuration, so all values are already checked and resolved for this machine. It passes the
 //! services beside the options, because [`ServiceOptions`] cannot hold every key of a service.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. A
-//! *data core* is a thread that runs instances.
+//! Terms: `docs/concepts.md`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -2,10 +2,7 @@
 //! and for the status, which reports on all of them. Other code gets just the components that it
 //! needs.
 //!
-//! In the table, `start` and `reload` are parts of `lifecycle`. A *data core* is a thread that
-//! carries clients, and the *control core* is the thread that publishes. An *instance* is a set of
-//! introduction points and circuits that carries part of a service. A *standby* instance is kept
-//! out of the descriptors, ready to replace a flooded one.
+//! In the table, `start` and `reload` are parts of `lifecycle`.
 //!
 //! | component | what it holds | written by |
 //! |---|---|---|
@@ -28,6 +25,8 @@
 //! | [`Listeners`] | the `[[listen]]` sockets | `start`, `reload`, `lifecycle`; control core |
 //! | [`Memory`] | the memory budget, and whether memory is short | control core |
 //! | [`Vault`] | the key files, and which keys are locked | control core; admin handler |
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
 //! The settings of an onion service. The crate `config` reads them from the configuration, and
 //! validates them.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. The
-//! *publisher* builds the service's descriptors, and uploads them to the HSDirs.
+//! Terms: `docs/concepts.md`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,10 +1,11 @@
 //! Builds and signs a service's descriptor for one time period. The publisher calls [`build`].
 //!
-//! The vault (the component that holds the master key) provides the period's *credentials*: the
-//! descriptor signing key and its certificate, which the blinded key has signed. As in C tor, all
-//! descriptors of a period have the same signing key. A descriptor lists at most
-//! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that. See
-//! rend-spec-v3, section 2.4.
+//! The vault provides the period's *credentials*: the descriptor signing key and its certificate,
+//! which the blinded key has signed. As in C tor, all descriptors of a period have the same signing
+//! key. A descriptor lists at most [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the
+//! whole descriptor above that. See rend-spec-v3, section 2.4.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod auth_clients;
 pub(crate) mod download;

@@ -1,10 +1,8 @@
 //! The instances of one service, and which of their introduction points are published.
 //!
-//! An *instance* is a set of introduction points that carries part of a service. A *local* instance
-//! runs on a data core of this process. An *external* instance is a managed C tor daemon, a remote
-//! instance or another node. An instance's *share* is its part of the points in the descriptors.
-//! The descriptors list the instances that are *selected* (`Role::Named`). A *standby* has points,
-//! but is not selected. A *holder* is a local instance that is chosen to have points at all.
+//! A *local* instance runs on a data core of this process. An *external* instance is a managed C
+//! tor daemon, a remote instance or another node. The descriptors list the instances that are
+//! *selected* (`Role::Named`). A *holder* is a local instance that is chosen to have points at all.
 //!
 //! | shared state | written by | read by |
 //! |---|---|---|
@@ -13,8 +11,9 @@
 //! | role and share of a local instance | control core | control core, status |
 //! | points and state of an external instance | control core | control core, status |
 //!
-//! Each change that clients could notice wakes the *publisher*, the task on the control core that
-//! builds and uploads the descriptors.
+//! Each change that clients could notice wakes the publisher.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod accepted_points;
 mod cluster_terms;

@@ -1,13 +1,13 @@
-//! Runs one instance of a service on one data core (a thread that carries clients). An instance has
-//! three jobs: it keeps its introduction points established, decrypts their INTRODUCE2 messages,
-//! and serves rendezvous.
+//! Runs one instance of a service on one data core. An instance has three jobs: it keeps its
+//! introduction points established, decrypts their INTRODUCE2 messages, and serves rendezvous.
 //!
 //! `node::data_core` creates and runs the instance on the core's own thread, and all the instance's
 //! tasks stay there. Each of the three jobs gets only the components of the [`Service`] that it
 //! uses.
 //!
-//! A *slot* keeps one introduction point established. A *lingering* point has left its slot, but
-//! stays open for clients with an older descriptor.
+//! A *slot* keeps one introduction point established. A lingering point has left its slot.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

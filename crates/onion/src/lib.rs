@@ -25,11 +25,12 @@
 //! `publish`, `external`, `service`, `admission`, `point_manager`, `rendezvous`, `instance_table`,
 //! `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. An
-//! in-process instance has no onion address of its own: it generates only the keys of its points,
-//! and the service's master key signs the one descriptor for all instances. [External
+//! An in-process instance has no onion address of its own: it generates only the keys of its
+//! points, and the service's master key signs the one descriptor for all instances. [External
 //! instances](external) report points with keys of their own; the publisher merges those points
 //! like all others.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod admission;
 pub mod compat;

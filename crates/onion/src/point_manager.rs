@@ -13,17 +13,16 @@
 //! | the relay has left the consensus | replaces the point, as C tor does |
 //! | an instance outside this process uses the same relay | may have to replace the point |
 //!
-//! A point that is due for replacement is *spent*. A replaced point *lingers*: it stays open for
-//! clients that have an older descriptor.
+//! A point that is due for replacement is *spent*. A replaced point lingers.
 //!
 //! A point that is lost soon after it came up counts as a failed attempt, so the slot gives up a
 //! relay that closes its points again and again. A point's lifetime begins with the choice of its
 //! relay.
 //!
 //! Other components can make the slots replace all published points, in two ways. The points are
-//! *retired* when a client's authorization is revoked, or by Roulette (the rotation of a cluster's
-//! published nodes). A retired point lingers only for a grace period. The points are *superseded*
-//! in reaction to a flood. Each slot then generates new keys, but keeps its relay and its lifetime.
+//! *retired* when a client's authorization is revoked, or by Roulette. A retired point lingers only
+//! for a grace period. The points are *superseded* in reaction to a flood. Each slot then generates
+//! new keys, but keeps its relay and its lifetime.
 //!
 //! A slot begins with its stored point, if the point store has one. That point may come from an
 //! earlier process, or from the generation of the service that ran before a reload. A generation
@@ -33,6 +32,8 @@
 //! A slot reports to the service's instance table, from which descriptors are built. It reports
 //! when its point comes up, and when the first attempt to re-establish a lost point has failed. No
 //! slot waits for another, so the service can become ready while some slots still fail.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod establishment;
 mod inherited_points;

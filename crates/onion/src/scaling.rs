@@ -1,6 +1,6 @@
 //! Keeps the list of in-process instances, and adds and removes instances while the process runs.
-//! An instance serves a part of every service's clients, on one data core (a thread that carries
-//! clients). It passes through these stages; the arrows are methods of [`Instances`]:
+//! An instance serves a part of every service's clients, on one data core. It passes through these
+//! stages; the arrows are methods of [`Instances`]:
 //!
 //! ```text
 //!   add --> serves --drain--> drains --leave--> leaves --remove--> gone
@@ -24,6 +24,8 @@
 //! external instances come first, from 0. The number of a removed instance is reused. A client
 //! circuit's id still stays unique: it consists of the instance's number and a serial number, and a
 //! process never reuses a serial number.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

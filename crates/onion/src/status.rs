@@ -1,9 +1,9 @@
 //! The types in which a service reports its status: its state, descriptors, uploads, keys and proof
 //! of work. They are plain values, and contain no type of arti.
 //!
-//! A *live* time period is one for which descriptors are published now. An *instance* is a set of
-//! introduction points that carries part of the service. The *publisher* is the task that builds
-//! and uploads descriptors.
+//! A *live* time period is one for which descriptors are published now.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Instant, SystemTime};
 

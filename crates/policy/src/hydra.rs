@@ -1,6 +1,5 @@
-//! Hydra, the defence against floods of introductions. An *instance* is a set of introduction
-//! points that carries part of a service. A *standby* is an instance whose points are established,
-//! but not published. In a *swap*, a standby replaces a flooded instance in the descriptors:
+//! Hydra, the defence against floods of introductions. In a swap, a standby replaces a flooded
+//! instance in the descriptors:
 //!
 //! | step | what happens |
 //! |---|---|
@@ -12,6 +11,8 @@
 //!
 //! The crate `components` runs these steps. Hydra's swaps of whole nodes are decided in
 //! [`crate::roulette`].
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod detector;
 pub mod peers;

@@ -1,6 +1,5 @@
 //! Decisions as state machines without I/O: Hydra (defence against floods), Roulette (rotation of
-//! the published nodes), Turbo (scaling over cores), and whether clients are served. An *instance*
-//! is a set of introduction points that carries part of a service.
+//! the published nodes), Turbo (scaling over cores), and whether clients are served.
 //!
 //! | module | decides |
 //! |---|---|
@@ -12,6 +11,8 @@
 //! Each state machine takes time and randomness as arguments, so a test drives it with a list of
 //! events. The crate `components` runs Hydra and Turbo, and a cluster's leader runs Roulette.
 //! Roulette does not choose the node that uploads the descriptors; `cluster::draw` does that.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod hydra;
 pub mod limits;

@@ -1,10 +1,8 @@
 //! The limits and defaults of this crate, and the relations between them.
 //!
-//! * *Hydra* detects a flood of introductions. In a *swap*, it replaces the flooded instance or
-//!   node with an unpublished one, a *standby*. The *baseline* is an instance's usual rate of
-//!   introductions.
-//! * *Roulette* rotates the nodes whose introduction points are published. An *epoch* is the time
-//!   between two rotations.
+//! The *baseline* is an instance's usual rate of introductions.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_types::limits::*;
 

@@ -1,7 +1,6 @@
 //! Roulette rotates the machines of a cluster whose introduction points are published. For each
-//! *epoch* (a span of time) it *draws* some machines at random. The other machines are *standbys*:
-//! they have points, but no descriptor lists them. This module also decides *swaps*, in which a
-//! standby replaces a flooded machine.
+//! epoch it draws some machines at random. The other machines are standbys. This module also
+//! decides swaps of flooded machines.
 //!
 //! The cluster's leader polls [`Scheduler::decide`], and commits each new [`Selection`] to the Raft
 //! log. From there every member learns which machines are published. In identifiers, *named* and
@@ -14,6 +13,8 @@
 //!
 //! A standby also replaces a published machine that cannot serve. [`failures`] decides when, and
 //! `standbys` which standby. Such a replacement may be a machine of the last epoch.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub mod events;
 pub mod failures;

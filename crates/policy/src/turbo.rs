@@ -1,9 +1,10 @@
-//! Turbo changes the number of in-process instances at run time. An *instance* is a set of
-//! introduction points and client circuits on one data core (a pinned thread). `components::turbo`
-//! calls [`steps`] repeatedly, and carries out the steps that it returns.
+//! Turbo changes the number of in-process instances at run time. `components::turbo` calls
+//! [`steps`] repeatedly, and carries out the steps that it returns.
 //!
 //! An instance is removed in three steps: [`TurboStep::Drain`], [`TurboStep::Leave`] and
 //! [`TurboStep::Remove`].
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::cmp::Reverse;
 

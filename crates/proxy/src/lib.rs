@@ -9,9 +9,7 @@
 //!        '-- unknown port: the circuit closes
 //! ```
 //!
-//! The *gate* applies a circuit's limits and its *verdict*: the class (normal, preferred or banned)
-//! that the operator or the embedding program has given the circuit. The backends for the circuits
-//! of one verdict are a *lane*.
+//! The *gate* applies a circuit's limits and its verdict.
 //!
 //! Other programs, such as C tor, can bring clients to a [`listener`] socket. These clients take
 //! the same path, except that `forward` joins their socket with the backend's. On the control core,
@@ -39,6 +37,8 @@
 //!
 //! Two reasons are avoided: clients report EXITPOLICY as "not allowed by ruleset", and abandon the
 //! circuit after INTERNAL.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod activity;
 mod backend;

@@ -7,12 +7,13 @@
 //! If no backend is up, every back-off is cut to one second, so that recovered backends soon share
 //! the load again.
 //!
-//! A circuit has a *verdict*: the class (normal, preferred or banned) that the operator or the
-//! embedding program has given it; see [`crate::gate`]. A *lane* is the set of backends for the
-//! circuits of one verdict. A stream only gets a backend of its circuit's lane.
+//! A circuit has a verdict; see [`crate::gate`]. A stream only gets a backend of its circuit's
+//! lane.
 //!
 //! When the best backends are all at their connection limit, the stream waits. The last quarter of
 //! each limit is reserved: a *greedy* circuit, which holds several slots already, gets none of it.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::io;
 use std::sync::Arc;

@@ -13,9 +13,9 @@
 //! parties in turn. So a circuit with a thousand waiting streams delays the only stream of another
 //! circuit by one slot.
 //!
-//! A *lane* is the set of backends for one class of circuits (a [`Verdict`]: normal, preferred or
-//! banned). Each lane has its own lines and turns. Greedy circuits wait apart, because the last
-//! slots of a backend are not for them, and they must not hold up the streams that may take those.
+//! Each [`Verdict`] has a lane. Each lane has its own lines and turns. Greedy circuits wait apart,
+//! because the last slots of a backend are not for them, and they must not hold up the streams that
+//! may take those.
 //!
 //! When the queue is full, a new stream evicts the newest stream of the longest line, if that line
 //! is at least two streams longer than the line of the new stream's party. Otherwise the new stream
@@ -23,6 +23,8 @@
 //!
 //! A woken stream that finds every backend still full keeps the next turn. New streams queue behind
 //! the waiting ones even if a slot is free.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

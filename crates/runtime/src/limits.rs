@@ -7,7 +7,9 @@
 //! and again, and uses short buffers.
 //!
 //! A *piece* is a vector in which one socket queues received bytes. The socket's *reader* is the
-//! task that consumes these bytes. A *link* is a connection to a relay.
+//! task that consumes these bytes.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_types::limits::*;
 

@@ -1,8 +1,6 @@
 //! Runs RustBalance's own circuit engine, `rustbalance_circuit`, which does no I/O itself. The
 //! engine carries rendezvous and introduction circuits in place of tor-proto's reactors. It uses
-//! the links and guards of a *stack*: one set of arti's link, guard and circuit managers.
-//!
-//! A *stem* is a circuit that is built up to the hop before its rendezvous or introduction point.
+//! the links and guards of a stack.
 //!
 //! | type | one for each | job |
 //! |---|---|---|
@@ -13,6 +11,8 @@
 //! | [`NativeCircuit`], [`NativeStream`] | circuit, stream | are the handles that other tasks use |
 //!
 //! This module is not part of the library's public interface.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod build;
 mod circuit;

@@ -10,8 +10,7 @@
 //!
 //! A *verdict* says what is wrong with a relay, such as that it is slow or silent. New circuits
 //! avoid a relay with a verdict as long as a better relay is available for the same hop. Only
-//! *trials* then lead through the relay: test circuits that no client gets. The outcome of a trial
-//! keeps or ends the verdict.
+//! trials then lead through the relay. The outcome of a trial keeps or ends the verdict.
 //!
 //! An attacker can slow or flood relays, and must not be able to steer our paths that way. So:
 //!
@@ -22,6 +21,8 @@
 //! * The time of a build counts against no relay if our link to the guard was congested.
 //!
 //! Except for [`StackHealth`], nothing here does I/O or reads a clock.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod build_timeout;
 mod guards;

@@ -1,5 +1,5 @@
-//! Connects to the Tor network. A *stack* ([`TorStack`]) is arti's link, guard and circuit managers
-//! with a directory. This crate also has the circuit pools, the vanguards and arti's configuration.
+//! Connects to the Tor network. [`TorStack`] is one stack. This crate also has the circuit pools,
+//! the vanguards and arti's configuration.
 //!
 //! `rustbalance_node` builds the first stack on the control core. By default every core of the
 //! process shares that stack, so the process has one guard set, one vanguard set, and one link to
@@ -8,6 +8,8 @@
 //! `rustbalance_onion` gets its circuits to introduction points and HSDirs from [`circuits`], and
 //! its rendezvous circuits from the circuit [`engine`]. Nothing here depends on the code of our
 //! onion services.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod advance_builds;
 pub mod attempts;

@@ -1,14 +1,13 @@
 //! The limits and timeouts of this crate, and compile-time checks of the relations between them.
 //!
-//! * A *stack* is arti's link, guard and circuit managers with a directory.
-//! * A *stem* is a circuit up to the hop before its rendezvous or introduction point. Each data
-//!   core's circuit engine builds stems in advance.
 //! * A *turn* is the permission to start one circuit. While circuits are rate-limited, requests
 //!   wait in queues for their turns.
 //! * A *poll* downloads a descriptor from an HSDir, or checks another instance's introduction
 //!   point.
 //! * Two processes that have links to the same guards each get a *share* of the guards' rate limit.
 //!   [`crate::GuardShare`] names the four shares.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_link::limits::{GUARD_ANSWER_MS_MAX, REFUSED_SLOW_SECONDS};
 pub(crate) use rustbalance_types::limits::*;

@@ -1,6 +1,5 @@
 //! Divides the relays among the Tor stacks of a process, so that the stacks choose different
-//! guards. A *stack* is one set of arti's link, guard and circuit managers; by default a process
-//! has only one.
+//! guards. By default a process has only one stack.
 //!
 //! The relays are split into disjoint *shares* by a hash of their identities. A stack chooses its
 //! guards only from its own share. That is as safe as choosing from all relays, because the hash
@@ -20,6 +19,8 @@
 //! ([`GuardPlan::directory`]). Instead [`RelayShare::apply`] updates the manager whenever the
 //! directory changes. An idle stack then costs almost no CPU time, and a manager gets each new
 //! directory together with the filter that was built from it.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) mod kept_guards;
 mod patterns;

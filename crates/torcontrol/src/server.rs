@@ -1,9 +1,11 @@
 //! Serves the control port's connections, which the crate `node` accepts. Limits their number and
 //! the time for a login, passes each line to the connection's [`ControlSession`], and writes
-//! replies and events. Runs on the control core, the thread that carries no client traffic.
+//! replies and events. Runs on the control core.
 //!
 //! A server can *pause* its connections and export their state. The server of another process then
 //! *adopts* and resumes them.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,9 +2,11 @@
 //! that, and which keys reach a higher rate. The configuration's check, `doctor` and the status use
 //! it.
 //!
-//! A *stack* is one Tor client in the process. A *guard set* is the two guards of a stack; stacks
-//! with different source addresses share one. With `[turbo] bandwidth_mbit` the relays are
-//! *weighted*: small ones get fewer clients. docs/reference/capacity.md has the model of the rates.
+//! Stacks with different source addresses share one guard set. With `[turbo] bandwidth_mbit` the
+//! relays are *weighted*: small ones get fewer clients. docs/reference/capacity.md has the model of
+//! the rates.
+//!
+//! Terms: `docs/concepts.md`.
 
 /// The guards of a set that are in use (`guard-n-primary-guards-to-use` on the public network).
 const GUARDS_PER_SET: u32 = 2;

@@ -1,11 +1,13 @@
-//! The counters of one in-process instance of a service. The instance's own thread (its *data
-//! core*) writes them. Status reports and the load balancing between instances read them.
+//! The counters of one in-process instance of a service. The instance's own thread (its data core)
+//! writes them. Status reports and the load balancing between instances read them.
 //!
 //! A *request* is a client's decrypted INTRODUCE2, which asks for a rendezvous.
 //!
 //! All are relaxed atomics, since no decision needs two of them to be consistent. The counters of
 //! two instances never share a cache line. A gauge such as `streams_open` is decremented when its
 //! [`OpenGuard`] is dropped, so no code path can forget to do so.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

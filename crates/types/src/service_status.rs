@@ -2,8 +2,9 @@
 //! and proof of work. The crates `onion` and `vault` fill them in, and the crate `admin` shows
 //! them.
 //!
-//! A *live* time period is one for which descriptors are published now. An *instance* is a set of
-//! introduction points that carries part of the service.
+//! A *live* time period is one for which descriptors are published now.
+//!
+//! Terms: `docs/concepts.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,11 @@
 //! The types of the admin requests about backends, circuits and sealed keys, and of their answers.
 //! The admin socket's server and its client both use these types.
 //!
-//! *Sealed* keys are stored encrypted, and have to be unlocked before use. The *vault* is the
-//! component that holds the keys. The setting `[vault] unlock` says how they are unlocked if a
-//! request has no passphrase. A field or JSON key named `order` holds the operator's command.
+//! *Sealed* keys are stored encrypted, and have to be unlocked before use. The setting
+//! `[vault] unlock` says how they are unlocked if a request has no passphrase. A field or JSON key
+//! named `order` holds the operator's command.
+//!
+//! Terms: `docs/concepts.md`.
 
 use crate::{BackendCommand, CircuitId, SecretText, Verdict};
 

@@ -18,15 +18,17 @@
 //!                                         <-   (the connection ends when the process exits)
 //! ```
 //!
-//! A *link* is a TLS connection to a relay. In the first line, `links` holds the new process's link
-//! settings. In the answers `offered` and `leaving`, `"links":true` means that both processes use
-//! the same links to guards (see `rustbalance_link::handover`). Earlier releases ignore `links`.
+//! In the first line, `links` holds the new process's link settings. In the answers `offered` and
+//! `leaving`, `"links":true` means that both processes use the same links to guards (see
+//! `rustbalance_link::handover`). Earlier releases ignore `links`.
 //!
 //! If the links are not shared, both processes build circuits slowly until the old process exits.
 //! A guard then sees two links from one address, and refuses circuits that are created quickly.
 //!
 //! If the connection ends before `published`, or the dialogue takes too long, the upgrade has
 //! failed, and the old process resumes normal operation.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::os::unix::net::UnixStream;

@@ -1,8 +1,6 @@
 //! The part of the status document that describes the cluster.
 //!
-//! A cluster is a set of machines, the *nodes*, that serve the same onion services. The nodes elect
-//! a leader by Raft. The leader draws the *publisher*: the node that uploads the descriptors for a
-//! limited term. A machine needs a one-time *ticket* to join.
+//! Terms: `docs/concepts.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,11 +1,6 @@
 //! The parts of the status document that describe two defences, Hydra and Roulette.
 //!
-//! *Hydra* detects floods of introductions. It replaces a flooded instance, or a flooded node of a
-//! cluster, with a *standby*: one whose introduction points are established but not published. Such
-//! a replacement is a *swap*.
-//!
-//! *Roulette* periodically draws the nodes of a cluster whose introduction points are published.
-//! The time from one draw to the next is an *epoch*.
+//! Terms: `docs/concepts.md`.
 
 pub use rustbalance_policy::hydra::HydraState;
 use serde::{Deserialize, Serialize};

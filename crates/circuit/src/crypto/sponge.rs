@@ -1,5 +1,5 @@
-//! Computes the running SHA3-256 digest of the virtual hop (the layer between service and client),
-//! for several circuits at once. `virtual_hop` calls [`digest`] for each batch of cells.
+//! Computes the running SHA3-256 digest of the virtual hop, for several circuits at once.
+//! `virtual_hop` calls [`digest`] for each batch of cells.
 //!
 //! The bodies of a circuit's cells are one message, so their Keccak permutations (3.74 per cell)
 //! form a *chain*, in which each depends on the previous one. The digest after each cell takes one

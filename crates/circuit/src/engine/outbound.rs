@@ -1,5 +1,5 @@
-//! The engine's send path. It collects the queued cells for a link (a connection to a relay) into a
-//! batch, and encrypts the batch layer by layer.
+//! The engine's send path. It collects the queued cells for a link into a batch, and encrypts the
+//! batch layer by layer.
 //!
 //! A link sends its *control cells* first, which build or end circuits. Then the circuits with
 //! cells for their clients get one *turn* each. They wait in one of the link's two queues: `sparse`
@@ -8,6 +8,8 @@
 //!
 //! Control cells and those of sparse circuits are *urgent*; the others are *bulk*. A link that has
 //! no room for bulk can still take a batch of urgent cells.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,6 @@
 //! The arguments and help text of `rustbalance circuit`.
 //!
-//! An operator can give a client's circuit a *verdict*: banned or preferred. A *lane* is the group
-//! of backends that serves the circuits with one verdict.
+//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 use rustbalance_admin::limits::{LISTED_CIRCUITS_DEFAULT, LISTED_CIRCUITS_MAX};

@@ -1,9 +1,9 @@
 //! The arguments and help text of `rustbalance cluster`.
 //!
-//! A *node* is one machine of a cluster, and a *ticket* is a one-time text that admits a new node.
-//! A node is *published* while its introduction points are in the service's descriptor; otherwise
-//! it is a *standby*. *Roulette* changes the published nodes by a random *draw* after each interval
-//! (*epoch*). *Credentials* let a node publish for some time periods without the master key.
+//! A node is *published* while its introduction points are in the service's descriptor.
+//! *Credentials* let a node publish for some time periods without the master key.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::net::SocketAddr;
 use std::os::fd::RawFd;

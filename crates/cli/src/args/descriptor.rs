@@ -1,7 +1,8 @@
 //! The arguments and help text of `rustbalance descriptor`.
 //!
-//! An *instance* is a set of introduction points (*points*) that carries a part of a service. One
-//! descriptor lists points of several instances.
+//! One descriptor lists points of several instances.
+//!
+//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 

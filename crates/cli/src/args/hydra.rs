@@ -1,8 +1,6 @@
 //! The arguments and help text of `rustbalance hydra`.
 //!
-//! *Hydra* detects floods of introductions. An *instance* is a set of introduction points that
-//! carries a part of a service. A *swap* replaces an instance in the descriptor with a *standby*,
-//! an instance whose points are not published yet.
+//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 

@@ -1,7 +1,8 @@
 //! The arguments and help text of `rustbalance turbo`.
 //!
-//! *Turbo* runs several Tor instances for one onion address in one process. This command changes
-//! their number at run time.
+//! This command changes the number of instances at run time.
+//!
+//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 

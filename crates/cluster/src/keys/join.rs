@@ -1,13 +1,15 @@
 //! Hands the keys of services to a machine that joins the cluster (`hand_out`).
 //!
-//! A machine joins with a *ticket*: a one-time text that a node of the cluster has signed. A ticket
-//! may grant one named machine the services' keys. That machine sends a `KeyRequest` to the node
-//! that has signed the ticket. The request has the ticket, a new public key, a nonce and the names
-//! of the services. The answer has each service's keys, *sealed* (encrypted) to that public key.
+//! A machine joins with a ticket that a node of the cluster has signed. A ticket may grant one
+//! named machine the services' keys. That machine sends a `KeyRequest` to the node that has signed
+//! the ticket. The request has the ticket, a new public key, a nonce and the names of the services.
+//! The answer has each service's keys, *sealed* (encrypted) to that public key.
 //!
 //! Keys are never in a ticket, in the Raft log or in a snapshot. Only the node that made a ticket
 //! gives keys for it, and only to a peer that has authenticated as the machine named in the ticket.
 //! So a member without keys gains none by making a ticket or by writing to the log.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Connects the *vaults* of a cluster's nodes, which hold the services' keys. Unlocking one node
-//! unlocks all nodes, and a restarted node gets its keys from another node.
+//! Connects the vaults of a cluster's nodes. Unlocking one node unlocks all nodes, and a restarted
+//! node gets its keys from another node.
 //!
 //! * A *sealed* key is encrypted on disk. An *open* node is one whose keys are unlocked.
 //! * *Credentials* allow publishing for some time periods without the master key.
@@ -23,6 +23,8 @@
 //! A report is trusted only if it answers a call to the admitted address. So a copy of the
 //! machine's disk can call other nodes from elsewhere, but gets no keys. This module does not use
 //! the Raft log: it works without a majority, and a member cannot get keys by writing to the log.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod advice;
 mod commands;

@@ -1,9 +1,10 @@
 //! The server side of a cluster's member: accepts *links* (TLS connections) from other machines,
 //! and handles their requests.
 //!
-//! A *member* is one process of a machine. A new machine joins with a *ticket*, a one-time text.
 //! A *wrong frame* is an invalid or misaddressed message. It closes its link, and is counted.
 //! [`LinkError::Astray`] is the error for a misaddressed message.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

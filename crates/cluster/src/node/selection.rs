@@ -1,15 +1,16 @@
 //! Changes the *selection*: the machines whose introduction points the descriptors list. These
-//! machines are *published*; the others are *standbys*. The [`Selection`] is part of the replicated
-//! [`State`].
+//! machines are *published*. The [`Selection`] is part of the replicated [`State`].
 //!
-//! * *Roulette* draws other machines at random for each *epoch*. Its *level* sets the length of an
+//! * Roulette draws other machines at random for each epoch. Its *level* sets the length of an
 //!   epoch, or turns Roulette off.
-//! * A *swap* replaces one published machine with a standby, after a flood or on command.
+//! * A swap replaces one published machine with a standby, after a flood or on command.
 //! * A standby also replaces a published machine that has died or cannot serve.
 //! * A selection *names* the machines that it publishes. Its field `named` lists them.
 //!
 //! The leader polls the `Scheduler`, which decides on all these changes, and commits its
 //! decisions.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};

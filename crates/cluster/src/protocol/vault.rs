@@ -1,11 +1,11 @@
-//! The messages between the vaults of two nodes. A node's *vault* holds its service keys. Through
-//! these messages, a node whose keys are locked gets them from a node whose keys are unlocked.
+//! The messages between the vaults of two nodes. Through these messages, a node whose keys are
+//! locked gets them from a node whose keys are unlocked.
 //!
-//! * A *grant* is a statement, signed by a service's master key, that a machine at an address may
-//!   have that service's keys.
-//! * *Sealed* means encrypted, either in a file or to the public key in a request.
+//! *Sealed* means encrypted, either in a file or to the public key in a request.
 //!
 //! All times are in milliseconds since the Unix epoch.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,10 +1,12 @@
 //! Applies the cluster's *selection* to this node's services, and reports it in the status. The
 //! selection is the set of nodes whose introduction points the descriptors list.
 //!
-//! Two policies change the selection. Roulette draws other nodes at regular intervals (*epochs*).
-//! Hydra *swaps* a flooded node for a *standby*: a node whose points are not published.
+//! Two policies change the selection. Roulette draws other nodes for each epoch. Hydra swaps a
+//! flooded node for a standby.
 //!
 //! A selection or a descriptor *names* the nodes whose points it lists.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

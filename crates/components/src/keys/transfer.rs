@@ -2,15 +2,16 @@
 //! A service with `key = "cluster"` starts when its keys have arrived. The keys are either the
 //! master key or *credentials*, which allow publishing for some time periods only.
 //!
-//! A *ticket* admits a machine to the cluster, and may grant it keys. After `cluster join TICKET`,
-//! the new node requests the keys from the node that made the ticket. There the crate `cluster`
-//! gets them from this module, through the trait [`HostServices`]. The new node writes the keys to
-//! its state directory, and starts the services.
+//! After `cluster join TICKET`, the new node requests the keys from the node that made the ticket.
+//! There the crate `cluster` gets them from this module, through the trait [`HostServices`]. The
+//! new node writes the keys to its state directory, and starts the services.
 //!
 //! Received keys are stored like keys that were copied by hand: a start and a reload read them from
 //! their files. If the sender's key file is sealed (encrypted), the receiver stores the master key
 //! sealed too, and keeps credentials in memory only. A service whose own sealed master key is
 //! locked *borrows* credentials: it stays locked, and keeps them in memory beside it.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod error;
 mod files;

@@ -1,9 +1,10 @@
-//! Checks the table `[hydra]` of the configuration file. Hydra detects a flood of introductions at
-//! an instance, and *swaps* that instance for a *standby*: an instance whose introduction points
-//! were not published so far. `[cluster.hydra]` does the same with the nodes of a cluster. Called
-//! by `check` and `cluster`.
+//! Checks the table `[hydra]` of the configuration file. Hydra swaps a flooded instance for a
+//! standby. `[cluster.hydra]` does the same with the nodes of a cluster. Called by `check` and
+//! `cluster`.
 //!
 //! An `At<T>` is one *entry* of the file: a value with its key and line number.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

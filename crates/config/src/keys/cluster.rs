@@ -1,14 +1,13 @@
 //! Declares the configuration keys of `[cluster]`, `[cluster.hydra]` and `[cluster.roulette]`.
 //!
-//! A *node* is one machine of a cluster. The *publisher* is the node that uploads the descriptors.
-//! *Hydra* replaces a flooded node with a standby node, which is called a *swap*. *Roulette*
-//! changes which nodes are in the descriptors once per *epoch*. A node's *turn* is the time in
-//! which Roulette has selected it.
+//! A node's *turn* is the time in which Roulette has selected it.
 //!
 //! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
 //! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
 //! prints. The doc comments are copied into the example configuration and the reference
 //! documentation. [`crate::declaration::table`] describes the full syntax.
+//!
+//! Terms: `docs/concepts.md`.
 
 use rustbalance_policy::hydra::HydraMode;
 

@@ -1,13 +1,11 @@
 //! Declares the configuration keys of `[hydra]`.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service.
-//! *Hydra* detects a flood of introductions at an instance. It then replaces that instance in the
-//! descriptor with a *standby*, an instance whose points were not published. This is a *swap*.
-//!
 //! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
 //! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
 //! prints. The doc comments are copied into the example configuration and the reference
 //! documentation. [`crate::declaration::table`] describes the full syntax.
+//!
+//! Terms: `docs/concepts.md`.
 
 use rustbalance_policy::hydra::HydraMode;
 

@@ -1,9 +1,5 @@
 //! Declares the configuration keys of `[[service.port]]`, of its backends and of its health checks.
 //!
-//! A *backend* is a server to which the port's streams are forwarded. Each client circuit has a
-//! class, its *verdict*: normal, preferred or banned. A backend's *lane* is the class that the
-//! backend serves.
-//!
 //! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
 //! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
 //! prints. The doc comments are copied into the example configuration and the reference
@@ -11,6 +7,8 @@
 //!
 //! If a doc comment starts with an empty line, the example configuration shows the key under the
 //! comment of the preceding key.
+//!
+//! Terms: `docs/concepts.md`.
 
 use rustbalance_proxy::config::{
     BackendAddress, BackendConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol,

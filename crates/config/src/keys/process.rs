@@ -3,11 +3,6 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | instance | a set of introduction points and circuits that carries part of a service |
-//! | data core | the thread that runs one instance and carries its clients |
-//! | control core | the thread that has the Tor directory and the keys, and publishes descriptors |
-//! | stack | arti's link, guard and circuit managers, with a Tor directory |
-//! | vault | the component that holds a service's master key |
 //! | sealed key | an encrypted key file |
 //! | credentials | the keys for publishing in some time periods, without the master key |
 //!
@@ -15,6 +10,8 @@
 //! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
 //! prints. The doc comments are copied into the example configuration and the reference
 //! documentation. [`crate::declaration::table`] describes the full syntax.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::path::Path;
 

@@ -1,9 +1,5 @@
 //! Declares the configuration keys of `[[service]]`, `[service.clients]` and `[[service.remote]]`.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. A
-//! *standby* is an instance whose points are not published until *Hydra*, the flood defence, lets
-//! it replace a flooded instance.
-//!
 //! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
 //! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
 //! prints. The doc comments are copied into the example configuration and the reference
@@ -11,6 +7,8 @@
 //!
 //! If a doc comment starts with an empty line, the example configuration shows the key under the
 //! comment of the preceding key.
+//!
+//! Terms: `docs/concepts.md`.
 
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_proxy::config::{OverLimit, Rate};

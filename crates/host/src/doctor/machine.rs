@@ -2,11 +2,12 @@
 //! resource limits. The public functions read the machine's values. They pass each value to a
 //! private function that only judges it, so that tests can supply any value.
 //!
-//! A *data core* is a thread that carries clients, and the *control core* is the thread that
-//! handles the directory and descriptors. `run` is the command `rustbalance run`.
+//! `run` is the command `rustbalance run`.
 //!
 //! Some thresholds come from [`tune::wanted_number`]. They are the values that `rustbalance tune`
 //! recommends.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

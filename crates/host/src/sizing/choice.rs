@@ -1,9 +1,10 @@
 //! Stores the operator's *choice*: a number of instances, set with `rustbalance turbo`, that
-//! overrides the configuration's `[turbo]` section. An *instance* carries part of a service, and
-//! *Turbo* is the feature that runs several of them.
+//! overrides the configuration's `[turbo]` section.
 //!
 //! The choice is kept in `turbo.json` in the state directory, so it survives restarts and upgrades.
 //! It stops applying when the configured number changes.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::io;
 use std::path::{Path, PathBuf};

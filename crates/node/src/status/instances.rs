@@ -1,6 +1,7 @@
-//! The status of a service's instances. An *instance* is a set of introduction points and circuits
-//! that carries part of a service. A *local* instance runs in this process. An *external* instance
-//! is a managed C tor daemon, a remote onion service, or another node of the cluster.
+//! The status of a service's instances. A *local* instance runs in this process. An *external*
+//! instance is a managed C tor daemon, a remote onion service, or another node of the cluster.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Proof of work (hspow-spec): under a flood, clients that have solved a puzzle are served first.
 //!
-//! 1. A data core (a thread that carries clients) decrypts an introduction, verifies its solution,
-//!    records the solution's nonce against replays, and queues the client by effort.
+//! 1. A data core decrypts an introduction, verifies its solution, records the solution's nonce
+//!    against replays, and queues the client by effort.
 //! 2. Clients leave the queue at a limited rate, the highest effort first, and go to a core that
 //!    serves their rendezvous.
 //! 3. The control core derives the puzzle seeds from each time period's keys, and stores the used
@@ -19,6 +19,8 @@
 //! queue, so a forged solution costs the service no more than an introduction without a solution
 //! does. A solution for a seed that this process does not know counts as effort 0. So a node that
 //! lacks the period's keys, or has a wrong clock, still serves clients.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod control;
 mod effort;

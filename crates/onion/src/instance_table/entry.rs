@@ -1,8 +1,8 @@
-//! The identity of one in-process instance, and how far its removal has got. An instance is a set
-//! of introduction points and circuits on one core. [`Instances`](crate::Instances) owns the list
-//! of entries, and other components only read them. The exception is the number of ready stems,
-//! which the cores write. A *stem* is a circuit that was built in advance, and lacks only the hop
-//! to a rendezvous point.
+//! The identity of one in-process instance, and how far its removal has got.
+//! [`Instances`](crate::Instances) owns the list of entries, and other components only read them.
+//! The exception is the number of ready stems, which the cores write.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

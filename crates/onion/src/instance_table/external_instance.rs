@@ -1,9 +1,10 @@
 //! An *external instance*: a C tor daemon, a remote machine or a cluster node whose introduction
-//! points this process publishes. The service's `InstanceTable` holds one record for each. An
-//! instance's *share* is its part of the points in the descriptors.
+//! points this process publishes. The service's `InstanceTable` holds one record for each.
 //!
 //! [`crate::external`] describes the states of an external instance, and where its points come
 //! from.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;

@@ -2,8 +2,7 @@
 //! other nodes whose introduction points this process publishes. Also collects this machine's own
 //! points, for reporting to other nodes.
 //!
-//! An instance's *share* is its part of the points in the descriptors. The *publisher* is the task
-//! that builds and uploads them.
+//! Terms: `docs/concepts.md`.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;

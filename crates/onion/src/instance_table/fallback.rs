@@ -1,10 +1,10 @@
 //! Decides whose points the descriptors list if none of the instances that should be published has
-//! a point. Those are the instances with a *share* above 0. The publisher calls this module for
-//! each build of descriptors.
+//! a point. Those are the instances with a share above 0. The publisher calls this module for each
+//! build of descriptors.
 //!
-//! A cluster *selects* the machines that are published, and the other machines are *standbys*. A
-//! machine takes no clients while it has no working backend. The descriptors list the machines of
-//! the first row in which some machine has points:
+//! A cluster *selects* the machines that are published. A machine takes no clients while it has no
+//! working backend. The descriptors list the machines of the first row in which some machine has
+//! points:
 //!
 //! | machines | a case in which this row wins |
 //! |---|---|
@@ -14,6 +14,8 @@
 //! | standbys that take no clients | no other machine has points |
 //!
 //! With this order, an outage of all backends reveals no standby to an attacker.
+//!
+//! Terms: `docs/concepts.md`.
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 

@@ -1,6 +1,6 @@
-//! The state of one in-process instance of a service that other cores can read. An *instance* is a
-//! set of introduction points and client circuits on one data core. Its *share* is its part of the
-//! points in the descriptors.
+//! The state of one in-process instance of a service that other cores can read.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

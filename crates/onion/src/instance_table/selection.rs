@@ -2,8 +2,7 @@
 //! select instances and machines for the descriptors, and *retire* points: a retired point is
 //! replaced, and still answers for a grace period.
 //!
-//! A *standby* has points, but is not selected. An instance's *share* is its part of the
-//! points in the descriptors.
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

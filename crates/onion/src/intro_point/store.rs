@@ -6,8 +6,8 @@
 //!   generation of one process is *active* and sends ESTABLISH_INTRO for published points, so two
 //!   generations never compete for a point.
 //! * A *slot* is the place for one of an instance's points. Each slot has a task, which adds its
-//!   point to the store or *claims* a stored one ([`PointClaim`]). A point *lingers* when it has
-//!   left its slot but still answers clients with older descriptors.
+//!   point to the store or *claims* a stored one ([`PointClaim`]). A point lingers when it has left
+//!   its slot.
 //! * A point *ends* when it must never be established again. The slots' tasks end points; so do the
 //!   flood defences, the removal of an instance, and the removal of an authorized client.
 //! * A point is *inheritable* from its first descriptor until it ends: a later generation or
@@ -17,6 +17,8 @@
 //! The publisher runs the `writer`, which saves the points to disk (`files`).
 //!
 //! Data cores take the store's lock, which is never held during I/O.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod claim;
 mod files;

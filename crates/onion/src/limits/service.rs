@@ -1,7 +1,6 @@
 //! Limits of a service's introduction points, rendezvous, descriptors and authorized clients.
 //!
-//! An introduction point *lingers* when it is no longer published, but stays open for clients with
-//! older descriptors. A *round* builds a time period's descriptors and uploads them to the HSDirs.
+//! Terms: `docs/concepts.md`.
 
 use super::{
     CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX,

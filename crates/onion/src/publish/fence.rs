@@ -1,6 +1,6 @@
 //! The publisher's interface to the other machines of a cluster, which have the key of the same
 //! onion address. Only one machine at a time has the *permit* to publish. That machine announces
-//! each *round* (a time period's new descriptors) to all others before it uploads the round.
+//! each round to all others before it uploads the round.
 //!
 //! ```text
 //!   build descriptors --> announce their digests and revision counter --> upload to the HSDirs
@@ -13,6 +13,8 @@
 //!
 //! The [`Fence`] keeps a machine that has lost the permit from uploading, even if that machine has
 //! not noticed the loss yet. The crate `components` implements the trait.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

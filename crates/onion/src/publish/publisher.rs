@@ -7,9 +7,9 @@
 //! HSDirs have a descriptor, and then *ready*. A service that was ready is *degraded* while it has
 //! a problem, such as no point, no directory or a wrong clock.
 //!
-//! A *round* builds a descriptor for one live period and uploads it to every HSDir of the period.
-//! If the points do not fit into one descriptor, the round builds several (`descriptor::spread`).
-//! When points have changed, all periods get a round. Such changes are collected for a second.
+//! A round builds a descriptor for one live period and uploads it to every HSDir of the period. If
+//! the points do not fit into one descriptor, the round builds several (`descriptor::spread`). When
+//! points have changed, all periods get a round. Such changes are collected for a second.
 //! [`pacing`] limits the rate of these rounds, with a separate allowance for the loss of an
 //! instance. A single period gets a round when
 //! * the period begins, or its HSDir set changes with the directory,
@@ -29,6 +29,8 @@
 //! with the time, the state of Tor's network and an rng; `apply` is synchronous and returns the
 //! actions to carry out. No other part of the publisher reads a clock or builds a circuit, so a
 //! test can drive days of publishing by events.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod action;
 mod announcement;

@@ -1,11 +1,9 @@
 //! Chooses the instance, and so the core, that serves a client. `dispatch` calls it for each
 //! client.
 //!
-//! A client's *home* is the instance on the core that owns the link (the TLS connection) which the
-//! client's circuit will use. There the cells stay on one core, and no second core has to wake up.
-//! A core is *free* while it has CPU time and room to spare. A *stem* is a circuit that was built
-//! in advance, and lacks only the hop to the rendezvous point. The first of these serves the
-//! client:
+//! A client's *home* is the instance on the core that owns the link which the client's circuit will
+//! use. There the cells stay on one core, and no second core has to wake up. A core is *free* while
+//! it has CPU time and room to spare. The first of these serves the client:
 //!
 //! 1. the home, if it is free and has a stem ready;
 //! 2. any free core with a stem ready, which saves the client a whole build;
@@ -17,6 +15,8 @@
 //! loaded instance of its stack takes its place, so that later downloads use all cores. And if the
 //! relays are weighted, the client's stack is drawn by weight, and the list above has only that
 //! stack's instances. Neither ready stems nor load then change the shares of the guards.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

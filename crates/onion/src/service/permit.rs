@@ -1,6 +1,5 @@
 //! The publish permit: whether this process may upload a service's descriptors now, and if not,
-//! why. The *publisher* is the task that builds and uploads descriptors; a *round* is one such
-//! build with its uploads.
+//! why.
 //!
 //! | reason | applies while | set by |
 //! |---|---|---|
@@ -17,6 +16,8 @@
 //! Each reason is set and cleared independently of the others; the process has the permit while
 //! none is set. The publisher reads all reasons, and reports them in the status and the log. To add
 //! a reason, add a variant of [`Reason`], and set it where the condition is detected.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

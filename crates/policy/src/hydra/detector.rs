@@ -1,11 +1,12 @@
-//! Detects a flood: an instance (a set of introduction points on one core) gets far more
-//! introductions than usual, *and* they do harm. The usual rate is called the *baseline*. *Harm*
-//! means invalid, waiting or dropped introductions, failing rendezvous, or an overloaded core with
-//! growing queues. The queue of proof of work does not count: a puzzle that works needs no second
-//! defence.
+//! Detects a flood: an instance gets far more introductions than usual, *and* they do harm. The
+//! usual rate is called the *baseline*. *Harm* means invalid, waiting or dropped introductions,
+//! failing rendezvous, or an overloaded core with growing queues. The queue of proof of work does
+//! not count: a puzzle that works needs no second defence.
 //!
 //! Many clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
 //! handles. `components::hydra` polls one [`Detector`] for each instance.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -2,9 +2,10 @@
 //! other nodes that serve the same onion address. `components::cluster` records the facts, and
 //! `components::hydra` reads them.
 //!
-//! The cluster's *selection* is the set of nodes whose introduction points are published. In a
-//! *swap*, an unpublished (standby) node replaces a selected one. A *round* is one build and upload
-//! of descriptors; the publishing node announces each round in the cluster's Raft log.
+//! The cluster's *selection* is the set of nodes whose introduction points are published. The
+//! publishing node announces each round in the cluster's Raft log.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

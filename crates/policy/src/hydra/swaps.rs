@@ -1,11 +1,11 @@
-//! Decides which in-process instances of a service are published, and when a *standby* replaces
-//! one. A standby is an instance whose introduction points are established, but in no descriptor.
-//! Such a replacement is a *swap*. `components::hydra` polls [`Swaps`], and applies the role
-//! changes that it returns.
+//! Decides which in-process instances of a service are published, and when a standby replaces one.
+//! `components::hydra` polls [`Swaps`], and applies the role changes that it returns.
 //!
 //! A replaced instance goes through these roles: `Named` (published), `Replaced` (its points still
 //! answer), `Closed` (its points are closed), `Standby` (it has fresh points). While one instance
 //! has the role `Replaced`, no other swap begins.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};

@@ -1,7 +1,8 @@
-//! Builds one *stem* on a core's engine: a circuit up to the hop before its rendezvous or
-//! introduction point. The builder extends the circuit hop by hop, along the path that the planner
-//! has chosen. `stems.rs` calls it, and adds the last hop. The one-hop circuits of single onion
-//! mode are built here too.
+//! Builds one stem on a core's engine. The builder extends the circuit hop by hop, along the path
+//! that the planner has chosen. `stems.rs` calls it, and adds the last hop. The one-hop circuits of
+//! single onion mode are built here too.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

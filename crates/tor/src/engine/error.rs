@@ -1,7 +1,9 @@
 //! The ways in which the circuit engine fails to build a circuit.
 //!
-//! The engine builds a circuit in two steps. First it builds a *stem*: the circuit up to the hop
-//! before the rendezvous or introduction point. Then it extends the stem to that point.
+//! The engine builds a circuit in two steps. First it builds a stem. Then it extends the stem to
+//! its rendezvous or introduction point.
+//!
+//! Terms: `docs/concepts.md`.
 
 use rustbalance_circuit::{BuildError, CloseCause};
 

@@ -1,5 +1,5 @@
 //! Chooses the guard for each stem that a core builds, among the primary guards that arti has in
-//! use. A *stem* is a circuit up to the hop before its rendezvous or introduction point.
+//! use.
 //!
 //! Asking arti for every stem would be slow: each guard selection takes a lock that all cores
 //! share, and each report of a guard's status wakes the control core. So a core asks arti several
@@ -12,6 +12,8 @@
 //! random guard: a new client is handed to the core of a randomly drawn guard, unless that core is
 //! busy (ADR 0028). Guards of unequal [weight](crate::classes) are drawn without that preference,
 //! so their shares do not depend on the cores that the clients get.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

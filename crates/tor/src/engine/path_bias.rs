@@ -1,11 +1,12 @@
 //! Detects path bias (path-spec, "Detecting route manipulation"): counts, for each guard, how many
-//! stems fail at a hop after the guard. A *stem* is a circuit up to the hop before its rendezvous
-//! or introduction point.
+//! stems fail at a hop after the guard.
 //!
 //! A malicious guard can fail every circuit that does not lead over its operator's other relays.
 //! But relays that are down or overloaded cause the same failures, and clients can overload relays.
 //! So a low success rate only causes a warning in the log, and the guard is kept. Failures at the
 //! rendezvous point are not counted, because the client chooses that relay.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

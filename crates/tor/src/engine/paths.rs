@@ -1,6 +1,6 @@
-//! Chooses the relays of a stem, by arti's rules (vanguards-spec, "Path construction"). A *stem* is
-//! a circuit up to the hop before its rendezvous or introduction point. The code that builds stems
-//! (`engine::planner`) chooses the guard, and calls this module for the other hops.
+//! Chooses the relays of a stem, by arti's rules (vanguards-spec, "Path construction"). The code
+//! that builds stems (`engine::planner`) chooses the guard, and calls this module for the other
+//! hops.
 //!
 //! | vanguard mode | hops of the stem | rule for each hop |
 //! |---|---|---|
@@ -11,6 +11,8 @@
 //! L2 and L3 are vanguards of the second and third layer. The rule in the last column also applies
 //! to the rendezvous or introduction point. arti scans all relays each time it needs a middle hop;
 //! this module scans them only once for each new directory.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,10 +1,11 @@
-//! Chooses the relays of a *stem*, and opens the link to its guard. A stem is a circuit up to the
-//! hop before its rendezvous point, introduction point or HSDir.
+//! Chooses the relays of a stem, and opens the link to its guard. A stem may also lead to an HSDir.
 //!
 //! The relays are chosen among the guards that arti has in use and the current vanguards. The
 //! stack's [health](crate::health) ranks them. A guard is reported to arti as failed only if no
 //! link to it opens. Failures that clients can cause, such as late or refused circuits, are not
 //! reported.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Builds the rendezvous and introduction circuits of one core, and keeps a pool of stems for them.
-//! A *stem* is a circuit up to the hop before its rendezvous or introduction point. Stems are built
-//! in advance, so that a client waits only for the last hop.
+//! Stems are built in advance, so that a client waits only for the last hop.
 //!
 //! The pool's target size is the recent peak rate of new clients, multiplied by the time of two
 //! builds. Without clients, only the cores of the links to guards keep stems. A client that finds
@@ -25,6 +24,8 @@
 //!
 //! A build on a congested link says nothing about the relays, so its time does not enlarge the
 //! pool. While new clients pass a guard over, its stems stay in the pool, unused and uncounted.
+//!
+//! Terms: `docs/concepts.md`.
 
 pub(crate) mod sizing;
 

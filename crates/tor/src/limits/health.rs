@@ -1,7 +1,8 @@
-//! The limits by which [`crate::health`] judges guards and vanguards. A *trial* is a test circuit
-//! that no client gets, built to learn how well one relay works. A relay that is *passed over* gets
-//! no other circuit while a better relay is available. The *usual time* is the median build time
-//! through a guard.
+//! The limits by which [`crate::health`] judges guards and vanguards. A relay that is *passed over*
+//! gets no other circuit while a better relay is available. The *usual time* is the median build
+//! time through a guard.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::ops::Range;
 

@@ -5,11 +5,12 @@
 //! A handler's first argument checks the authorization. [`Operator`] accepts the admin token, a
 //! browser's login and the admin socket. [`LocalRequest`] accepts only the admin socket.
 //!
-//! In names, *order* means command, and *Turbo* is the running of several instances in one process.
-//! A *verdict* marks a client's circuit as normal, preferred or banned.
+//! In names, *order* means command.
 //!
 //! The OpenAPI document is generated from the handlers and their doc comments; [`document`] adds
 //! the parts that cannot be derived.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod document;
 mod hydra;

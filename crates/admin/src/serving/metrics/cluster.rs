@@ -1,8 +1,8 @@
 //! Metrics of the cluster, as this node knows it. A process that is not a node omits them.
 //!
-//! The *publisher* is the node that uploads the descriptors. A node's keys are *open* if the node
-//! can sign descriptors. *Hydra* is the defence that replaces a flooded node with an unpublished
-//! node, a standby.
+//! A node's keys are *open* if the node can sign descriptors.
+//!
+//! Terms: `docs/concepts.md`.
 
 use super::family::{Family, counter, gauge, seconds};
 use super::services::{HYDRA_STATES, coarse_timestamp};

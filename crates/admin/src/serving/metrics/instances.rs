@@ -1,8 +1,9 @@
 //! Metrics of each instance of each service: introductions, rendezvous, streams.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service's
-//! clients. Its label is `instance_id`, not `instance`, because Prometheus itself adds the label
+//! An instance's label is `instance_id`, not `instance`, because Prometheus itself adds the label
 //! `instance` to every sample that it scrapes.
+//!
+//! Terms: `docs/concepts.md`.
 
 use super::family::{Family, counter, gauge, histogram, info};
 use crate::status::view::{instances_of, variant_name};

@@ -1,8 +1,7 @@
 //! Metrics of the process as a whole: the number of in-process instances (Turbo), the connections
 //! to the Tor network, name look-ups, the disk and memory.
 //!
-//! A *link* is a TLS connection to a relay. A *stack* is one set of arti's link, guard and circuit
-//! managers. The *native engine* is RustBalance's own code for circuits, an alternative to arti's.
+//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeSet;
 

@@ -2,13 +2,14 @@
 //! the approval of a node's request for keys.
 //!
 //! A command spreads through the status *reports* that the nodes' vaults exchange. Whether a node
-//! obeys depends on the sender's *grants*. A grant is a statement, signed by a service's master
-//! key, that a machine at an address may have that service's keys.
+//! obeys depends on the sender's *grants*.
 //!
 //! * A node obeys a lock only if the sender answers at the address under which the cluster has
 //!   admitted the sender. If the sender has a grant, that grant must name the same address.
 //! * A wipe cannot be undone, so its sender must also have a grant for every service's master key.
 //! * An unlock must be signed by the master key.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -5,13 +5,14 @@
 //! address under which the cluster has admitted the machine. A report is trusted only if it answers
 //! such a call, because an incoming call may come from a copy of the machine's disk.
 //!
-//! A *grant* is a statement, signed by a service's master key, that a machine at an address may
-//! have that service's keys. The field `says` of a signed grant is that statement. A node with
-//! the master key sends a new grant with every hand-over of keys.
+//! The field `says` of a signed grant is its statement. A node with the master key sends a new
+//! grant with every hand-over of keys.
 //!
 //! A *strict* node has `[vault] rejoin = "approve"`. An *informed* node knows of all evictions of
 //! machines from the cluster. If any node is strict, or if the sender of keys is not informed, the
 //! operator has to approve the hand-over.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::io;
 use std::net::SocketAddr;

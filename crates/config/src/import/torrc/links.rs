@@ -1,6 +1,8 @@
 //! Converts the torrc options that say how tor connects to relays: through which proxy, and from
-//! which source address. They become `[arti.channel] outbound_proxy` and `[turbo]
-//! source_addresses`. A *link* is a connection to a relay. Called by `process`.
+//! which source address. They become `[arti.channel] outbound_proxy` and
+//! `[turbo] source_addresses`. Called by `process`.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

@@ -6,9 +6,11 @@
 //! replaces each by a point with new keys at the same relay. The old points close once HSDirs have
 //! a descriptor with the new ones.
 //!
-//! Hydra, the other flood defence, *swaps* a flooded instance for a standby. A renewal and a swap
-//! never run at once: after a swap, the points of the other instances are renewed only if the flood
-//! continues, and during a renewal Hydra swaps nothing.
+//! Hydra swaps a flooded instance for a standby. A renewal and a swap never run at once: after a
+//! swap, the points of the other instances are renewed only if the flood continues, and during a
+//! renewal Hydra swaps nothing.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

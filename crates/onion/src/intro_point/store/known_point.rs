@@ -1,7 +1,9 @@
 //! One introduction point in the store: its keys, its relay, and the instance that runs it.
 //!
 //! An instance has a fixed number of *slots*, each for one point that descriptors may list. A point
-//! that has left its slot *lingers* for a while: it only answers clients with older descriptors.
+//! that has left its slot lingers for a while.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};

@@ -2,7 +2,7 @@
 //! encrypts the record. Numbers are big-endian, and the record is padded with zeros.
 //!
 //! A point has one of its instance's numbered *slots* while descriptors may list it. Afterwards it
-//! *lingers*: it only answers clients with older descriptors.
+//! lingers.
 //!
 //! | bytes | field |
 //! |---|---|
@@ -12,6 +12,8 @@
 //! | 8 | when the point leaves its slot or stops lingering, in seconds since 1970 |
 //! | 4 | the number of introductions after which the point is replaced |
 //! | 32, 32 | [`RecordTerms`] |
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

@@ -1,11 +1,13 @@
 //! The publisher's part in a cluster, where several machines have the service's key.
 //!
-//! Before a *round* (a time period's new descriptors) is uploaded, the publisher announces the
-//! round's revision counter and digests to the other machines. It also reads their announcements.
-//! Both go through the *fence*, the publisher's interface to the cluster. Only the machine that has
-//! the publish permit (`publish_right`) uploads.
+//! Before a round is uploaded, the publisher announces the round's revision counter and digests to
+//! the other machines. It also reads their announcements. Both go through the *fence*, the
+//! publisher's interface to the cluster. Only the machine that has the publish permit
+//! (`publish_right`) uploads.
 //!
 //! A time period is *live* while descriptors are published for it.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

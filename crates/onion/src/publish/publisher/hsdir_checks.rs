@@ -1,8 +1,9 @@
 //! Connects the publisher to its verifier, which checks whether the HSDirs hold the service's
 //! newest descriptors. The methods here begin such checks, and act on their results.
 //!
-//! A *question* is the download of a descriptor from one HSDir, and an *answer* is its result. A
-//! *round* is a time period's newest descriptors, with their uploads.
+//! A *question* is the download of a descriptor from one HSDir, and an *answer* is its result.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

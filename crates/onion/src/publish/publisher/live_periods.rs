@@ -1,10 +1,12 @@
 //! The publisher's state for each *live* time period, that is, each period for which the service
 //! publishes descriptors now.
 //!
-//! A live period has keys, HSDirs, its last *round* (one build of its descriptors, and their
-//! uploads) and a timetable for the next round. A round needs the period's *credentials*, the keys
-//! that sign its descriptors. After a period has ended, its subcredential is kept, because the data
-//! cores need it for clients that still have an old descriptor.
+//! A live period has keys, HSDirs, its last round and a timetable for the next round. A round needs
+//! the period's *credentials*, the keys that sign its descriptors. After a period has ended, its
+//! subcredential is kept, because the data cores need it for clients that still have an old
+//! descriptor.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,4 @@
-//! Limits how often the publisher begins a *round*: one build of a time period's descriptors, and
-//! their uploads.
+//! Limits how often the publisher begins a round.
 //!
 //! A requested round first waits a moment for further changes (the *debounce*). It also needs a
 //! token from one of three buckets, each of which allows a short burst:
@@ -11,6 +10,8 @@
 //! | `access` | the proof-of-work effort or the authorized clients have changed | 4 |
 //!
 //! This module takes the time as an argument, so that a test can drive it.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

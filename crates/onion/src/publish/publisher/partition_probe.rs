@@ -14,10 +14,12 @@
 //! Most probes ask one HSDir of the time period that clients use. A *full* probe asks two of each
 //! period, and is needed before any upload. A change of the points, the clients or the puzzle
 //! brings one forward. To publish, this machine calls `set_unpublished(true)` on its publish
-//! permit, and then gets the permit for one *round*: one build and upload of the descriptors.
+//! permit, and then gets the permit for one round.
 //!
 //! A publisher that has the permit anyway uses only the last row. It so notices a minority that has
 //! published and then died.
+//!
+//! Terms: `docs/concepts.md`.
 
 mod findings;
 

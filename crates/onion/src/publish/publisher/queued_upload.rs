@@ -1,8 +1,10 @@
 //! An upload that waits until the rate limit of circuits lets it build a circuit to its HSDir.
 //!
-//! The publisher may build newer descriptors (a new *round*) during that wait. It then replaces the
+//! The publisher may build newer descriptors (a new round) during that wait. It then replaces the
 //! waiting upload with the new round's upload to the same HSDir. So one circuit is enough for both
 //! rounds, and the HSDir keeps its place in the queue.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

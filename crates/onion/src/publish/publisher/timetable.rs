@@ -1,5 +1,4 @@
-//! Schedules the *rounds* of one time period. A round builds the period's descriptors and uploads
-//! them.
+//! Schedules the rounds of one time period.
 //!
 //! Each period has its own timetable, as in C tor and arti, and the regular rounds of two periods
 //! never begin together. Otherwise someone who runs an HSDir of each period could link the two
@@ -7,6 +6,8 @@
 //! urgent changes, such as a lost instance or new introduction points.
 //!
 //! This module takes the time as an argument, so that a test can drive it.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,13 @@
 //! Sets up a client's circuit: builds a circuit to the rendezvous point, adds the client as the
-//! last hop (the *virtual hop*) with the keys of its INTRODUCE2 handshake, and sends RENDEZVOUS1.
+//! last hop (the virtual hop) with the keys of its INTRODUCE2 handshake, and sends RENDEZVOUS1.
 //!
 //! The INTRODUCE2 is already decrypted (`ClientHandshake::receive_all`). The core that serves
 //! the client calls [`RendezvousCircuit::build`], retries if that fails, and then calls
 //! [`RendezvousCircuit::join_client`]. Either our native circuit engine or arti builds the circuit.
 //!
 //! See rend-spec-v3, sections 3.3 and 4.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

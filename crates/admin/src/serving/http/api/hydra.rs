@@ -1,7 +1,8 @@
 //! The API handler for a swap that the operator requests.
 //!
-//! A *swap* replaces a published instance with a *standby*: an instance whose introduction points
-//! are not published yet. Swaps belong to Hydra, the component that detects floods.
+//! Swaps belong to Hydra.
+//!
+//! Terms: `docs/concepts.md`.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,8 +1,9 @@
 //! API handlers for sealed (encrypted) keys, authorized clients and cluster membership. Only the
 //! admin socket accepts these requests: the argument [`LocalRequest`] refuses all others.
 //!
-//! In names and paths, *order* means command. The *vault* is the component that holds the master
-//! key.
+//! In names and paths, *order* means command.
+//!
+//! Terms: `docs/concepts.md`.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,9 +1,9 @@
 //! Renders the cluster on a node's first screen: the publisher, Roulette's next draw, Hydra's
 //! state, and each node with its condition and its last hour.
 //!
-//! A node is *published* if the descriptors list its introduction points; otherwise it is a
-//! *standby*. *Hydra* detects floods, and a *swap* replaces a flooded node with a standby.
-//! *Roulette* draws a new selection of published nodes for each *epoch*.
+//! A node is *published* if the descriptors list its introduction points.
+//!
+//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,8 +1,6 @@
 //! Renders the dashboard's section for each service: its instances, descriptors, keys and backends.
 //!
-//! An *instance* is a set of introduction points and circuits that carries part of a service. A
-//! *standby* is an instance whose introduction points are not published. *Hydra* detects floods of
-//! introductions, and a *swap* replaces a flooded instance with a standby.
+//! Terms: `docs/concepts.md`.
 
 use std::time::SystemTime;
 
