@@ -48,8 +48,8 @@ const EIGHT_AGREEMENTS_MIN: usize = 6;
 const FOUR_AGREEMENTS_MIN: usize = 3;
 
 /// Whether a pass for four agreements is faster than single ones, on a processor without AVX-512.
-/// That holds from AMD's Zen 3 on, the first with VAES. It does not hold on Intel's Skylake. Unit
-/// tests run that code on every processor.
+/// That holds from AMD's Zen 3 on, the first with VAES. Intel's Skylake gains only a tenth, and
+/// only from a full pass. Unit tests run that code on every processor.
 static PREFERS_FOUR_AGREEMENTS: LazyLock<bool> = LazyLock::new(|| {
     #[expect(clippy::allow_attributes, reason = "only some versions of Rust give the warning")]
     #[allow(unused_unsafe, reason = "the function is safe only after our oldest Rust")]
