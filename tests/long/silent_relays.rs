@@ -19,11 +19,10 @@ fn lab() -> Lab {
 /// up, which takes 60 s.
 #[test]
 fn silent_vanguards_do_not_starve_the_stems() {
-    const CORES: u16 = 4;
     let near = lab();
     let (lab, far) = near.far(Latency::default()).expect("root can make a namespace");
     let turbo_lines = "[log]\nlevel = \"warn,rustbalance_tor::engine=debug\"".to_owned();
-    let spec = Spec { instances: CORES, turbo_lines, ..Spec::default() };
+    let spec = Spec { instances: 4, turbo_lines, ..Spec::default() };
     let service = Service::start(&lab, &spec);
     let stored = std::fs::read(state_dir(&service).join("arti/state/state/vanguards.json"));
     let stored: serde_json::Value =
@@ -44,9 +43,9 @@ fn silent_vanguards_do_not_starve_the_stems() {
     while rounds < 3 || !has_late(&service.log()) {
         let (before, begun) = (service.log().len(), clock::now());
         dialled.iter().for_each(|relay| far.reset(relay));
-        wait_until("every core has its two stems", 45, || {
+        wait_until("the core of each link has its six stems", 45, || {
             let full = service.log()[before..].lines().filter(|line| is_full(line)).count();
-            (full >= usize::from(CORES)).then_some(())
+            (full >= 2).then_some(())
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
         println!("{} silent relays: all stems after {:?}", silent.len(), clock::since(begun));
@@ -56,9 +55,9 @@ fn silent_vanguards_do_not_starve_the_stems() {
     silent.iter().for_each(|relay| relay.signal(Signal::SIGCONT).expect("the relay runs"));
 }
 
-/// Whether a line of the log says that a core has got its second stem.
+/// Whether a line of the log says that a core has got its sixth stem.
 fn is_full(line: &str) -> bool {
-    line.contains("a stem is built") && line.contains(r#""ready":2,"#)
+    line.contains("a stem is built") && line.contains(r#""ready":6,"#)
 }
 
 /// Proves that a guard which hangs is not given up for its CREATEs, but when its link was closed

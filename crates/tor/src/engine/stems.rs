@@ -413,10 +413,10 @@ impl StemPool {
             let passed_over = pool.builder.planner.paths.guards.health.passed_over();
             let has_other_guards = pool.set_passed_over(passed_over);
             let lacks_idle_stems = pool.follow_links();
-            if changes.borrow_and_update().has_changed() {
+            if changes.borrow_and_update().has_changed() || lacks_idle_stems {
                 pool.drop_unneeded_stems();
                 pool.refill();
-            } else if lacks_idle_stems || (has_other_guards && has_clients) {
+            } else if has_other_guards && has_clients {
                 pool.refill();
             }
             drop(pool);
@@ -428,7 +428,7 @@ impl StemPool {
     fn follow_links(&self) -> bool {
         let Some(core) = current_core().and_then(CoreId::data_index) else { return false };
         let mut link_cores = guard_link_cores();
-        link_cores.retain(|core| is_serving(*core));
+        link_cores.retain(|core| is_serving(*core) && !is_busy(*core));
         let idle_stems = sizing::idle_stems(core, &link_cores, stack_count());
         std::mem::replace(&mut self.state.lock().demand.idle_stems, idle_stems) < idle_stems
     }

@@ -35,7 +35,7 @@ pub(crate) struct StemDemand {
 /// link to a guard, of all `stacks`, since a client goes to the core of its link first.
 pub(crate) fn idle_stems(core: u16, link_cores: &[u16], stacks: u16) -> usize {
     if !link_cores.iter().any(|other| other % stacks == core % stacks) {
-        // These stems dial the guards, or use links on cores that serve no clients.
+        // These stems dial the guards, or use links on cores that take no clients.
         return limits::STEMS_SPARE;
     }
     // A lone link leaves room for the second guard's.
@@ -67,7 +67,9 @@ impl StemBuilds {
         let missing = target.saturating_sub(ready + self.in_time.saturating_sub(waiting));
         let builds_max = if self.is_stalled {
             usize::from(self.in_time == 0)
-        } else if missing < (target / 4).min(limits::STEM_REFILL_THRESHOLD_MAX) {
+        } else if target > limits::STEMS_IDLE_MAX
+            && missing < (target / 4).min(limits::STEM_REFILL_THRESHOLD_MAX)
+        {
             // Wait until several stems are missing: builds that start together share writes.
             0
         } else {
@@ -162,7 +164,7 @@ mod tests {
     #[test]
     fn many_stems_are_replaced_in_groups_and_few_at_once() {
         let to_start = |(target, ready)| StemBuilds::default().builds_to_start(target, ready, 0);
-        let pools = [(2, 1), (20, 16), (20, 15), (128, 113), (128, 112)];
+        let pools = [(12, 11), (20, 16), (20, 15), (128, 113), (128, 112)];
         assert_eq!(pools.map(to_start), [1, 0, 5, 0, 16]);
     }
 
