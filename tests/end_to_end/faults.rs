@@ -139,7 +139,7 @@ fn a_clock_that_guard_and_consensus_prove_to_be_fast_stops_publishing_and_says_s
     let said = wait_until("the clock is the reason", 60, || {
         let main = service.try_status()?["services"][0].clone();
         let reason = main["reason"].as_str()?.to_owned();
-        (reason.contains("clock") && reason.contains("fast")).then_some(main)
+        (reason.contains("s fast") && reason.contains("nothing is published")).then_some(main)
     });
     let main = said.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert_eq!(main["state"], "starting", "{main:#}");

@@ -24,6 +24,7 @@ use rustbalance_components::cores::Cores;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::stacks::Stacks;
 use rustbalance_link::group::SpawnKind;
+use rustbalance_link::trusted_time::{self, ClockError};
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{
     DescriptorStatus as PublishedDescriptor, HeldState, KeysState, KeysStatus, PublisherStatus,
@@ -126,7 +127,7 @@ fn process_status(components: &Components, served: &[Arc<ServiceShared>]) -> Pro
         io: components.cores.io_summary(),
         circuits: components.stacks.circuits.to_string(),
         single_onion: components.registry.common().is_single_onion,
-        clock_skew_ms: skew,
+        clock_skew_ms: skew.or_else(early_clock_skew_ms),
         defence_total: components.instances.defence.totals(&network.circuits_closed_total),
         network,
         tasks: components.cores.group.cores().iter().map(|core| core.tasks() as u64).sum(),
@@ -139,6 +140,14 @@ fn process_status(components: &Components, served: &[Arc<ServiceShared>]) -> Pro
         direct_links: 0,
         services: Vec::new(),
         cluster: None,
+    }
+}
+
+/// Returns the skew by the relays' handshakes, which is known before any publisher has a directory.
+fn early_clock_skew_ms() -> Option<i64> {
+    match trusted_time::clock_error()? {
+        ClockError::Slow(by) => i64::try_from(by.as_millis()).ok(),
+        ClockError::Fast(by) => i64::try_from(by.as_millis()).ok().map(|ms| -ms),
     }
 }
 
