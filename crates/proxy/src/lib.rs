@@ -422,6 +422,12 @@ impl ServiceProxy {
         self.ports().iter().flat_map(Port::full_status).unzip()
     }
 
+    /// Returns the second half of [`ServiceProxy::full_status`]. Programs of 0.4.0 can call it.
+    #[doc(hidden)]
+    pub fn status_extensions(&self) -> Vec<BackendStatusExtension> {
+        self.full_status().1
+    }
+
     /// Returns how many streams got an answer, and when the last one did.
     #[doc(hidden)]
     pub fn answers(&self) -> AnswersStatus {
