@@ -164,8 +164,8 @@ mod tests {
     #[test]
     fn many_stems_are_replaced_in_groups_and_few_at_once() {
         let to_start = |(target, ready)| StemBuilds::default().builds_to_start(target, ready, 0);
-        let pools = [(12, 11), (20, 16), (20, 15), (128, 113), (128, 112)];
-        assert_eq!(pools.map(to_start), [1, 0, 5, 0, 16]);
+        let pools = [(2, 1), (12, 11), (20, 16), (20, 15), (128, 113), (128, 112)];
+        assert_eq!(pools.map(to_start), [1, 1, 0, 5, 0, 16]);
     }
 
     #[test]
