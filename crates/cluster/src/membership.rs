@@ -401,8 +401,13 @@ impl Membership {
     /// Returns this machine's *rank*: its index among the last stored voters, sorted by identity
     /// key. A machine that was not a voter gets its index among all machines. In a network
     /// partition, a machine with a lower rank probes the HSDirs earlier.
+    ///
+    /// Ranks put the survivors of a third machine in order, so a cluster of two has only rank 0.
     pub fn rank(&self) -> u64 {
         let Ok(Some(stored)) = self.file.get() else { return 0 };
+        if stored.known().len() + stored.lost.len() <= 2 {
+            return 0;
+        }
         let me = self.identity();
         let machines = stored.doors.iter().map(|endpoint| endpoint.machine);
         let ranked =
@@ -423,8 +428,8 @@ impl Membership {
     }
 
     /// Refounds the cluster with which this machine has lost contact. The other nodes may still be
-    /// publishing. So, until they rejoin or are evicted, the new cluster publishes only if the
-    /// HSDirs have no usable descriptor.
+    /// publishing. So, until they rejoin or are evicted, the new cluster takes the address over
+    /// only if they serve no visitor.
     pub async fn refound_cluster(&self) -> Result<(), CommandError> {
         self.send_command(MembershipCommand::Refound).await
     }

@@ -232,6 +232,18 @@ fn of_two_machines_either_may_crash_and_come_back_at_once() {
     });
 }
 
+#[test]
+fn three_machines_have_three_ranks_and_of_two_neither_waits_for_the_other() {
+    run(async {
+        for (count, expected) in [(2, &[0, 0][..]), (3, &[0, 1, 2])] {
+            let machines = cluster(count).await;
+            let mut ranks = Vec::from_iter(machines.iter().map(|one| one.membership().rank()));
+            ranks.sort_unstable();
+            assert_eq!(ranks, expected);
+        }
+    });
+}
+
 /// Proves for upgrades, and for a service that is stopped in order, that the others need no vote of
 /// a process that is gone; and that the last one that was there lets all others in again.
 #[test]
