@@ -255,9 +255,9 @@ fn format_status(status: &ClusterStatus, extension: &StatusExtension) -> String 
     let lost = match &status.lost[..] {
         [] => String::new(),
         lost => format!(
-            "{} were lost: until they return, this cluster publishes only where clients find no \
-             descriptor; remove each one that will not return with `rustbalance cluster evict \
-             NODE`\n",
+            "{} were lost: until they return, this cluster takes the address over only if they \
+             serve no visitor; remove each one that will not return with `rustbalance cluster \
+             evict NODE`\n",
             lost.join(", ")
         ),
     };

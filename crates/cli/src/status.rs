@@ -323,7 +323,7 @@ mod tests {
 
     use super::{format_readiness, format_status};
 
-    /// The document as `docs/reference/status.md` shows it; one instance is a remote one.
+    /// A status document of version 0.1.0; one instance is a remote one.
     const DOCUMENT: &str = r#"{ "version": "0.1.0", "turbo": true, "io": "epoll",
       "clock_skew_ms": null,
       "links": [ { "stack": 0, "core": 0, "guard": 1, "circuits": 40, "bytes_in_total": 1500,

@@ -18,7 +18,7 @@
 //!
 //! After a timeout the waiting machines refound the cluster without a majority, and record the
 //! absent machines as *lost* ([`Founding::lost`]). The lost machines may still run a cluster of
-//! their own, so the new cluster publishes only if the HSDirs have no usable descriptor.
+//! their own, so the new cluster takes the address over only if they serve no visitor.
 //!
 //! This restriction applies even if most machines are waiting. A machine gives up its vote when it
 //! stops, so the last running machine can be the only voter, and can run the old cluster alone.

@@ -41,7 +41,7 @@ pub struct ClusterStatus {
     pub wrong_frames_total: u64,
     /// Nodes that were missing when the cluster was re-created, and that have neither returned nor
     /// been evicted. They may be running a cluster of their own. So while this list is not empty,
-    /// this cluster publishes only where clients find no descriptor.
+    /// this cluster takes the address over only if they serve no visitor.
     #[serde(default)]
     pub lost: Vec<String>,
     /// Nodes that are absent but not evicted: they can return without a new ticket.

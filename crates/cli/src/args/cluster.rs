@@ -169,7 +169,7 @@ pub(crate) enum ClusterSubcommand {
     /// after a minute (`refound_after_s`). With --refound it does so at once.
     Init {
         /// Re-create the cluster without the lost nodes. They may still be running, so until they
-        /// return or are evicted, this node publishes only where clients find no descriptor
+        /// return or are evicted, this node takes over only if they serve no visitor
         #[arg(long, conflicts_with_all = ["NodeArgs", "hydra", "standby", "draw", "profile"])]
         refound: bool,
 

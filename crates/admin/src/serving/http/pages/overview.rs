@@ -83,7 +83,7 @@ fn membership_notices(cluster: &ClusterStatus) -> Markup {
             p .notice.bad {
                 b { "Lost: " } (truncate(&cluster.lost.join(", "))) ". Until they are back, or "
                 code { "rustbalance cluster evict" } " removes them, this "
-                "cluster publishes only where clients find nothing."
+                "cluster takes the address over only if they serve no visitor."
             }
         }
     }
