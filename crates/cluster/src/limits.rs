@@ -238,7 +238,7 @@ const _: () = assert!(CLUSTER_LEASE_MS >= 3 * CLUSTER_POLL_MS);
 const _: () = assert!(CLUSTER_ELECTION_MS_MIN > CLUSTER_HEARTBEAT_MS);
 // The publish permit has to outlast the election of a new leader.
 const _: () = assert!(CLUSTER_LEASE_MS > 2 * CLUSTER_ELECTION_MS_MAX);
-// A heartbeat takes one round trip, a renewal of the permit two, and a poll three.
+// A heartbeat takes one round trip, a renewal of the permit usually two, and a poll three.
 const _: () = assert!(CLUSTER_ROUND_TRIP_MS_MAX < CLUSTER_HEARTBEAT_MS);
 const _: () = assert!(2 * CLUSTER_ROUND_TRIP_MS_MAX < CLUSTER_LEASE_MS / 3);
 const _: () = assert!(3 * CLUSTER_ROUND_TRIP_MS_MAX < CLUSTER_MEET_MS);

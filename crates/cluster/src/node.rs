@@ -435,8 +435,7 @@ impl Node {
                 self.note_publisher(token);
             }
             let pause = match seen.filter(|(_, holder)| *holder == self.member.id()) {
-                Some((token, _)) if self.renew(token).await => self.times.lease / 3,
-                Some(_) => RETRY_PAUSE,
+                Some((token, _)) => self.renew(token).await,
                 None => {
                     // This member does not have the permit, so drop its lease.
                     let clear =
@@ -468,25 +467,36 @@ impl Node {
         *seen = Some(SeenPublisher { token, monotonic, wall_clock: clock::wall(), takeovers });
     }
 
-    /// Renew the permit once; returns whether that succeeded.
-    async fn renew(&self, token: FencingToken) -> bool {
+    /// Renew the permit once, and return the pause before the next renewal.
+    ///
+    /// Only a new leader or a new permit cuts the wait short. A slow renewal is committed all the
+    /// same, so the leader would leave the permit with a member that never waits for the answer.
+    async fn renew(&self, token: FencingToken) -> Duration {
         let asked_at = clock::boot_time();
         let renew = Command::Renew { token };
-        let renewed = self.member.propose(&renew);
-        // A refusal needs no handling: `hold_permit` sees in the state if the permit has moved.
-        let result = tokio::time::timeout(self.times.lease / 3, renewed).await;
-        let is_renewed = matches!(result, Ok(Ok(_)));
+        let mut state = self.member.state();
+        let has_moved = |now: &Arc<State>| now.publisher().is_none_or(|lease| lease.token != token);
+        let is_renewed = tokio::select! {
+            biased;
+            () = self.member.log().leader_changes() => false,
+            _ = state.wait_for(has_moved) => false,
+            result = self.member.propose(&renew) => result.is_ok(),
+        };
+        if !is_renewed {
+            return RETRY_PAUSE;
+        }
+        let now = clock::boot_time();
         let is_new = self.lease.send_if_modified(|lease| {
-            let was_held = lease.token(asked_at) == Some(token);
-            if is_renewed {
-                lease.renewed(token, asked_at, self.times.lease);
-            }
-            is_renewed && !was_held
+            let was_held = lease.token(now) == Some(token);
+            lease.renewed(token, asked_at, self.times.lease);
+            !was_held && lease.token(now).is_some()
         });
         if is_new {
             tracing::info!("this node publishes from now on");
         }
-        is_renewed
+        // After a slow answer, the next renewal still gets a third of the lease.
+        let third = self.times.lease / 3;
+        (asked_at + 2 * third).saturating_sub(now).min(third)
     }
 
     /// Ask other members to serve `clients`, whose introductions for `onion` this member has

@@ -12,9 +12,11 @@ use tokio::task::AbortHandle;
 
 use super::{Node, Waits};
 use crate::command::{Command, Name32, Rejection};
+use crate::distance::far;
 use crate::limits::HYDRA_UPLOADS_SECONDS_MAX;
-use crate::member::tests::{founder, join, run, ticket};
-use crate::member::{Member, MemberError};
+use crate::member::tests::{founder, join, machine, run, ticket};
+use crate::member::{Founding, Member, MemberError};
+use crate::pace::Pace;
 use crate::protocol::{Served, Unable};
 
 /// Longest that anything takes here, on a machine that is busy with other tests.
@@ -133,6 +135,24 @@ fn one_member_publishes_and_another_one_when_it_dies() {
         assert!(matches!(low, Err(MemberError::Refused(Rejection::OldCounter))), "{low:?}");
         workers[second].announce(11, 4).await.expect("it has the right, and the counter is new");
         until("the dead one's right ends", || !workers[first].node.is_publisher()).await;
+    });
+}
+
+/// Only the way to the leader is long, so the follower has every heartbeat in time.
+#[test]
+fn a_member_whose_renewals_are_answered_slowly_publishes() {
+    run(async {
+        let (mut host, listener) = machine(1).await;
+        let round_trip = Pace::LAN.lease() * 2 / 5;
+        let address = far(listener.local_addr().expect("it is bound"), round_trip).await;
+        host.arrival.addresses = vec![address.to_string()];
+        let leader = Member::found(host, Founding::default(), listener).await;
+        let leader = Worker::new(leader.expect("it is alone"), Waits::default());
+        let follower = join(2, &ticket(leader.node.member(), 1)).await.expect("it has a ticket");
+        let follower = Worker::new(follower, Waits::default());
+        leader.node.note_unable(Some(Unable::Clock));
+        until("the follower publishes", || follower.node.is_publisher()).await;
+        assert!(leader.node.leads());
     });
 }
 

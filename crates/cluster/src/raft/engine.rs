@@ -124,6 +124,14 @@ impl RaftLog {
         self.raft.current_leader().await
     }
 
+    /// Waits until this member follows another leader than now, or none, or until Raft stops.
+    pub(crate) async fn leader_changes(&self) {
+        let mut metrics = self.raft.server_metrics();
+        let before = metrics.borrow_watched().current_leader;
+        while metrics.changed().await.is_ok() && metrics.borrow_watched().current_leader == before {
+        }
+    }
+
     /// Commits a command, if this member is the leader.
     ///
     /// # Errors
