@@ -50,8 +50,14 @@ impl Member {
         let link = self.log.vote_links.insert(id, client);
         loop {
             let is_needed = self.log.votes(id) && self.log.votes(self.id()) && self.can_reach(id);
-            let is_open = is_needed
-                && link.lock().await.ask::<()>(&Request::Lives, REQUEST_TIMEOUT).await.is_ok();
+            // A request that waited for the link would go between a pre-vote and its vote, whose
+            // timeout is too short for two long round trips.
+            let is_open = match link.try_lock() {
+                Ok(mut client) if is_needed => {
+                    client.ask::<()>(&Request::Lives, REQUEST_TIMEOUT).await.is_ok()
+                }
+                _ => false,
+            };
             let pause = if is_open {
                 Duration::from_secs(CLUSTER_VOTE_LINK_SECONDS)
             } else {

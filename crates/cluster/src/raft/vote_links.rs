@@ -33,7 +33,8 @@ impl VoteLinks {
         link
     }
 
-    fn get(&self, id: MemberId) -> Option<VoteLink> {
+    /// Returns the link for the votes for member `id`.
+    pub(crate) fn get(&self, id: MemberId) -> Option<VoteLink> {
         self.0.lock().get(&id)?.upgrade()
     }
 }

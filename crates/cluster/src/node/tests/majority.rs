@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Worker, cluster, publisher, until};
 use crate::distance::far;
+use crate::limits::CLUSTER_VOTE_LINK_SECONDS;
 use crate::member::tests::{machine, run, ticket};
 use crate::member::{Founding, Member};
 use crate::node::Waits;
@@ -65,6 +66,21 @@ fn the_profile_lan_outlives_its_leader_at_a_round_trip_of_240_ms() {
 #[test]
 fn the_profile_wan_outlives_its_leader_at_a_round_trip_of_a_second() {
     distant_survivors_elect_a_leader_and_publish(Pace::WAN, 1000, "a shorter route");
+}
+
+#[test]
+fn the_link_for_votes_is_free_for_the_vote_after_a_slow_pre_vote() {
+    run(async {
+        let workers = cluster(2).await;
+        wait_for_voters(&workers, 2).await;
+        let (member, other) = (workers[1].node.member(), workers[0].node.member().id());
+        until("it reaches the other", || member.can_reach(other)).await;
+        let link = member.log().vote_links.get(other).expect("it reports to the other");
+        let pre_vote = link.lock().await;
+        tokio::time::sleep(Duration::from_secs(CLUSTER_VOTE_LINK_SECONDS + 1)).await;
+        drop(pre_vote);
+        assert!(link.try_lock().is_ok());
+    });
 }
 
 #[test]
