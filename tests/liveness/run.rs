@@ -369,9 +369,13 @@ impl Run {
     }
 
     /// Whether all of `machines` are members of one cluster that has only them, and a publisher.
+    /// A process that is leaving for an upgrade does not count as a member.
     pub fn are_one_cluster(&self, machines: &BTreeSet<usize>) -> bool {
         let node_of = |machine: &usize| {
-            world::with(|world| world.machines[*machine].cluster.as_ref()?.node())
+            world::with(|world| {
+                let machine = &world.machines[*machine];
+                machine.cluster.as_ref().filter(|_| !machine.is_upgrading)?.node()
+            })
         };
         let Some(nodes) = machines.iter().map(node_of).collect::<Option<Vec<_>>>() else {
             return false;
