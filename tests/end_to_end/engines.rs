@@ -73,7 +73,9 @@ fn cells_of_a_visit(engine: &str, vanguards: &'static str) -> String {
         }
         // ESTABLISH_INTRO, INTRO_ESTABLISHED and INTRODUCE2, at the fourth relay in every mode.
         circuits.values().find(|cells| *cells == ">10 <11 >9 <3 >9 <3 >9 <3 >3 <3 <3 ")?;
-        circuits.into_values().find(|cells| cells.ends_with(&"<3 >3 ".repeat(ROUNDS + 1)))
+        // From RENDEZVOUS1 on: with the EXTENDED2 before it, that cell would look like an exchange.
+        let visit = format!(">3 {}", "<3 >3 ".repeat(ROUNDS + 1));
+        circuits.into_values().find(|cells| cells.ends_with(&visit))
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()))
 }
