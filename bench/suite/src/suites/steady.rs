@@ -82,14 +82,6 @@ pub fn steps(level: Level, options: &Options) -> usize {
     options.trials(level).len()
 }
 
-/// Returns the lab for `trials`, whose relays have their DoS defence. It is hourly unless
-/// OnionBalance takes part, because a fast lab on a busy machine can miss its votes.
-fn lab_options(trials: &[(Case, Program)]) -> LabOptions {
-    let needs_fast_lab = trials.iter().any(|(_, program)| *program == Program::OnionBalance);
-    let calendar = if needs_fast_lab { LabOptions::default() } else { LabOptions::hourly() };
-    LabOptions { size: Size::Full, netns: true, ..calendar }
-}
-
 /// Measures one program at a time, except in `production`. `rounds` is the number of events in a
 /// case with one event.
 ///
@@ -101,10 +93,10 @@ pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Resul
         return Ok(());
     }
     let is_smoke = bench.level == Level::Smoke;
-    let trials = options.trials(bench.level);
-    let lab = if is_smoke { bench.site.lab.handle()? } else { Lab::start(lab_options(&trials))? };
+    let with_defence = LabOptions { size: Size::Full, netns: true, ..LabOptions::default() };
+    let lab = if is_smoke { bench.site.lab.handle()? } else { Lab::start(with_defence)? };
     let binary = bench.site.rustbalance.clone();
-    for (case, program) in trials {
+    for (case, program) in options.trials(bench.level) {
         let plan = Plan { case, program, options, rounds, is_smoke, binary: &binary };
         bench.say(&format!("{NAME}, {case}, {}, seed {}", program.name(), options.seed));
         let measured = match case {
