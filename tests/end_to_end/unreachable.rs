@@ -177,16 +177,20 @@ fn a_stopping_node_takes_no_client_whose_stream_its_end_would_cut() {
     let onion = nodes[0].service.onion.clone();
     let open = || client.stream(&onion, 80, &fresh_user());
     let mut early = agreed(&nodes, "a stream is on the first node", || {
-        open().ok().filter(|_| open_streams(&nodes[0]) > 0)
+        let served = || sum_of_instances(&nodes[0].service.service_status(), "streams_total");
+        let before = served();
+        open().ok().filter(|_| served() > before)
     });
     nodes[0].service.signal(Signal::SIGTERM);
-    let is_draining = || nodes[0].service.service_status()["state"] == "draining";
-    agreed(&nodes, "the node drains", || is_draining().then_some(()));
+    // The points close one after another, and each serves the clients that reach it before then.
+    let points = || sum_of_instances(&nodes[0].service.service_status(), "intro_points");
+    agreed(&nodes, "the node closes its points", || (points() == 0).then_some(()));
     let mut late = Vec::new();
     agreed(&nodes, "eight more clients come", || {
         late.extend(open().ok());
         (late.len() == 8).then_some(())
     });
+    assert_eq!(open_streams(&nodes[0]), 1, "only the early stream is on the first node");
     assert!(echoes(&mut early, 1000));
     drop(early);
     assert!(nodes[0].service.wait(60).success());

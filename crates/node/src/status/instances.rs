@@ -52,7 +52,9 @@ fn local_status(
 ) -> InstanceStatus {
     let entry = &local.entry;
     let counters = &local.counters;
-    let points = local.points().len() as u64;
+    // A stopping process keeps its list of points after it has closed them.
+    let has_closed_points = draining && !local.keeps_points();
+    let points = if has_closed_points { 0 } else { local.points().len() as u64 };
     // An instance that is not meant to keep introduction points needs none to serve.
     let has_needed_points = points > 0 || !local.is_point_holder();
     let state = if draining || local.is_draining() {
