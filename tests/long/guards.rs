@@ -110,6 +110,20 @@ fn a_second_link_to_the_same_guard_is_refused_circuits() {
     assert!((1..=refused).contains(&known), "{known} of {refused}\n{:#}", first.status());
 }
 
+/// `steady` relies on this for its clients.
+#[test]
+fn processes_of_many_users_are_not_refused_circuits_at_a_shared_guard() {
+    let (lab, _) = lab();
+    let service = Service::start(&lab, &Spec::default());
+    let (users, _links) = lab.for_many_users().expect("a namespace can be made");
+    let [.., one, other] = lab.relays() else { panic!("the lab has relays") };
+    let torrc = format!("EntryNodes {},{}", one.fingerprint, other.fingerprint);
+    let start = |name| users.client_with(name, &torrc).expect("it starts");
+    let (count, failed) = load(&["a", "b", "c"].map(start), &[&service.onion], 8, 45);
+    assert!(failed.is_empty(), "{} of {count}: {failed:?}", failed.len());
+    assert_eq!(circuits_refused(&lab), 0, "a relay has refused CREATEs");
+}
+
 #[test]
 fn a_second_link_from_another_address_is_not_refused_circuits() {
     let (lab, clients) = lab();

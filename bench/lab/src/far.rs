@@ -19,7 +19,7 @@ use anyhow::{Context as _, Result};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage};
 use rand::RngExt as _;
 
-use crate::namespaces::{enter, ip, within};
+use crate::namespaces::{Namespaces, enter, ip, within};
 use crate::path::{Latency, NetworkPath};
 use crate::{Lab, Relay, require};
 
@@ -43,8 +43,36 @@ pub struct Far {
 struct Origin {
     /// The namespace; `None` for the caller's.
     namespace: Option<String>,
-    /// The source address; `None` leaves it to the kernel.
-    address: Option<Ipv4Addr>,
+    /// The source address.
+    source: Source,
+}
+
+/// The source address of forwarded connections.
+#[derive(Clone, Debug, Default)]
+enum Source {
+    /// The kernel chooses it.
+    #[default]
+    Any,
+    /// All connections have this one.
+    Fixed(Ipv4Addr),
+    /// Each connection gets a new address in the services' namespace of this pair.
+    NewForEach(Namespaces),
+}
+
+impl Source {
+    /// Opens a connection from this source.
+    fn connect(&self, to: SocketAddr) -> Result<TcpStream> {
+        let from = match self {
+            Source::Any => return Ok(TcpStream::connect(to)?),
+            Source::Fixed(address) => *address,
+            Source::NewForEach(pair) => pair.add_service_address()?.parse()?,
+        };
+        let stream =
+            socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+        socket::bind(stream.as_raw_fd(), &SockaddrStorage::from(SocketAddrV4::new(from, 0)))?;
+        socket::connect(stream.as_raw_fd(), &SockaddrStorage::from(to))?;
+        Ok(stream.into())
+    }
 }
 
 /// The links to relays.
@@ -69,6 +97,27 @@ impl Lab {
     /// # Errors
     /// When no network namespace can be made.
     pub fn far(&self, latency: Latency) -> Result<(Lab, Far)> {
+        let source = match &self.record().namespaces {
+            Some(pair) => Source::Fixed(pair.add_service_address()?.parse()?),
+            None => Source::Any,
+        };
+        self.far_from(source, latency)
+    }
+
+    /// A handle for client processes that each play many users, and their way to the relays if the
+    /// lab has the DoS defence. Relays then see every link at a new address. Otherwise a process's
+    /// second link to a guard would shut all its users out for an hour.
+    ///
+    /// # Errors
+    /// As [`Lab::far`].
+    pub fn for_many_users(&self) -> Result<(Lab, Option<Far>)> {
+        let Some(pair) = &self.record().namespaces else { return Ok((self.handle()?, None)) };
+        let (lab, far) = self.far_from(Source::NewForEach(pair.clone()), Latency::default())?;
+        Ok((lab, Some(far)))
+    }
+
+    /// As [`Lab::far`], with links from `source`.
+    fn far_from(&self, source: Source, latency: Latency) -> Result<(Lab, Far)> {
         require(&["ip"])?;
         let namespace = format!("rblab{}f", rand::rng().random_range(0..1_000_000));
         let mut lab = self.handle()?;
@@ -81,13 +130,8 @@ impl Lab {
         }
         ip(&format!("-n {namespace} link set lo up"))?;
         lab.far = Some(namespace.clone());
-        let outside = match &self.record().namespaces {
-            Some(pair) => Origin {
-                namespace: Some(pair.services().to_owned()),
-                address: Some(pair.add_service_address()?.parse()?),
-            },
-            None => Origin::default(),
-        };
+        let services = self.record().namespaces.as_ref().map(|pair| pair.services().to_owned());
+        let outside = Origin { namespace: services, source };
         let (links, listeners) = Default::default();
         let far = Far { namespace, outside, path: NetworkPath::new(latency), links, listeners };
         self.relays().iter().try_for_each(|relay| far.lead_to(relay))?;
@@ -111,7 +155,7 @@ impl Far {
     /// # Errors
     /// When the address is in use in the namespace.
     pub fn reach(&self, backend: SocketAddr) -> Result<()> {
-        let origin = Origin { address: None, ..self.outside.clone() };
+        let origin = Origin { source: Source::Any, ..self.outside.clone() };
         self.listen(backend, origin, NetworkPath::default(), |_| true)
     }
 
@@ -120,7 +164,7 @@ impl Far {
     /// # Errors
     /// When the address is in use in this namespace.
     pub fn reach_in(&self, other: &Far, address: SocketAddr) -> Result<()> {
-        let origin = Origin { namespace: Some(other.namespace.clone()), address: None };
+        let origin = Origin { namespace: Some(other.namespace.clone()), source: Source::Any };
         self.listen(address, origin, NetworkPath::default(), |_| true)
     }
 
@@ -209,10 +253,10 @@ impl Far {
         std::thread::spawn(move || -> Result<()> {
             origin.namespace.as_deref().map_or(Ok(()), enter)?;
             for near in listener.incoming().map_while(Result::ok) {
-                let connect = || {
+                let connect = || -> Result<()> {
                     // The round trip of TCP's handshake.
                     std::thread::sleep(2 * path.latency().delay);
-                    path.join(&near, &connect_from(origin.address, address)?)
+                    Ok(path.join(&near, &origin.source.connect(address)?)?)
                 };
                 if admit(&near) && connect().is_err() {
                     let _ = near.shutdown(Shutdown::Both);
@@ -232,16 +276,6 @@ impl Drop for Far {
         }
         self.dialled().iter().for_each(|relay| self.block(relay));
     }
-}
-
-/// Open a connection with this source address.
-fn connect_from(source: Option<Ipv4Addr>, to: SocketAddr) -> std::io::Result<TcpStream> {
-    let Some(source) = source else { return TcpStream::connect(to) };
-    let stream =
-        socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-    socket::bind(stream.as_raw_fd(), &SockaddrStorage::from(SocketAddrV4::new(source, 0)))?;
-    socket::connect(stream.as_raw_fd(), &SockaddrStorage::from(to))?;
-    Ok(stream.into())
 }
 
 /// Lock what no panic leaves half changed.

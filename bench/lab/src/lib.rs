@@ -146,7 +146,7 @@ pub struct Lab {
     counter: AtomicU32,
     /// Say less.
     quiet: bool,
-    /// The namespace of this handle's processes, for [`Lab::far`] and [`Lab::among_relays`].
+    /// The namespace of this handle's processes, for [`Lab::far`] and [`Lab::for_many_users`].
     far: Option<String>,
 }
 
@@ -191,16 +191,6 @@ impl Lab {
     /// When its directory cannot be made.
     pub fn handle(&self) -> Result<Lab> {
         Lab::below(&self.dir, self.record.clone())
-    }
-
-    /// A handle for clients that stand for many users. They connect from relays' addresses, which
-    /// the DoS defence exempts: else one second link would shut all these users out for an hour.
-    ///
-    /// # Errors
-    /// When its directory cannot be made.
-    pub fn among_relays(&self) -> Result<Lab> {
-        let far = self.record.namespaces.as_ref().map(|pair| pair.relays().to_owned());
-        Ok(Lab { far, ..self.handle()? })
     }
 
     /// A handle with a directory of its own below `dir`, and a keeper of its own.

@@ -98,11 +98,6 @@ impl Namespaces {
         bail!("no address left in the service side's namespace")
     }
 
-    /// The name of the relays' namespace.
-    pub(crate) fn relays(&self) -> &str {
-        &self.relays
-    }
-
     /// The name of the service side's namespace.
     pub(crate) fn services(&self) -> &str {
         &self.services

@@ -76,9 +76,8 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<PeriodFigures> {
     };
     let settings = Settings { logs: logs.as_deref() };
     let numbers = 0..if plan.is_smoke { 1 } else { CLIENT_PROCESSES };
-    let among_relays = lab.among_relays()?;
-    let clients =
-        numbers.map(|number| settings.start(&among_relays, &number.to_string(), key.as_deref()));
+    let (users, _links) = lab.for_many_users()?;
+    let clients = numbers.map(|number| settings.start(&users, &number.to_string(), key.as_deref()));
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let removed =
         removed_key.map(|key| settings.start(lab, REMOVED_CLIENT, Some(&key))).transpose()?;

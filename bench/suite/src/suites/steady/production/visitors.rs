@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use nix::sched::{CloneFlags, setns};
 use rustbalance_lab::client::{Stream, fresh_user};
-use rustbalance_lab::{Client, ClientCheck, Lab, free_port, wait_until};
+use rustbalance_lab::{Client, ClientCheck, Far, Lab, free_port, wait_until};
 use rustbalance_load::{Browser, Failure, Load, Observer, Plan, Sample, limits, run_browsers};
 
 use super::super::clients::Settings;
@@ -31,6 +31,8 @@ pub struct Visitors {
     pub check: ClientCheck,
     /// The client ends with this handle.
     _lab: Lab,
+    /// The client's way to the relays.
+    _links: Option<Far>,
 }
 
 /// One page of one visitor.
@@ -63,13 +65,13 @@ impl Visitors {
         onion: String,
     ) -> Result<Visitors> {
         let socks = SocketAddr::from(([127, 0, 0, 1], free_port()?));
-        let lab = lab.among_relays()?;
+        let (lab, links) = lab.for_many_users()?;
         let client = settings.start_with(&lab, name, None, &format!("SocksPort {socks}\n"))?;
         wait_until("the first page", WAIT_SECONDS_MAX, || {
             client.fetch_fresh(&onion, 80, "/").ok().filter(|page| page.status == 200)
         })?;
         let check = ClientCheck::start(&lab, std::slice::from_ref(&client))?;
-        Ok(Visitors { client, socks, onion, check, _lab: lab })
+        Ok(Visitors { client, socks, onion, check, _lab: lab, _links: links })
     }
 
     /// Sends `rate` new visitors a second for `duration`, each of whom reads a page for `pause`.
