@@ -138,7 +138,33 @@ mod tests {
 
     use crate::descriptor::short_point_id;
     use crate::descriptor::tests::point;
+    use crate::instance_table::ExternalConfig;
     use crate::service::tests::service;
+    use crate::status::Engine;
+
+    /// A stopping node therefore closes its points without a wait for new descriptors.
+    #[test]
+    fn hsdirs_list_another_node_even_while_they_list_this_one_too() {
+        let service = service(1);
+        let points = [0, 1].map(point);
+        let [own, theirs] = points.each_ref().map(|point| short_point_id(point.ipt_sid_key()));
+        service.set_points(&service.local_instances()[0], vec![points[0].clone()]);
+        let label = "node".to_owned();
+        let config = ExternalConfig { engine: Engine::Node, label, address: None, weight: 1 };
+        let other = service.add_external(config);
+        service.set_external_points(&other, vec![points[1].clone()], None);
+        let lists_other = |listed: &[u32]| {
+            service.set_accepted_points(listed.to_vec());
+            service.do_hsdirs_list_another_node()
+        };
+        let lists: [&[u32]; 3] = [&[own], &[own, theirs], &[theirs]];
+        assert_eq!(lists.map(lists_other), [false, true, true]);
+        service.set_external_percent(&other, 50);
+        assert_eq!(lists.map(lists_other), [false; 3], "it does not serve every port");
+        service.set_external_percent(&other, 100);
+        service.set_external_leaves(&other, true);
+        assert_eq!(lists.map(lists_other), [false; 3], "it stops as well");
+    }
 
     #[test]
     fn hsdirs_list_a_point_after_its_publisher_has_gone_until_it_closes_or_they_drop_it() {
