@@ -99,7 +99,13 @@ impl Running {
 
     /// The onion addresses of the services, with `.onion`, in the order of [`Running::services`].
     pub fn onions(&self) -> Vec<String> {
-        self.control.progress.borrow().onions.clone()
+        // The progress lags behind the registry, so an event can announce a service that it lacks.
+        let services = self.components.registry.configured();
+        if services.is_empty() {
+            // Services that end with the process may leave the registry, and stay in the progress.
+            return self.control.progress.borrow().onions.clone();
+        }
+        services.iter().map(|service| service.onion.clone()).collect()
     }
 
     /// Wait until every service is published, and return `true`. Returns `false` if the start has
