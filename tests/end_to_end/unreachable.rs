@@ -4,9 +4,9 @@
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
-use rustbalance_lab::{Latency, skipped, wait_until};
+use rustbalance_lab::{Client, Latency, skipped, wait_until};
 use rustbalance_types::clock;
 use serde_json::Value;
 use support::manual::recipe;
@@ -122,6 +122,13 @@ fn open_streams(node: &Node) -> u64 {
     sum_of_instances(&node.service.service_status(), "streams_open")
 }
 
+/// Opens a stream for `user`, and returns it if `node` has taken it.
+fn stream_through(node: &Node, client: &Client, user: &str) -> Option<Stream> {
+    let served = || sum_of_instances(&node.service.service_status(), "streams_total");
+    let before = served();
+    client.stream(&node.service.onion, 80, user).ok().filter(|_| served() > before)
+}
+
 #[test]
 fn a_node_with_one_dead_port_loses_no_new_client_and_one_request_of_a_returning_visitor() {
     let lab = &crate::lab().0;
@@ -133,11 +140,8 @@ fn a_node_with_one_dead_port_loses_no_new_client_and_one_request_of_a_returning_
     let client = lab.client("dead-port").expect("a client starts");
     let onion = &nodes[0].service.onion;
     let visitor = agreed(&nodes, "a visitor has a circuit to the first node", || {
-        let served = || sum_of_instances(&nodes[0].service.service_status(), "streams_total");
-        let before = served();
         let user = fresh_user();
-        let _stream = client.stream(onion, 80, &user).ok()?;
-        (served() > before).then_some(user)
+        stream_through(&nodes[0], &client, &user).map(|_| user)
     });
     agreed(&nodes, "the visitor's stream ends", || (open_streams(&nodes[0]) == 0).then_some(()));
 
@@ -177,9 +181,7 @@ fn a_stopping_node_takes_no_client_whose_stream_its_end_would_cut() {
     let onion = nodes[0].service.onion.clone();
     let open = || client.stream(&onion, 80, &fresh_user());
     let mut early = agreed(&nodes, "a stream is on the first node", || {
-        let served = || sum_of_instances(&nodes[0].service.service_status(), "streams_total");
-        let before = served();
-        open().ok().filter(|_| served() > before)
+        stream_through(&nodes[0], &client, &fresh_user())
     });
     nodes[0].service.signal(Signal::SIGTERM);
     // The points close one after another, and each serves the clients that reach it before then.

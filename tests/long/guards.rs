@@ -118,7 +118,7 @@ fn processes_of_many_users_are_not_refused_circuits_at_a_shared_guard() {
     let (users, _links) = lab.for_many_users().expect("a namespace can be made");
     let [.., one, other] = lab.relays() else { panic!("the lab has relays") };
     let torrc = format!("EntryNodes {},{}", one.fingerprint, other.fingerprint);
-    let start = |name| users.client_with(name, &torrc).expect("it starts");
+    let start = |name| users.client_with(name, &torrc).expect("a client starts");
     let (count, failed) = load(&["a", "b", "c"].map(start), &[&service.onion], 8, 45);
     assert!(failed.is_empty(), "{} of {count}: {failed:?}", failed.len());
     assert_eq!(circuits_refused(&lab), 0, "a relay has refused CREATEs");
