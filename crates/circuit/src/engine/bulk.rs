@@ -12,7 +12,9 @@
 //!
 //! Whenever no selected answer of a size can send, the waiting one with the highest
 //! [rank](AnswerRank) is selected. So just enough are selected to fill the link, whatever their
-//! round trips and windows are. A turn that no circuit takes passes on.
+//! round trips and windows are. A stall on their paths gets too many selected. So the selected
+//! answer that has come furthest goes first: then some of them end in time. A turn that no circuit
+//! takes passes on.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
@@ -63,8 +65,8 @@ struct OverloadOrder {
 /// The answers of one size.
 #[derive(Default)]
 struct AnswerQueue {
-    /// In round-robin order.
-    selected: VecDeque<CircuitKey>,
+    /// Each with the cells for which it is still selected. The fewest go first.
+    selected: BTreeSet<(u32, CircuitKey)>,
     /// Whether a selected circuit is in the batch that is being filled. It is not in `selected`
     /// then, but may have more to send.
     has_selected_in_batch: bool,
@@ -92,7 +94,8 @@ impl BulkQueue {
     /// Iterates over the circuits, in no particular order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &CircuitKey> {
         let ordered = self.answer_queues().iter().flat_map(|queue| {
-            queue.selected.iter().chain(queue.waiting.iter().map(|(_, key)| key))
+            let selected = queue.selected.iter().map(|(_, key)| key);
+            selected.chain(queue.waiting.iter().map(|(_, key)| key))
         });
         self.equal.iter().chain(ordered)
     }
@@ -124,8 +127,8 @@ impl BulkQueue {
     pub(super) fn push(&mut self, key: CircuitKey, client: &mut Client, now: Instant) {
         let Some(order) = &mut self.overloaded else { return self.equal.push_back(key) };
         client.answer.expire_preference(now);
-        if let Some((size, _)) = client.answer.selection {
-            order.queue(size).selected.push_back(key);
+        if let Some((size, cells_left)) = client.answer.selection {
+            order.queue(size).selected.insert((cells_left, key));
         } else {
             order.queue(AnswerSize::of(client)).waiting.insert((client.answer.rank, key));
         }
@@ -191,7 +194,7 @@ impl OverloadOrder {
     ) -> Option<CircuitKey> {
         loop {
             let queue = self.queue(size);
-            let selected = queue.selected.pop_front();
+            let selected = queue.selected.pop_first().map(|(_, key)| key);
             let key = selected.or_else(|| queue.take_highest())?;
             let Some(client) = client(circuits, key) else { continue };
             // An answer looks small until its backend has written more than the queue holds.
