@@ -6,7 +6,9 @@
 //! on the task's own core sends directly, and spends a credit only if it has to wait afterwards.
 //!
 //! A batch with downloads (*bulk*) also needs a share of the link's [budget](super::budget). An
-//! *urgent* batch needs none, and may spend the port's last credit.
+//! *urgent* batch needs none, and may spend the port's last credit. A bulk batch may spend that
+//! credit only in its turn at the budget. Without this exception, an engine that always has urgent
+//! batches waiting would leave a full link to the downloads of the other engines.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -89,8 +91,8 @@ impl LinkPort {
     /// Whether the link accepts a bulk batch now. If not, the engine is woken when the link does.
     pub fn has_room(&self) -> bool {
         let PortState { credits, wants_turn, has_turn, .. } = &*self.state;
-        // The last credit is kept for an urgent batch.
-        if credits.load(Ordering::SeqCst) <= 1 {
+        let credits = credits.load(Ordering::SeqCst);
+        if credits == 0 {
             return false;
         }
         // A port that has asked for a turn at the budget must wait for that turn.
@@ -103,7 +105,7 @@ impl LinkPort {
             self.link.budget.wait_for_turn(self.number);
             self.link.task_waker.wake();
         }
-        is_free
+        is_free && credits > 1
     }
 
     /// Whether the link accepts an urgent batch now.

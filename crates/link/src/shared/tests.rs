@@ -21,7 +21,7 @@ use rustls::{ServerConnection, StreamOwned, SupportedCipherSuite};
 
 use super::{LinkPipe, LinkPort, SharedLink};
 use crate::group::CoreGroup;
-use crate::limits::{BATCH_CELLS_MAX, DESTROY_HELD_MS};
+use crate::limits::{BATCH_CELLS_MAX, BUDGET_BYTES_MAX, DESTROY_HELD_MS};
 use crate::stream::LinkStream;
 use crate::tls::tests::{SUITES, records, server};
 use crate::tls::{client_config, connect};
@@ -222,6 +222,29 @@ fn an_engine_that_takes_nothing_stops_the_reading_and_loses_no_cell() {
         })
         .await;
         assert!(got.into_iter().eq((1..=CELLS).map(|number| numbered(1, number))));
+    });
+}
+
+/// On a full link, an engine with many clients nearly always has urgent batches that wait.
+#[test]
+fn an_engine_whose_urgent_batches_wait_still_gets_its_turn_for_downloads() {
+    on_ring(|| async {
+        let (link, _pipe, _relay) = link_to(SUITES[0], echo).await;
+        let attach_elsewhere = || futures::executor::block_on(attach(&link));
+        let port = thread::scope(|scope| scope.spawn(attach_elsewhere).join());
+        let port = port.expect("the thread has not panicked");
+        // The link's task does not run before the next `await`, so no credit comes back.
+        (1..=2).for_each(|id| port.send_urgent(numbered(id, 0).to_vec()));
+        assert!(!port.has_room(), "without a turn, the last credit is for an urgent batch");
+        link.budget.note_queued(BUDGET_BYTES_MAX);
+        assert!(!port.has_room(), "other engines have used the budget up");
+        link.budget.note_dequeued(BUDGET_BYTES_MAX);
+        for number in link.budget.take_turns() {
+            link.with_connection(|open| open.parties.give_turn(number));
+        }
+        assert!(port.has_room());
+        port.send(numbered(1, 1).to_vec());
+        assert!(!port.has_room() && !port.has_urgent_room());
     });
 }
 
