@@ -1,5 +1,6 @@
 //! Observes the cells of a link to a relay, in both directions, and changes none. It records two
 //! facts in the link's [`FirstHop`]: the relay's identity, and how the relay answers CREATE cells.
+//! The link's pacing gets the round trips of those cells.
 //!
 //! Neither fact is available otherwise. arti does not report when a relay refuses one of arti's own
 //! circuits. If the link goes through an `outbound_proxy`, the socket's address does not identify
@@ -48,7 +49,12 @@ impl UnansweredCreates {
 
     /// Removes a circuit, and returns whether it was present.
     fn remove(&mut self, circuit: u32) -> bool {
-        self.by_circuit.remove(&circuit).is_some_and(|at| self.by_age.remove(&(at, circuit)))
+        self.take(circuit).is_some()
+    }
+
+    /// Removes a circuit, and returns when its CREATE was sent.
+    fn take(&mut self, circuit: u32) -> Option<Instant> {
+        self.by_circuit.remove(&circuit).filter(|at| self.by_age.remove(&(*at, circuit)))
     }
 }
 
@@ -59,6 +65,10 @@ pub(crate) struct FirstHopObserver {
     /// inner `None` means that the cell had no identity.
     claimed_identity: Option<Option<RelayIdentity>>,
     unanswered: UnansweredCreates,
+    /// The shortest round trip of a CREATE2 on this link.
+    shortest_round_trip: Option<Duration>,
+    /// The shortest one since the last call of [`Self::take_create_delay`].
+    recent_round_trip: Option<Duration>,
     first_hop: FirstHop,
     /// The shared record from which other components read `first_hop`. It is `None` if the link was
     /// not opened on one of RustBalance's main threads (a data core or the control core).
@@ -113,7 +123,9 @@ impl FirstHopObserver {
                 // The body of a variable-length cell follows a two-byte length.
                 self.claimed_identity = Some(parse_identity(&bytes[BODY_AT + 2..]).ok().flatten())
             }
-            CREATED2 if self.unanswered.remove(circuit) => {
+            CREATED2 => {
+                let Some(asked_at) = self.unanswered.take(circuit) else { return };
+                self.note_round_trip(time::cached_now().saturating_duration_since(asked_at));
                 self.first_hop.created_at = Some(time::cached_now());
                 self.first_hop.refused_in_a_row = 0;
             }
@@ -145,6 +157,18 @@ impl FirstHopObserver {
             _ => return,
         }
         self.update_record();
+    }
+
+    /// Returns how much longer than the link's shortest round trip of a CREATE2 the shortest one
+    /// since the last call was; `None` if there was none.
+    pub(crate) fn take_create_delay(&mut self) -> Option<Duration> {
+        Some(self.recent_round_trip.take()? - self.shortest_round_trip?)
+    }
+
+    fn note_round_trip(&mut self, round_trip: Duration) {
+        for shortest in [&mut self.shortest_round_trip, &mut self.recent_round_trip] {
+            *shortest = Some(shortest.map_or(round_trip, |earlier| earlier.min(round_trip)));
+        }
     }
 
     /// Updates two times in `first_hop`, and copies `first_hop` to the shared record.
@@ -191,6 +215,8 @@ fn parse_identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::time::Duration;
+
     use super::{
         CERTS, CREATE_FAST, CREATE2, CREATED_FAST, CREATED2, DESTROY, FirstHopObserver, LinkCell,
         NETINFO,
@@ -239,6 +265,22 @@ pub(crate) mod tests {
         assert!(refused.refused_at.is_some() && refused.asked_at.is_none());
         assert_eq!(refused.refused_in_a_row, 1);
         assert_eq!(exchange(&[cell(5, CREATE2)], &[cell(5, CREATED2)]).refused_in_a_row, 0);
+    }
+
+    #[test]
+    fn the_delay_of_creates_is_their_shortest_recent_round_trip_above_the_shortest_of_all() {
+        let mut link = FirstHopObserver::new(None);
+        let mut delay_after = |round_trips_ms: &[u64]| {
+            round_trips_ms.iter().for_each(|ms| link.note_round_trip(Duration::from_millis(*ms)));
+            link.take_create_delay().map(|delay| delay.as_millis())
+        };
+        let delays = [&[][..], &[90, 40], &[900, 540, 700], &[], &[30]].map(&mut delay_after);
+        assert_eq!(delays, [None, Some(0), Some(500), None, Some(0)]);
+        link.sent(LinkCell::new(&cell(1, CREATE2)));
+        for is_first_answer in [true, false] {
+            link.received(LinkCell::new(&cell(1, CREATED2)));
+            assert_eq!(link.take_create_delay().is_some(), is_first_answer);
+        }
     }
 
     /// arti reads no cell after the relay's NETINFO until it has sent its own NETINFO.

@@ -33,9 +33,9 @@ pub(crate) const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
 pub(crate) const BATCH_TLS_BYTES_MAX: usize = 256;
 
 /// One core does a link's I/O, and the engines of other cores queue their batches for that core.
-/// This is the maximum number of batches that one engine may queue, besides an urgent one. At the
-/// limit the engine stops encrypting cells. A deeper queue would hide the link's speed from
-/// congestion control.
+/// This is the maximum number of batches that one engine may queue, besides one that is urgent or
+/// has its turn at the budget. At the limit the engine stops encrypting cells. A deeper queue would
+/// hide the link's speed from congestion control.
 pub(crate) const BATCHES_OUTWARD_MAX: usize = 2;
 
 /// A link's *budget* is the number of bytes that it sends in this time. The engines together queue
@@ -54,6 +54,50 @@ pub(crate) const BUDGET_BYTES_MAX: usize = 4 << 20;
 
 /// The shortest and the longest time over which the rate of a full link is measured.
 pub(crate) const RATE_SAMPLE_MS: std::ops::Range<u64> = 100..1_000;
+
+/// The shortest and the longest time between two samples from which a link's pacing is decided.
+pub(crate) const PACING_INTERVAL_MS: std::ops::Range<u64> = 1_000..4_000;
+
+/// The weight of such a sample in the link's smoothed rate. A full relay reads in bursts.
+pub(crate) const PACING_SAMPLE_WEIGHT: f64 = 0.2;
+
+/// An overloaded link is slowed while its relay delays a CREATE by more than this.
+pub(crate) const PACING_DELAY_MS: u64 = 150;
+
+/// A link is not slowed further while that delay falls by this much in each interval.
+pub(crate) const PACING_FALL_MS: u64 = 50;
+
+/// A slower link is not paced: its own socket delays a CREATE by more than [`PACING_DELAY_MS`].
+pub(crate) const PACING_BYTES_PER_SECOND_MIN: f64 = 32_000.0;
+
+/// A paced link's rates, as shares of the rate that its relay has read before.
+pub(crate) struct PacingShares {
+    pub(crate) least: f64,
+    pub(crate) first: f64,
+    /// Above this, the link is no longer paced.
+    pub(crate) most: f64,
+}
+
+/// The least share bounds what a delay with another cause can cost.
+pub(crate) const PACING_SHARES: PacingShares = PacingShares { least: 0.7, first: 0.9, most: 1.25 };
+
+/// How much a paced link's share changes in one interval.
+pub(crate) struct PacingSteps {
+    pub(crate) up: f64,
+    pub(crate) down: f64,
+}
+
+pub(crate) const PACING_STEPS: PacingSteps = PacingSteps { up: 0.01, down: 0.04 };
+
+/// If a link's share stays below this for [`PACING_LOW_SECONDS_MAX`], its rate is not what delays
+/// the relay. The link is then not paced for [`PACING_PAUSE_SECONDS`].
+pub(crate) const PACING_LOW_SHARE: f64 = 0.75;
+
+/// See [`PACING_LOW_SHARE`]. That share empties a queue of seven seconds in this time.
+pub(crate) const PACING_LOW_SECONDS_MAX: u64 = 30;
+
+/// See [`PACING_LOW_SHARE`].
+pub(crate) const PACING_PAUSE_SECONDS: u64 = 120;
 
 /// How long engines have to use their turns, before the next engines get theirs. So a core that
 /// hangs delays the link's other cores by at most this time.
@@ -188,4 +232,6 @@ const _: () = assert!(WRITE_CELLS_MAX * CELL_BYTES <= 2 * RECORD_DATA_BYTES_MAX)
 // Pooled buffers have power-of-two sizes, and a batch must fit into 128 KiB.
 const _: () = assert!(BATCH_CELLS_MAX * CELL_BYTES + BATCH_TLS_BYTES_MAX <= 128 * 1024);
 const _: () = assert!(OFFER_DIAL_SECONDS_MAX < OFFER_SECONDS_MAX);
+const _: () = assert!(PACING_SHARES.least < PACING_LOW_SHARE);
+const _: () = assert!(PACING_LOW_SHARE < PACING_SHARES.first && PACING_SHARES.most > 1.0);
 const _: () = assert!(TURN_MS < BUDGET_MS && BUDGET_MS < RATE_SAMPLE_MS.start);

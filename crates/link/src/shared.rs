@@ -21,6 +21,7 @@
 
 mod budget;
 mod connection;
+mod pacing;
 mod parties;
 mod pipe;
 mod port;

@@ -25,7 +25,7 @@ use futures::channel::oneshot;
 use futures::io::{AsyncRead, AsyncWrite};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
-use rustbalance_runtime::unsent::unsent_bytes;
+use rustbalance_runtime::unsent::{set_pacing_rate, unsent_bytes};
 use rustbalance_runtime::{CoreHandle, ring};
 use tokio::io::ReadBuf;
 use tokio::net::{TcpSocket, TcpStream};
@@ -239,6 +239,12 @@ impl LinkStream {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(limits::LINK_UNSENT_BYTES_MAX);
         // Fails only while the link leads through a unix socket to another process.
         let _ = self.socket.options().set_tcp_notsent_lowat(bytes);
+    }
+
+    /// Limits the bytes a second that the kernel sends, or lifts the limit. Takes a system call.
+    pub(crate) fn set_pacing_rate(&self, bytes_per_second: Option<u64>) {
+        // Without the limit, the link only has longer round trips.
+        let _ = set_pacing_rate(self.socket.options().as_fd(), bytes_per_second);
     }
 
     /// Refuse a message that asks the proxy for an address which is not allowed.

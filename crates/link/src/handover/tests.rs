@@ -138,6 +138,20 @@ fn a_link_passes_from_process_to_process_under_load_and_no_cell_is_lost() {
     });
 }
 
+/// At the limit, the cells would take a quarter of an hour.
+#[test]
+fn a_paced_link_passes_without_its_limit() {
+    on_ring(|| async {
+        let (old, _old_pipe, _relay) = first_process(SUITES[0]).await;
+        let (inherited, mut pipe) = next_process(101).await;
+        old.with_connection(|open| open.stream.set_pacing_rate(Some(10_000)));
+        inherited.take_over();
+        round_trip(&mut pipe, 101, 1).await;
+        let exchanged = timeout(Duration::from_secs(60), exchange(&inherited.links[0], 1, 20_000));
+        exchanged.await.expect("the limit was lifted");
+    });
+}
+
 #[test]
 fn a_guest_that_ends_or_hangs_loses_only_its_own_circuits() {
     on_ring(|| async {

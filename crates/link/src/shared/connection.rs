@@ -27,7 +27,7 @@ use crate::transcript::Transcript;
 
 /// The state of an open link.
 pub(crate) struct LinkConnection {
-    pub(super) stream: LinkStream,
+    pub(crate) stream: LinkStream,
     /// `None` while another process has the TLS state. `stream` is then the unix
     /// socket to that process.
     session: Option<TlsSession>,

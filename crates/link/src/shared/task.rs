@@ -16,6 +16,7 @@ use rustbalance_runtime::time::{self, Sleep};
 
 use super::budget::RateSample;
 use super::connection::LinkConnection;
+use super::pacing::{LinkPacing, PacingSample};
 use super::parties::LinkParties;
 use super::{LostGuardLink, PortMessage, SharedLink};
 use crate::limits;
@@ -44,6 +45,10 @@ pub(super) struct LinkTask {
     was_socket_full: bool,
     /// The last sample of the link's rate.
     rate_sample: Option<RateSample>,
+    /// The timer for the next sample of `pacing`. It runs beside `rate_timer`, and while the link
+    /// is paced.
+    pacing_timer: Option<Sleep>,
+    pacing: LinkPacing,
     /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
     /// For an inherited link to a guard. The task fills this cell if the link closes while the
@@ -65,6 +70,8 @@ impl LinkTask {
             rate_timer: None,
             was_socket_full: false,
             rate_sample: None,
+            pacing_timer: None,
+            pacing: LinkPacing::default(),
             end: Err(io::ErrorKind::ConnectionAborted),
             lost_guard_link,
         }
@@ -88,6 +95,7 @@ impl LinkTask {
         connection.check_state_timer(cx)?;
         let handover_ended = was_handing_over && !connection.is_handing_over();
         self.poll_budget(connection, cx);
+        self.poll_pacing(connection, cx);
         poll_timer(&mut self.padding_timer, cx, || connection.pad());
         poll_timer(&mut self.keepalive_timer, cx, || Some(connection.keep_alive()));
         let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;
@@ -169,6 +177,30 @@ impl LinkTask {
         poll_timer(&mut self.turn_timer, cx, || {
             let turns = budget.take_turns().map(|port| connection.parties.give_turn(port));
             (turns.count() > 0).then(|| time::cached_now() + Duration::from_millis(limits::TURN_MS))
+        });
+    }
+
+    /// Samples the link for its [pacing](super::pacing), and gives a new rate to the kernel.
+    fn poll_pacing(&mut self, connection: &mut LinkConnection, cx: &mut Context<'_>) {
+        poll_timer(&mut self.pacing_timer, cx, || {
+            let old_rate = self.pacing.rate();
+            (old_rate.is_some() || self.rate_timer.is_some()).then(|| {
+                let at = time::cached_now();
+                let sample = PacingSample {
+                    at,
+                    condition: self.link.pressure.condition(at),
+                    sent_bytes: connection.sent_bytes,
+                    // The ring of a slow link holds about the smallest budget.
+                    unsent_bytes: connection.stream.kernel_unsent_bytes()
+                        + limits::BUDGET_BYTES_MIN,
+                    create_delay: connection.parties.observer.take_create_delay(),
+                };
+                self.pacing.adjust(sample);
+                if old_rate.is_some() || self.pacing.rate().is_some() {
+                    connection.stream.set_pacing_rate(self.pacing.rate());
+                }
+                at + Duration::from_millis(limits::PACING_INTERVAL_MS.start)
+            })
         });
     }
 

@@ -14,7 +14,7 @@ use io_uring::{opcode, squeue, types};
 use nix::sys::socket::{self, MsgFlags};
 
 use super::completion::{Completion, Next, OpAttempt};
-use super::connected_socket::ConnectedSocket;
+use super::connected_socket::{ConnectedSocket, SocketState};
 use super::outgoing::OutgoingBytes;
 use super::slots::OpKey;
 use super::tick::Tick;
@@ -27,6 +27,7 @@ pub(super) struct Send {
     /// The header for `sendmsg(2)`, if the bytes are not contiguous. Not touched while the
     /// operation is in flight.
     message: Option<Box<MessageHeader>>,
+    flags: MsgFlags,
 }
 
 /// The argument of `sendmsg(2)`, with the `iovec` array that it points to.
@@ -67,30 +68,31 @@ impl Send {
         }
         let bytes = state.outgoing.take()?;
         state.sending = Some(key);
+        let flags = send_flags(&state);
         drop(state);
-        Some(Send::new(Arc::clone(socket), bytes))
+        Some(Send::new(Arc::clone(socket), bytes, flags))
     }
 
-    fn new(socket: Arc<ConnectedSocket>, bytes: Box<OutgoingBytes>) -> Send {
+    fn new(socket: Arc<ConnectedSocket>, bytes: Box<OutgoingBytes>, flags: MsgFlags) -> Send {
         let message = (bytes.slices().len() > 1).then(|| Box::new(MessageHeader::new(&bytes)));
-        Send { socket, bytes, message }
+        Send { socket, bytes, message, flags }
     }
 
     /// Returns the entry for io_uring's submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
         let fd = types::Fd(self.socket.fd());
         if let Some(message) = &self.message {
-            let flags = libc::MSG_NOSIGNAL.cast_unsigned();
+            let flags = self.flags.bits().cast_unsigned();
             return opcode::SendMsg::new(fd, &message.header).flags(flags).build();
         }
         let part = self.bytes.slices().next().unwrap_or_default();
         let length = u32::try_from(part.len()).unwrap_or(u32::MAX);
-        opcode::Send::new(fd, part.as_ptr(), length).flags(libc::MSG_NOSIGNAL).build()
+        opcode::Send::new(fd, part.as_ptr(), length).flags(self.flags.bits()).build()
     }
 
     /// With epoll: send as many bytes as the kernel accepts without blocking.
     pub(super) fn attempt(&self) -> OpAttempt {
-        let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+        let flags = self.flags | MsgFlags::MSG_DONTWAIT;
         let slices: Vec<_> = self.bytes.slices().map(IoSlice::new).collect();
         match socket::sendmsg::<()>(self.socket.fd(), &slices, &[], flags, None) {
             Ok(length) => OpAttempt::Ended(Ok(length as u32)),
@@ -125,7 +127,18 @@ impl Send {
             };
             self.bytes = next;
         }
+        let flags = send_flags(&state);
         drop(state);
-        Next::Again(Send::new(self.socket, self.bytes))
+        Next::Again(Send::new(self.socket, self.bytes, flags))
     }
+}
+
+/// Returns the flags of a socket's next send.
+///
+/// TCP checks `TCP_NOTSENT_LOWAT` only before it begins a buffer, and fills each up to 64 kB. On a
+/// slow link that is a wait of some tenths of a second. `MSG_EOR` ends the buffer with the send.
+fn send_flags(state: &SocketState) -> MsgFlags {
+    let mut flags = MsgFlags::MSG_NOSIGNAL;
+    flags.set(MsgFlags::MSG_EOR, state.outgoing_reduction_bytes > 0);
+    flags
 }

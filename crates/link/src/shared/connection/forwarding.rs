@@ -244,6 +244,8 @@ impl LinkConnection {
         let HandoverStep::Stopped = std::mem::take(&mut self.forwarding.step) else { return None };
         let TlsSession::InPlace(layer) = self.session.take()? else { return None };
         let tls_state = layer.export()?;
+        // The limit would stay with the socket, and the importer does not know of it.
+        self.stream.set_pacing_rate(None);
         *self.stream.ring_socket().ok()? = self.forwarding.guest_socket.take()?;
         let length = u16::try_from(tls_state.len()).ok()?.to_be_bytes();
         let multiplexer_state = self.multiplexer.export(GUEST);
