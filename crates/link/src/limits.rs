@@ -58,8 +58,8 @@ pub(crate) const RATE_SAMPLE_MS: std::ops::Range<u64> = 100..1_000;
 /// The shortest and the longest time between two samples from which a link's pacing is decided.
 pub(crate) const PACING_INTERVAL_MS: std::ops::Range<u64> = 1_000..4_000;
 
-/// The weight of such a sample in the link's smoothed rate. A full relay reads in bursts.
-pub(crate) const PACING_SAMPLE_WEIGHT: f64 = 0.2;
+/// A link's rate is the median of so many samples: a full relay stalls, and reads in bursts.
+pub(crate) const PACING_SAMPLES: usize = 5;
 
 /// An overloaded link is slowed while its relay delays a CREATE by more than this.
 pub(crate) const PACING_DELAY_MS: u64 = 150;
@@ -67,8 +67,12 @@ pub(crate) const PACING_DELAY_MS: u64 = 150;
 /// A link is not slowed further while that delay falls by this much in each interval.
 pub(crate) const PACING_FALL_MS: u64 = 50;
 
-/// A slower link is not paced: its own socket delays a CREATE by more than [`PACING_DELAY_MS`].
-pub(crate) const PACING_BYTES_PER_SECOND_MIN: f64 = 32_000.0;
+/// After this time without an answered CREATE, a paced link's rate rises.
+pub(crate) const PACING_DELAY_KEPT_SECONDS: u64 = 4;
+
+/// A slower link is not paced. The bytes in its ring are known only to one batch, and that would
+/// take about [`PACING_DELAY_MS`].
+pub(crate) const PACING_BYTES_PER_SECOND_MIN: f64 = 64_000.0;
 
 /// A paced link's rates, as shares of the rate that its relay has read before.
 pub(crate) struct PacingShares {

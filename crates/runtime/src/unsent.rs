@@ -27,7 +27,7 @@ pub fn limit_unsent(socket: &SockRef<'_>, bytes_max: u32) {
 }
 
 /// Limits the bytes a second that a TCP socket sends (`SO_MAX_PACING_RATE`); `None` lifts the
-/// limit. TCP paces by itself unless the queueing discipline does.
+/// limit. From the first limit on, TCP paces by itself unless the queueing discipline does.
 ///
 /// # Errors
 /// When the file is no socket.

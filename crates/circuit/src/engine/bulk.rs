@@ -12,10 +12,11 @@
 //!
 //! Whenever no selected answer of a size can send, the waiting one with the highest
 //! [rank](AnswerRank) is selected. So just enough are selected to fill the link, whatever their
-//! round trips and windows are. A stall on their paths gets too many selected. So the selected
-//! answer that has come furthest goes first: then some of them end in time. A turn that no circuit
-//! takes passes on.
+//! round trips and windows are. A stall on their paths gets too many selected. So among those
+//! with the same verdict and effort, the one that has come furthest goes first, and some end in
+//! time. A turn that no circuit takes passes on.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 
@@ -62,11 +63,19 @@ struct OverloadOrder {
     turn: usize,
 }
 
+/// Orders the selected answers, by its fields in turn. The lowest goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SelectedPlace {
+    preference: Reverse<CircuitPreference>,
+    effort: Reverse<u32>,
+    /// The cells for which the answer is still selected.
+    cells_left: u32,
+}
+
 /// The answers of one size.
 #[derive(Default)]
 struct AnswerQueue {
-    /// Each with the cells for which it is still selected. The fewest go first.
-    selected: BTreeSet<(u32, CircuitKey)>,
+    selected: BTreeSet<(SelectedPlace, CircuitKey)>,
     /// Whether a selected circuit is in the batch that is being filled. It is not in `selected`
     /// then, but may have more to send.
     has_selected_in_batch: bool,
@@ -128,7 +137,13 @@ impl BulkQueue {
         let Some(order) = &mut self.overloaded else { return self.equal.push_back(key) };
         client.answer.expire_preference(now);
         if let Some((size, cells_left)) = client.answer.selection {
-            order.queue(size).selected.insert((cells_left, key));
+            let AnswerRank { preference, effort, .. } = client.answer.rank;
+            let place = SelectedPlace {
+                preference: Reverse(preference),
+                effort: Reverse(effort),
+                cells_left,
+            };
+            order.queue(size).selected.insert((place, key));
         } else {
             order.queue(AnswerSize::of(client)).waiting.insert((client.answer.rank, key));
         }

@@ -5,18 +5,17 @@
 //! own queues. No cell can pass another there, so each round trip of a visitor grows by that time.
 //! At a lower rate the cells wait in their engines instead, where urgent ones go first.
 //!
-//! The signal is the round trip of a CREATE, which no client takes part in. Its part above the
-//! link's shortest one, and above the wait in our own socket, is the *relay's delay*.
+//! The signal is the round trip of a CREATE, which ends at the relay: a client cannot lengthen it
+//! by answering late. Its part above the link's shortest one, and above the wait in our own socket,
+//! is the *relay's delay*.
 //!
 //! ```text
 //!               overloaded and congested, with a long delay
 //!   unpaced  ------------------------------------------------>  paced
 //!            <------------------------------------------------
-//!               the overload ends, the relay reads much more than before,
+//!               the overload ends, the relay's rate changes much,
 //!               or a low rate has not helped; then it pauses
 //! ```
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 
@@ -42,8 +41,8 @@ pub(super) struct PacingSample {
 #[derive(Default)]
 pub(super) struct LinkPacing {
     previous: Option<PacingSample>,
-    /// The smoothed bytes a second that the link sends; `None` unless it is congested.
-    measured_rate: Option<f64>,
+    /// The latest bytes a second since the link became congested, or since its last limit ended.
+    rates: Vec<f64>,
     limit: Option<RateLimit>,
     /// No limit begins before this time.
     paused_until: Option<Instant>,
@@ -51,12 +50,13 @@ pub(super) struct LinkPacing {
 
 /// The limit of a paced link.
 struct RateLimit {
-    /// The bytes a second that the relay has read without this limit.
+    /// The bytes a second that the relay has read without a limit.
     relay_rate: f64,
     /// The limit, as a share of `relay_rate`.
     share: f64,
-    /// The relay's delay at the last change of `share`.
+    /// The relay's latest delay, and when it was measured.
     delay: Duration,
+    delay_at: Instant,
     /// When `share` was last at least [`limits::PACING_LOW_SHARE`].
     high_at: Instant,
 }
@@ -69,62 +69,90 @@ impl LinkPacing {
 
     /// Takes the next sample into account.
     pub(super) fn adjust(&mut self, sample: PacingSample) {
-        self.measure_rate(sample);
-        if !sample.condition.is_overloaded {
-            self.limit = None;
-            return;
-        }
-        let (Some(rate), Some(create_delay)) = (self.measured_rate, sample.create_delay) else {
-            return;
-        };
-        let own_seconds = sample.unsent_bytes as f64 / rate.max(1.0);
-        let delay = create_delay.saturating_sub(Duration::from_secs_f64(own_seconds));
-        let first_limit =
-            RateLimit { relay_rate: rate, share: PACING_SHARES.first, delay, high_at: sample.at };
+        let now = sample.at;
+        let rate = self.measure_rate(sample);
+        let delay = sample.create_delay.zip(rate).map(|(create_delay, rate)| {
+            let own_seconds = sample.unsent_bytes as f64 / rate.max(1.0);
+            create_delay.saturating_sub(Duration::from_secs_f64(own_seconds))
+        });
         let Some(limit) = &mut self.limit else {
-            let is_paused = self.paused_until.is_some_and(|until| sample.at < until);
-            let may_begin = !is_paused && rate >= limits::PACING_BYTES_PER_SECOND_MIN;
-            self.limit = (may_begin && is_long(delay)).then_some(first_limit);
+            let is_paused = self.paused_until.is_some_and(|until| now < until);
+            if sample.condition.is_overloaded && !is_paused {
+                self.limit =
+                    rate.zip(delay).and_then(|(rate, delay)| RateLimit::new(rate, delay, now));
+            }
             return;
         };
-        limit.step(delay, sample.at);
-        if sample.at >= limit.high_at + Duration::from_secs(limits::PACING_LOW_SECONDS_MAX) {
-            self.paused_until = Some(sample.at + Duration::from_secs(limits::PACING_PAUSE_SECONDS));
+        limit.step(delay, now);
+        let is_useless = now >= limit.high_at + Duration::from_secs(limits::PACING_LOW_SECONDS_MAX);
+        if is_useless {
+            self.paused_until = Some(now + Duration::from_secs(limits::PACING_PAUSE_SECONDS));
+        }
+        let has_rate_changed = limit.share > PACING_SHARES.most
+            || rate.is_some_and(|rate| rate < PACING_SHARES.least * limit.rate());
+        if is_useless || has_rate_changed || !sample.condition.is_overloaded {
             self.limit = None;
-        } else if limit.share > PACING_SHARES.most || rate < PACING_SHARES.least * limit.rate() {
-            // The relay's rate has changed. The next sample with a long delay sets a new limit.
-            self.limit = None;
+            // The next limit must not rest on a rate that this one has lowered.
+            self.rates.clear();
         }
     }
 
-    fn measure_rate(&mut self, sample: PacingSample) {
+    /// Returns the link's rate, once it has been congested for enough samples.
+    fn measure_rate(&mut self, sample: PacingSample) -> Option<f64> {
         let span_max = Duration::from_millis(limits::PACING_INTERVAL_MS.end);
         let previous = self.previous.replace(sample).filter(|previous| {
             let is_congested = previous.condition.is_congested && sample.condition.is_congested;
             is_congested && previous.at < sample.at && sample.at <= previous.at + span_max
         });
-        self.measured_rate = previous.map(|previous| {
-            let bytes = (sample.sent_bytes - previous.sent_bytes) as f64;
-            let rate = bytes / (sample.at - previous.at).as_secs_f64();
-            let smoothed = self.measured_rate.unwrap_or(rate);
-            smoothed + limits::PACING_SAMPLE_WEIGHT * (rate - smoothed)
-        });
+        let Some(previous) = previous else {
+            self.rates.clear();
+            return None;
+        };
+        let bytes = (sample.sent_bytes - previous.sent_bytes) as f64;
+        let rate = bytes / (sample.at - previous.at).as_secs_f64();
+        if self.rates.len() == limits::PACING_SAMPLES {
+            self.rates.remove(0);
+        }
+        self.rates.push(rate);
+        let mut sorted = <[f64; limits::PACING_SAMPLES]>::try_from(&self.rates[..]).ok()?;
+        sorted.sort_by(f64::total_cmp);
+        Some(sorted[limits::PACING_SAMPLES / 2])
     }
 }
 
 impl RateLimit {
+    /// Returns the first limit of a link, if it needs one.
+    fn new(relay_rate: f64, delay: Duration, now: Instant) -> Option<RateLimit> {
+        let limit = RateLimit {
+            relay_rate,
+            share: PACING_SHARES.first,
+            delay,
+            delay_at: now,
+            high_at: now,
+        };
+        (is_long(delay) && relay_rate >= limits::PACING_BYTES_PER_SECOND_MIN).then_some(limit)
+    }
+
     fn rate(&self) -> f64 {
         self.share * self.relay_rate
     }
 
-    /// Raises the share after a short delay. After a long one it lowers the share, unless the
-    /// delay is already falling.
-    fn step(&mut self, delay: Duration, now: Instant) {
-        let previous = std::mem::replace(&mut self.delay, delay);
-        if !is_long(delay) {
-            self.share += PACING_STEPS.up;
-        } else if delay + Duration::from_millis(limits::PACING_FALL_MS) > previous {
-            self.share = (self.share - PACING_STEPS.down).max(PACING_SHARES.least);
+    /// Lowers the share after a long delay, unless the delay is already falling. Raises it after a
+    /// short one, and while none has been measured for some time.
+    fn step(&mut self, delay: Option<Duration>, now: Instant) {
+        let fall = Duration::from_millis(limits::PACING_FALL_MS);
+        let is_recent =
+            now < self.delay_at + Duration::from_secs(limits::PACING_DELAY_KEPT_SECONDS);
+        let step = match delay {
+            Some(delay) if !is_long(delay) => PACING_STEPS.up,
+            Some(delay) if delay + fall > self.delay => -PACING_STEPS.down,
+            None if !is_recent => PACING_STEPS.up,
+            Some(_) | None => 0.0,
+        };
+        self.share = (self.share + step).max(PACING_SHARES.least);
+        if let Some(delay) = delay {
+            self.delay = delay;
+            self.delay_at = now;
         }
         if self.share >= limits::PACING_LOW_SHARE {
             self.high_at = now;

@@ -36,7 +36,6 @@ pub(super) struct PortState {
     pub(super) inward_bytes: AtomicUsize,
     /// The number of batches of cells that the engine may still queue for sending. Queueing a batch
     /// spends one credit. The link's task returns the credit when it has handled the batch.
-    /// The last credit is kept for an urgent batch.
     pub(super) credits: AtomicUsize,
     /// Whether the port has asked for a turn at the link's budget. Set and cleared by the engine.
     pub(super) wants_turn: AtomicBool,

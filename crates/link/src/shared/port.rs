@@ -7,8 +7,8 @@
 //!
 //! A batch with downloads (*bulk*) also needs a share of the link's [budget](super::budget). An
 //! *urgent* batch needs none, and may spend the port's last credit. A bulk batch may spend that
-//! credit only in its turn at the budget. Without this exception, an engine that always has urgent
-//! batches waiting would leave a full link to the downloads of the other engines.
+//! credit only in its turn at the budget, or right after an urgent batch. Otherwise an engine that
+//! always has urgent batches waiting would leave a full link to the downloads of other engines.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -34,9 +34,11 @@ pub struct LinkPort {
     is_local: bool,
     /// Whether the last batch was queued for the link's task. A direct send must not overtake it.
     has_queued: AtomicBool,
+    /// Whether the last batch was urgent.
+    was_urgent: AtomicBool,
 }
 
-/// The credits of a port on the link's core: one for bulk, and one for an urgent batch.
+/// The credits of a port on the link's core: usually one for bulk, and one for an urgent batch.
 const LOCAL_CREDITS: usize = 2;
 
 impl LinkPort {
@@ -69,6 +71,7 @@ impl LinkPort {
             state,
             is_local,
             has_queued: AtomicBool::new(false),
+            was_urgent: AtomicBool::new(false),
         })
     }
 
@@ -105,7 +108,7 @@ impl LinkPort {
             self.link.budget.wait_for_turn(self.number);
             self.link.task_waker.wake();
         }
-        is_free && credits > 1
+        is_free && (credits > 1 || self.was_urgent.load(Ordering::Relaxed))
     }
 
     /// Whether the link accepts an urgent batch now.
@@ -130,12 +133,14 @@ impl LinkPort {
         {
             self.state.wants_turn.store(false, Ordering::Relaxed);
         }
+        self.was_urgent.store(false, Ordering::Relaxed);
         let bytes = batch.len();
         self.send_counted(batch, bytes);
     }
 
     /// Sends an urgent batch of whole cells. The caller must check [`Self::has_urgent_room`] first.
     pub fn send_urgent(&self, batch: Vec<u8>) {
+        self.was_urgent.store(true, Ordering::Relaxed);
         self.send_counted(batch, 0);
     }
 

@@ -184,7 +184,9 @@ impl LinkTask {
     fn poll_pacing(&mut self, connection: &mut LinkConnection, cx: &mut Context<'_>) {
         poll_timer(&mut self.pacing_timer, cx, || {
             let old_rate = self.pacing.rate();
-            (old_rate.is_some() || self.rate_timer.is_some()).then(|| {
+            let is_sampled = old_rate.is_some() || self.rate_timer.is_some();
+            // A guest sees only its own part of the link's bytes, and does not have the socket.
+            (is_sampled && !connection.is_guest()).then(|| {
                 let at = time::cached_now();
                 let sample = PacingSample {
                     at,

@@ -227,15 +227,20 @@ fn an_engine_that_takes_nothing_stops_the_reading_and_loses_no_cell() {
 
 /// On a full link, an engine with many clients nearly always has urgent batches that wait.
 #[test]
-fn an_engine_whose_urgent_batches_wait_still_gets_its_turn_for_downloads() {
+fn a_download_gets_the_last_credit_only_after_an_urgent_batch_or_in_its_turn() {
     on_ring(|| async {
         let (link, _pipe, _relay) = link_to(SUITES[0], echo).await;
-        let attach_elsewhere = || futures::executor::block_on(attach(&link));
-        let port = thread::scope(|scope| scope.spawn(attach_elsewhere).join());
-        let port = port.expect("the thread has not panicked");
+        let attach_elsewhere = || {
+            let attach = || futures::executor::block_on(attach(&link));
+            thread::scope(|scope| scope.spawn(attach).join()).expect("the thread has not panicked")
+        };
+        let port = attach_elsewhere();
         // The link's task does not run before the next `await`, so no credit comes back.
         (1..=2).for_each(|id| port.send_urgent(numbered(id, 0).to_vec()));
-        assert!(!port.has_room(), "without a turn, the last credit is for an urgent batch");
+        assert!(port.has_room());
+        let port = attach_elsewhere();
+        (3..=4).for_each(|id| port.send(numbered(id, 0).to_vec()));
+        assert!(!port.has_room() && port.has_urgent_room(), "the last credit is kept");
         link.budget.note_queued(BUDGET_BYTES_MAX);
         assert!(!port.has_room(), "other engines have used the budget up");
         link.budget.note_dequeued(BUDGET_BYTES_MAX);
@@ -243,7 +248,7 @@ fn an_engine_whose_urgent_batches_wait_still_gets_its_turn_for_downloads() {
             link.with_connection(|open| open.parties.give_turn(number));
         }
         assert!(port.has_room());
-        port.send(numbered(1, 1).to_vec());
+        port.send(numbered(3, 1).to_vec());
         assert!(!port.has_room() && !port.has_urgent_room());
     });
 }

@@ -136,7 +136,7 @@ fn large_pages_are_finished_too() {
     let uplink = Uplink { mbit: 2.0 * uplink().mbit, ..uplink() };
     for times in [2.0, 4.0] {
         let (ours, equal) = filled(uplink, 2_000_000, times);
-        assert!(ours >= 50.0 && equal < 10.0, "{ours} beside {equal}");
+        assert!(ours >= 70.0 && equal < 10.0, "{ours} beside {equal}");
     }
 }
 

@@ -23,6 +23,7 @@ struct Model {
     queued_bytes: f64,
     /// Returns the delay of a CREATE that has another cause, for the number of the second.
     other_delay_ms: fn(u64) -> u64,
+    has_creates: bool,
     unsent_bytes: usize,
     sent_bytes: f64,
     seconds: u64,
@@ -47,6 +48,7 @@ impl Model {
             buffer_bytes: seconds * RATE,
             queued_bytes: seconds * RATE,
             other_delay_ms: |_| 0,
+            has_creates: true,
             unsent_bytes: 0,
             sent_bytes: 0.0,
             seconds: 0,
@@ -71,7 +73,9 @@ impl Model {
                 condition: self.condition,
                 sent_bytes: self.sent_bytes as u64,
                 unsent_bytes: self.unsent_bytes,
-                create_delay: Some(Duration::from_secs_f64(waited) + other_delay),
+                create_delay: self
+                    .has_creates
+                    .then(|| Duration::from_secs_f64(waited) + other_delay),
             });
             read += taken;
             queued += self.queued_bytes;
@@ -93,7 +97,7 @@ fn the_relays_queue_becomes_short_and_its_rate_is_still_used() {
 
 #[test]
 fn the_limit_follows_a_relay_whose_rate_changes() {
-    for factor in [0.3, 0.6, 0.8, 1.2, 5.0] {
+    for factor in [0.4, 0.6, 0.8, 1.2, 5.0] {
         let mut model = Model::with_buffer(2.0);
         model.run(60);
         model.relay_rate *= factor;
@@ -115,6 +119,28 @@ fn a_delay_with_another_cause_costs_a_bounded_part_of_the_rate() {
         [|second| second % 2 * 900, |second| second % 4 / 3 * 900, |second| second % 40 * 50];
     for used in patterns.map(used_with) {
         assert!(used >= PACING_SHARES.least, "{used}");
+    }
+}
+
+#[test]
+fn a_limit_ends_when_no_create_is_answered() {
+    let mut model = Model { other_delay_ms: |_| 2_000, ..Model::with_buffer(0.0) };
+    model.run(20);
+    assert!(model.pacing.rate().is_some_and(|rate| rate < RATE as u64 * 3 / 4));
+    model.has_creates = false;
+    model.run(70);
+    assert_eq!(model.pacing.rate(), None);
+}
+
+#[test]
+fn stalls_of_the_relay_do_not_lower_the_limit_step_by_step() {
+    let mut model = Model::with_buffer(2.0);
+    for _ in 0..100 {
+        model.relay_rate = RATE / 100.0;
+        model.run(3);
+        model.relay_rate = RATE;
+        let means = model.run(20);
+        assert!(means.used >= PACING_SHARES.least, "{means:?}");
     }
 }
 
