@@ -137,7 +137,9 @@ pub fn ticket(data: &[u8]) -> bool {
     assert_eq!(Ticket::read(&pasted), Ticket::read(&Ticket::unwrapped(&pasted)));
 
     let text = Ticket::signed_text(data, &FOUNDER).expect("the key can sign");
-    let expected = serde_json::from_slice::<Ticket>(data).ok();
+    // serde skips an unknown field without checking its text, which need not be JSON then.
+    let is_json = serde_json::from_slice::<serde_json::Value>(data).is_ok();
+    let expected = serde_json::from_slice::<Ticket>(data).ok().filter(|_| is_json);
     let expected = expected.filter(|ticket| {
         ticket.signer == FOUNDER.public() && text.len() <= CLUSTER_TICKET_BYTES_MAX
     });
