@@ -104,6 +104,13 @@ fn a_binary_in_a_programs_cluster_stores_neither_key_nor_credentials_also_after_
         binary.end();
         binary = Process::start(&place);
         wait_until_serving(&binary, grant);
+        // A node serves before it is a member again, and the next `join` needs a leader.
+        let is_member = || {
+            let cluster = &binary.status()?["cluster"];
+            let has_role = ["leader", "voter"].iter().any(|role| cluster["role"] == *role);
+            (has_role && cluster["quorum"] == true).then_some(())
+        };
+        assert!(wait_until("it votes again", 120, is_member).is_ok(), "{:?}", binary.status());
         assert_eq!(key.copies_in(&place.path("")), NO_FILES);
     }
 }
