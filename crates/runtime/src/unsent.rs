@@ -94,18 +94,20 @@ mod tests {
     /// Returns a connection, and its other end.
     fn connection() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         let ours = TcpStream::connect(address).expect("the listener takes it");
-        (ours, listener.accept().expect("it has connected").0)
+        (ours, listener.accept().expect("a connection waits").0)
     }
 
     #[test]
     fn a_pacing_rate_is_set_and_lifted() {
         let (socket, _peer) = connection();
         let rate_after = |limit| {
-            set_pacing_rate(socket.as_fd(), limit).expect("it is a socket");
-            let (mut rate, mut length) = (0_u64, size_of::<u64>() as libc::socklen_t);
-            let (fd, name) = (socket.as_raw_fd(), libc::SO_MAX_PACING_RATE);
+            set_pacing_rate(socket.as_fd(), limit).expect("a TCP socket has the option");
+            let mut rate = 0_u64;
+            let mut length = size_of_val(&rate) as libc::socklen_t;
+            let fd = socket.as_raw_fd();
+            let name = libc::SO_MAX_PACING_RATE;
             // SAFETY: the kernel writes at most `length` bytes to `rate`, which has that size.
             let result = unsafe {
                 libc::getsockopt(fd, libc::SOL_SOCKET, name, (&raw mut rate).cast(), &mut length)
@@ -122,13 +124,13 @@ mod tests {
         const BYTES: usize = 2_000;
         on_ring(|| async {
             let (ours, _peer) = connection();
-            SockRef::from(&ours).set_tcp_notsent_lowat(BYTES as u32).expect("it is TCP");
-            ours.set_nodelay(true).expect("it is TCP");
+            SockRef::from(&ours).set_tcp_notsent_lowat(BYTES as u32).expect("TCP has it");
+            ours.set_nodelay(true).expect("a TCP socket has the option");
             let mut socket = Socket::adopt(ours.into()).expect("a ring is here");
             socket.set_outgoing_bytes_max(BYTES);
             let mut most = 0;
             loop {
-                socket.write_all(&[7; BYTES]).await.expect("it is connected");
+                socket.write_all(&[7; BYTES]).await.expect("the peer stays");
                 let sent = std::future::poll_fn(|cx| socket.poll_sent(cx));
                 let has_blocked = timeout(Duration::from_millis(200), sent).await.is_err();
                 most = most.max(unsent_bytes(socket.as_fd()));

@@ -30,7 +30,7 @@ pub(super) struct PacingSample {
     pub(super) condition: LinkCondition,
     /// All bytes that the socket has taken so far.
     pub(super) sent_bytes: u64,
-    /// Those of them that have not left this machine.
+    /// The part of `sent_bytes` that has not left this machine.
     pub(super) unsent_bytes: usize,
     /// How much longer than the link's shortest one the interval's shortest round trip of a CREATE
     /// was; `None` if no CREATE was answered.

@@ -56,7 +56,8 @@ impl Model {
     }
 
     fn run(&mut self, seconds: u32) -> Means {
-        let (mut read, mut queued) = (0.0, 0.0);
+        let mut read = 0.0;
+        let mut queued = 0.0;
         for _ in 0..seconds {
             // A CREATE that is answered now has waited behind the bytes of a second ago.
             let waited = (self.queued_bytes + self.unsent_bytes as f64) / self.relay_rate;
