@@ -98,6 +98,12 @@ pub const PARTITION_HSDIRS_ASKED: usize = 2;
 /// after `DESCRIPTOR_LIFETIME_MINUTES`.
 pub const PARTITION_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
 
+/// A node waits this much longer before it replaces a descriptor that is not its side's own. A side
+/// whose own it is has renewed it by then. Without the wait, two sides that have once published
+/// together would do so at each renewal.
+pub(crate) const PARTITION_RENEWAL_WAIT_SECONDS: u64 =
+    PARTITION_POLL_SECONDS + *PARTITION_WATCH_SECONDS.end() + PARTITION_ROUND_SECONDS_MAX;
+
 /// How long a node keeps trying to upload its descriptors after a partition probe. Then it probes
 /// again.
 pub const PARTITION_ROUND_SECONDS_MAX: u64 = 120;
@@ -126,7 +132,10 @@ pub const INTRODUCTION_RELAYS_MAX: usize = 16_384;
 // all its points.
 const _: () = assert!(2 * INTRO_POINTS_MAX as usize <= POINTS_LINGERING_MAX);
 const _: () = assert!(
-    PARTITION_DESCRIPTOR_AGE_SECONDS + 2 * PARTITION_POLL_SECONDS + PARTITION_ROUND_SECONDS_MAX
+    PARTITION_DESCRIPTOR_AGE_SECONDS
+        + PARTITION_RENEWAL_WAIT_SECONDS
+        + 2 * PARTITION_POLL_SECONDS
+        + PARTITION_ROUND_SECONDS_MAX
         < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60
 );
 const _: () = assert!(PARTITION_DESCRIPTOR_AGE_SECONDS > REPUBLISH_SECONDS_MAX);

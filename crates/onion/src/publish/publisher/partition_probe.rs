@@ -342,9 +342,9 @@ impl Publisher {
         };
         let revision = descriptor.revision.unwrap_or_default();
         self.revisions.note_seen(key, revision, now.seconds());
-        let is_recent = !self.is_counter_expiring(key, revision, now);
+        let is_older = |age| self.is_counter_older_than(age, key, revision, now);
         let fence = self.fence.as_deref();
-        Some(HsdirFinding::new(key, descriptor, is_recent, &self.service, &self.published, fence))
+        Some(HsdirFinding::new(key, descriptor, is_older, &self.service, &self.published, fence))
     }
 
     /// Acts on the answers of all HSDirs that a probe has asked. Returns whether that ends the
@@ -542,6 +542,16 @@ impl Publisher {
     /// Whether a descriptor with this counter was published so long ago that it is about to expire.
     pub(super) fn is_counter_expiring(&self, key: HsBlindId, revision: u64, now: Now) -> bool {
         let age = Duration::from_secs(limits::PARTITION_DESCRIPTOR_AGE_SECONDS);
+        self.is_counter_older_than(age, key, revision, now)
+    }
+
+    fn is_counter_older_than(
+        &self,
+        age: Duration,
+        key: HsBlindId,
+        revision: u64,
+        now: Now,
+    ) -> bool {
         let live = self.periods.live.iter().find(|live| live.period.blinded_id() == key);
         live.is_some_and(|live| {
             let credentials = live.period.keys.credentials.as_ref();

@@ -218,8 +218,8 @@ fn nodes_that_have_lost_each_other_publish_in_turns_and_only_what_is_missing() {
     assert!(early.len() <= 4, "each period once, or by two that have looked at the same time");
     world.pass(DAY);
     // Two periods, each published every two hours and some, and once when it begins; now and then
-    // by both, where they have looked at the same time (21 seeds: 22 to 29 rounds). A fight would
-    // make hundreds.
+    // by both, where they have looked at the same time (100 seeds: 22 to 35 rounds). A fight
+    // would make hundreds.
     let rounds = world.begun.len() - before;
     assert!((2 * 8..=2 * 20).contains(&rounds), "{rounds} rounds: {:?}", world.counts);
 }

@@ -1,11 +1,13 @@
 //! Classifies the descriptors that a partition probe has downloaded.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tor_hscrypto::pk::HsBlindId;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
 use crate::descriptor::short_point_id;
+use crate::limits;
 use crate::publish::fence::Fence;
 use crate::publish::history::DescriptorHistory;
 use crate::publish::hsdir::HeldDescriptor;
@@ -50,10 +52,11 @@ impl HsdirFinding {
     }
 
     /// Classifies a `descriptor` of `service`. `published` has the descriptors that are known here.
+    /// `is_older_than` compares the descriptor's age.
     pub(super) fn new(
         key: HsBlindId,
         descriptor: HeldDescriptor,
-        is_recent: bool,
+        is_older_than: impl FnOnce(Duration) -> bool,
         service: &Service,
         published: &DescriptorHistory,
         fence: Option<&dyn Fence>,
@@ -70,12 +73,15 @@ impl HsdirFinding {
             fence.is_some_and(|fence| fence.shared_point(id).is_some())
         };
         let is_from_here = service.own_descriptors.contains(u128::from(descriptor.digest));
+        let is_own = (!ours.is_empty() && others.is_empty())
+            || (is_from_here && !others.iter().any(has_absent_owner));
+        let seconds_max = limits::PARTITION_DESCRIPTOR_AGE_SECONDS
+            + if is_own { 0 } else { limits::PARTITION_RENEWAL_WAIT_SECONDS };
         HsdirFinding {
             key,
             revision: descriptor.revision.unwrap_or_default(),
-            is_recent,
-            is_own: (!ours.is_empty() && others.is_empty())
-                || (is_from_here && !others.iter().any(has_absent_owner)),
+            is_recent: !is_older_than(Duration::from_secs(seconds_max)),
+            is_own,
             is_known: published.contains(&descriptor.digest),
             lists_this_side: !ours.is_empty(),
             others,

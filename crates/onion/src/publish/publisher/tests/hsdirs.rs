@@ -6,7 +6,7 @@ use support::directory::{Directory, PROTOCOLS};
 use tor_netdir::MdReceiver as _;
 use tor_netdoc::doc::microdesc::MicrodescAndHash;
 
-use super::world::{DAY, HOUR, MINUTE, QUIET, Weather, World, seed};
+use super::world::{Begun, DAY, HOUR, MINUTE, QUIET, Weather, World, seed};
 use crate::probe::take_over::VisitVerdict;
 use crate::publish::publisher::PublisherEvent;
 use crate::status::ServiceState;
@@ -73,4 +73,29 @@ fn survivors_that_publish_at_the_same_time_leave_one_descriptor_and_stop() {
     // A period that begins meanwhile has no descriptor yet.
     let later = &world.begun[settled..];
     assert!(later.is_empty() || later.iter().any(|one| one.first), "{}", later.len());
+}
+
+#[test]
+fn of_parted_nodes_the_one_that_has_published_a_descriptor_renews_it() {
+    let mut world = World::new(QUIET, seed());
+    world.found_cluster(4);
+    world.pass(HOUR * 3);
+    world.lose_each_other();
+    // The dead node's descriptors have no one to renew them first.
+    world.pass(HOUR * 3);
+    let before = world.begun.len();
+    world.pass(DAY);
+    // Any node may be the first to publish a new period, and then publishes the other one too.
+    let begins_period = |one: &Begun| world.begun.iter().any(|new| new.first && new.at == one.at);
+    let mut renewals = 0;
+    for (index, round) in world.begun.iter().enumerate().skip(before) {
+        let earlier = world.begun[..index].iter().filter(|one| one.period == round.period);
+        let Some(last) = earlier.clone().next_back() else { continue };
+        if round.at - last.at > HOUR * 2 && !begins_period(round) {
+            let mut publishers = earlier.filter(|one| last.at - one.at < MINUTE);
+            assert!(publishers.any(|one| one.process == round.process), "at {:?}", round.at);
+            renewals += 1;
+        }
+    }
+    assert!(renewals >= 16, "{renewals}");
 }
