@@ -36,6 +36,7 @@ pub mod memory;
 pub mod net;
 mod park;
 pub mod pinning;
+mod receive_buffer;
 pub mod ring;
 pub mod socket_memory;
 pub mod socket_origin;

@@ -24,8 +24,8 @@ use tokio::net::{tcp, unix};
 use crate::kernel_socket::{KernelSocket, may_self_connect};
 use crate::limits::{BACKEND_UNSENT_BYTES_MAX, LISTEN_RETRY_MS};
 use crate::look_up::{LOOK_UPS, LookUpCounts};
-use crate::ring;
 use crate::unsent::limit_unsent;
+use crate::{receive_buffer, ring};
 
 /// A connection to a backend. It is polled on the core that opened it.
 #[derive(Debug)]
@@ -45,7 +45,8 @@ pub enum Stream {
     Onion(OnionStream),
 }
 
-/// Connect over TCP.
+/// Connect over TCP. If the peer is on this machine or within a round trip of 2 ms, the kernel does
+/// not grow the socket's receive buffer.
 ///
 /// # Errors
 /// The errors of `connect(2)`, and `ECONNREFUSED` if the socket has connected to itself
@@ -56,6 +57,7 @@ pub async fn connect_tcp(peer: SocketAddr) -> io::Result<Stream> {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         limit_unsent(&socket, BACKEND_UNSENT_BYTES_MAX);
+        receive_buffer::lock_if_near(&socket, peer);
         // The callers batch their writes, so Nagle's algorithm would only add delay.
         socket.set_tcp_nodelay(true)
     };
