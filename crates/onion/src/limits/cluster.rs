@@ -98,9 +98,9 @@ pub const PARTITION_HSDIRS_ASKED: usize = 2;
 /// after `DESCRIPTOR_LIFETIME_MINUTES`.
 pub const PARTITION_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
 
-/// A node waits this much longer before it replaces a descriptor that is not its side's own. A side
-/// whose own it is has renewed it by then. Without the wait, two sides that have once published
-/// together would do so at each renewal.
+/// A node waits this much longer before it replaces a descriptor that is not its side's own. If
+/// the side that has published it lives, that side has renewed it by then. Without the wait, two
+/// sides that have once published together would do so at each renewal.
 pub(crate) const PARTITION_RENEWAL_WAIT_SECONDS: u64 =
     PARTITION_POLL_SECONDS + *PARTITION_WATCH_SECONDS.end() + PARTITION_ROUND_SECONDS_MAX;
 
