@@ -51,29 +51,22 @@ fn round_trip(socket: &SockRef<'_>) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
-    use std::net::{SocketAddr, TcpListener, TcpStream};
+    use std::net::SocketAddr;
 
     use socket2::{Domain, SockRef, Socket, Type};
 
     use super::{TcpInfo, lock_if_near, round_trip};
     use crate::limits::BACKEND_RECEIVE_BUFFER_BYTES_MIN;
+    use crate::testing::connection;
 
     const REMOTE: &str = "192.0.2.1:80";
 
     fn address(text: &str) -> SocketAddr {
-        text.parse().expect("it is an address")
-    }
-
-    /// Returns a connection, and its other end.
-    fn connection() -> (TcpStream, TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-        let address = listener.local_addr().expect("the listener is bound");
-        let ours = TcpStream::connect(address).expect("the listener takes it");
-        (ours, listener.accept().expect("a connection waits").0)
+        text.parse().expect("the text is a socket address")
     }
 
     fn buffer_bytes(socket: &SockRef<'_>) -> usize {
-        socket.recv_buffer_size().expect("it is a socket")
+        socket.recv_buffer_size().expect("a socket has SO_RCVBUF")
     }
 
     #[test]
@@ -85,7 +78,7 @@ mod tests {
             lock_if_near(&SockRef::from(&ours), address(peer));
             let sender = std::thread::spawn(move || theirs.write_all(&vec![7; BYTES]));
             ours.read_exact(&mut vec![0; BYTES]).expect("all arrives");
-            sender.join().expect("it does not panic").expect("all is sent");
+            sender.join().expect("the sender does not panic").expect("all is sent");
             let after = buffer_bytes(&SockRef::from(&ours));
             assert!(after <= before.max(BACKEND_RECEIVE_BUFFER_BYTES_MIN), "{peer}: {after}");
         }
@@ -94,7 +87,7 @@ mod tests {
     #[test]
     fn a_small_buffer_is_raised_unless_the_peer_may_be_distant() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("there are descriptors");
-        socket.set_recv_buffer_size(8192).expect("it is a socket");
+        socket.set_recv_buffer_size(8192).expect("a socket has SO_RCVBUF");
         let socket = SockRef::from(&socket);
         lock_if_near(&socket, address(REMOTE));
         assert_eq!(buffer_bytes(&socket), 2 * 8192, "no round trip was measured");

@@ -87,12 +87,12 @@ fn buffered_bytes(fd: RawFd) -> u64 {
 mod tests {
     use std::cell::Cell;
     use std::io::{Read as _, Write};
-    use std::net::{TcpListener, TcpStream};
     use std::os::fd::{AsRawFd as _, RawFd};
     use std::os::unix::net::UnixStream;
 
     use super::{SocketMemory, buffered_bytes};
     use crate::limits::SOCKET_SAMPLE_MAX;
+    use crate::testing::connection;
 
     /// The table of a process with 32,000 streams.
     const TABLE_SIZE: u32 = 65_536;
@@ -104,10 +104,7 @@ mod tests {
 
     #[test]
     fn unsent_and_unread_bytes_count_until_they_are_read() {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback is up");
-        let sender = TcpStream::connect(listener.local_addr().expect("it is bound"));
-        let sender = sender.expect("it listens");
-        let (mut receiver, _) = listener.accept().expect("it has connected");
+        let (sender, mut receiver) = connection();
         assert_eq!(buffered_bytes(receiver.as_raw_fd()), 0);
         sender.set_nonblocking(true).expect("it is open");
         let written = fill(&sender);

@@ -36,3 +36,12 @@ pub fn spin_until(at: Instant) {
         std::hint::spin_loop();
     }
 }
+
+/// Returns a TCP connection over loopback, and its other end.
+#[cfg(test)]
+pub(crate) fn connection() -> (std::net::TcpStream, std::net::TcpStream) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let address = listener.local_addr().expect("the listener is bound");
+    let ours = std::net::TcpStream::connect(address).expect("the listener takes it");
+    (ours, listener.accept().expect("a connection waits").0)
+}

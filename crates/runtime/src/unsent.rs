@@ -79,7 +79,6 @@ fn read_count(socket: BorrowedFd<'_>, request: libc::Ioctl) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
     use std::os::fd::{AsFd as _, AsRawFd as _};
     use std::time::Duration;
 
@@ -88,16 +87,8 @@ mod tests {
 
     use super::{set_pacing_rate, unsent_bytes};
     use crate::ring::Socket;
-    use crate::testing::on_ring;
+    use crate::testing::{connection, on_ring};
     use crate::timeout;
-
-    /// Returns a connection, and its other end.
-    fn connection() -> (TcpStream, TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-        let address = listener.local_addr().expect("the listener is bound");
-        let ours = TcpStream::connect(address).expect("the listener takes it");
-        (ours, listener.accept().expect("a connection waits").0)
-    }
 
     #[test]
     fn a_pacing_rate_is_set_and_lifted() {

@@ -86,14 +86,15 @@ fn of_parted_nodes_the_one_that_has_published_a_descriptor_renews_it() {
     let before = world.begun.len();
     world.pass(DAY);
     // Any node may be the first to publish a new period, and then publishes the other one too.
-    let begins_period = |one: &Begun| world.begun.iter().any(|new| new.first && new.at == one.at);
+    let begins_period =
+        |round: &Begun| world.begun.iter().any(|new| new.first && new.at == round.at);
     let mut renewals = 0;
     for (index, round) in world.begun.iter().enumerate().skip(before) {
-        let earlier = world.begun[..index].iter().filter(|one| one.period == round.period);
+        let earlier = world.begun[..index].iter().filter(|old| old.period == round.period);
         let Some(last) = earlier.clone().next_back() else { continue };
         if round.at - last.at > HOUR * 2 && !begins_period(round) {
-            let mut publishers = earlier.filter(|one| last.at - one.at < MINUTE);
-            assert!(publishers.any(|one| one.process == round.process), "at {:?}", round.at);
+            let mut publishers = earlier.filter(|old| last.at - old.at < MINUTE);
+            assert!(publishers.any(|old| old.process == round.process), "at {:?}", round.at);
             renewals += 1;
         }
     }
