@@ -15,7 +15,7 @@ use crate::upgrading::process;
 #[test]
 fn new_clients_are_served_until_the_streams_from_before_the_signal_have_ended() {
     let (lab, client) = crate::lab();
-    let top_lines = "drain_s = 300\ndrain_serves_new = true".to_owned();
+    let top_lines = "drain_s = 300".to_owned();
     let mut service =
         Service::start(lab, &Spec { backends: vec![echo()], top_lines, ..Spec::default() });
     let open = || client.stream(&service.onion, 80, &fresh_user()).expect("it serves");
@@ -36,7 +36,7 @@ fn a_stopping_process_takes_changes_of_its_clients_and_ends_after_drain_s() {
     let (lab, _) = crate::lab();
     let spec = Spec {
         backends: vec![echo()],
-        top_lines: "drain_s = 20\ndrain_serves_new = true".to_owned(),
+        top_lines: "drain_s = 20".to_owned(),
         service_lines: clients::PRIVATE.to_owned(),
         ..Spec::default()
     };

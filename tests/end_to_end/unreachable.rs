@@ -173,7 +173,7 @@ fn a_node_with_one_dead_port_loses_no_new_client_and_one_request_of_a_returning_
 #[test]
 fn a_stopping_node_takes_no_client_whose_stream_its_end_would_cut() {
     let lab = &crate::lab().0;
-    let top_lines = "drain_s = 300\ndrain_serves_new = true".to_owned();
+    let top_lines = "drain_s = 300".to_owned();
     let more = Spec { top_lines, ..Spec::default() };
     let (mut nodes, _kept) = cluster_with(lab, &vec![vec![echo()]; 2], Keys::Copied, &more);
     publisher_of(&nodes, 6);

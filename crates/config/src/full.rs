@@ -44,9 +44,9 @@ pub struct FullConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigExtension {
-    /// Whether new clients are still served after SIGTERM, while the process waits for the open
-    /// streams to end.
-    pub drain_serves_new: bool,
+    /// Whether `drain_serves_new` is `false`: after SIGTERM, new clients are refused while the
+    /// process waits for the open streams to end.
+    pub drain_refuses_new: bool,
     /// The table `[control]`, which configures the control port.
     pub control: ControlKeys,
     /// The file with a further token for `/metrics`, which several processes can share.

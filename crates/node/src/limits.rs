@@ -20,7 +20,7 @@ pub const DRAIN_QUIET_MS: u64 = 3_000;
 /// That allows a few padding cells, but not the 31 or more cells that follow a client's SENDME.
 pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 
-/// With the configuration key `drain_serves_new`, a stopping process accepts new clients until the
+/// Unless `drain_serves_new` is `false`, a stopping process accepts new clients until the
 /// streams that were already open have ended. It then refuses new clients, and serves the remaining
 /// ones for at most this long. The time has to cover the three round trips of a rendezvous and its
 /// first response. It is kept short, because in a restart the service is unavailable meanwhile.

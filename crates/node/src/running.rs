@@ -364,11 +364,11 @@ impl Running {
     }
 
     /// Begin an orderly end: serve open streams until they close or the configured drain time is
-    /// over. New clients are accepted meanwhile only if the configuration sets `drain_serves_new`.
+    /// over. New clients are accepted meanwhile, unless `drain_serves_new` is `false`.
     /// A node of a cluster first leaves its clients to the other nodes, for at most 20 s.
     /// Returns at once; await [`Running::ended`].
     pub fn drain(&self) {
-        let is_configured = self.components.extension.borrow().drain_serves_new;
+        let is_configured = !self.components.extension.borrow().drain_refuses_new;
         let serves_new = is_configured || self.components.cluster.can_hand_over();
         self.control.lifecycle.update(|machine| machine.drain(serves_new));
     }

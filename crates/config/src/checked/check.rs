@@ -58,8 +58,7 @@ pub(super) fn check(
     };
     checker.extension.trusted_group = check_trusted_group(&raw, &mut checker);
     let drain = checker.seconds(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
-    checker.extension.drain_serves_new =
-        raw.drain_serves_new.as_ref().is_some_and(|entry| entry.value);
+    checker.extension.drain_refuses_new = !raw.drain_serves_new().value();
     let added_services_max = checker.within(raw.added_services_max(), 0..=ADDED_SERVICES_MAX);
     checker.extension.added_services_max =
         Some(added_services_max).filter(|max| *max != ADDED_SERVICES_DEFAULT);

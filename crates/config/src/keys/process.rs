@@ -59,8 +59,8 @@ table! {
         /// Whether new clients are served after SIGTERM, until the streams from before the signal
         /// have ended or `drain_s` is over. Later streams then get two more seconds. With `false`,
         /// a restart refuses new clients for the whole drain.
-        drain_serves_new: Switch = needed("`false`", "true"), Reload,
-            |config| config.extension.drain_serves_new;
+        drain_serves_new: Switch = switch(true), Reload,
+            |config| !config.extension.drain_refuses_new;
 
         /// Memory that the process may use: a percentage of the machine's or the cgroup's, or an
         /// amount of at least 32 MiB, as in `"2 GiB"` or `"500 MB"`. Near the limit, circuits

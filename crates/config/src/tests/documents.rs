@@ -322,9 +322,8 @@ fn the_example_shows_the_defaults_that_hold() {
     };
     let (all, as_it_is) = (print(all), print(as_it_is));
     assert_eq!(all, as_it_is);
-    // And a file that says nothing beyond the necessary means the same, but for two written keys.
+    // And a file that says nothing beyond the necessary means the same, but for one written key.
     let mut minimal = good(&MINIMAL.replace(":80\"", ":8080\""));
     minimal.state_dir = "/var/lib/rustbalance".into();
-    assert!(!std::mem::replace(&mut minimal.extension.drain_serves_new, true));
     assert_eq!(print(minimal), as_it_is);
 }

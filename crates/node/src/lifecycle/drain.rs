@@ -7,8 +7,8 @@
 //!
 //! | cause | while new clients are accepted | afterwards |
 //! |---|---|---|
-//! | SIGTERM | no step | `Clients`: `drain_s` |
-//! | SIGTERM with `drain_serves_new` | `OpenStreams`: `drain_s` | `LastClients`: 2 s |
+//! | SIGTERM | `OpenStreams`: `drain_s` | `LastClients`: 2 s |
+//! | SIGTERM with `drain_serves_new = false` | no step | `Clients`: `drain_s` |
 //! | an upgrade | `OldDescriptors`: `drain_s` | `Clients`: `drain_s` |
 //! | SIGTERM, while other nodes serve all services | `Successor`: 20 s | `Clients`: `drain_s` |
 

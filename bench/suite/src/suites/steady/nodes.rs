@@ -78,14 +78,7 @@ impl<'a> Nodes<'a> {
                 }
             }
             let mut node = Node::new(machine, plan, logs.join(format!("node-{number}.log")))?;
-            std::fs::write(&node.config, format!("drain_serves_new = true\n{text}"))?;
-            if node
-                .command(&["check"])
-                .is_err_and(|error| error.to_string().contains("drain_serves_new"))
-            {
-                eprintln!("this binary does not know drain_serves_new");
-                std::fs::write(&node.config, text)?;
-            }
+            std::fs::write(&node.config, text)?;
             node.spawn()?;
             nodes.push(node);
         }
