@@ -6,6 +6,9 @@
 //! The lines were generated from the values below, with the `src/cluster` and the `openraft`
 //! (0.10.0-alpha.37) of that release. **The file never changes.** Where a test here fails, keep the
 //! old form on the wire, with types of our own if need be.
+//!
+//! `frames-a7d1c0d3.txt` has the frames and the optional fields that were added up to that release.
+//! Its code decodes and encodes each line without a change. That file never changes either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +33,7 @@ use crate::command::{Command, Name32, NamedMachine, Outcome, Rejection, UsedTick
 use crate::keys::NotGiven;
 use crate::keys::join::Sealed;
 use crate::link::{Route, frame, read_frame};
+use crate::protocol::vault::VaultReport;
 use crate::protocol::{
     Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, ReportAnswer, Request, Served,
     ServedOnWire, Unable, Welcome,
@@ -52,8 +56,12 @@ struct StoredFrames {
 }
 
 impl StoredFrames {
-    /// Load the frames whose names begin with `prefix`.
+    /// Load the frames of 17311ff whose names begin with `prefix`.
     fn load(prefix: &str) -> StoredFrames {
+        StoredFrames::of_release("17311ff", prefix)
+    }
+
+    fn of_release(release: &str, prefix: &str) -> StoredFrames {
         let parse = |line: &str| {
             let (name, rest) = line.split_once(' ').expect("a name");
             let (header, text) = rest.split_once(' ').expect("a header");
@@ -61,7 +69,7 @@ impl StoredFrames {
             let bytes = (0..header.len()).step_by(2).map(byte).chain(text.bytes());
             (name.to_owned(), bytes.collect())
         };
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/frames-17311ff.txt");
+        let path = format!("{}/src/raft/frames-{release}.txt", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).expect("the file is in the repository");
         let frames = text.lines().filter(|line| line.starts_with(prefix)).map(parse).collect();
         StoredFrames { frames, missing: Vec::new() }
@@ -75,13 +83,16 @@ impl StoredFrames {
             self.missing.push(line(name, &encoded));
             encoded.clone()
         });
-        let read = read_frame::<T>(&mut Cursor::new(&stored), u32::MAX).now_or_never();
-        let read = read.expect("a cursor never blocks");
-        let (route, decoded) = read.unwrap_or_else(|error| panic!("{name}: {error}"));
-        let reencoded = frame(route, &decoded).expect("the value fits a frame");
-        assert_eq!(line(name, &reencoded), line(name, &stored), "decoded and encoded again");
+        let decoded = decode_whole(name, &stored);
         assert_eq!(line(name, &encoded), line(name, &stored), "encoded");
         decoded
+    }
+
+    /// Assert that each frame whose name begins with `prefix` is a `T`, and decodes without a loss.
+    fn decode_all<T: Serialize + DeserializeOwned>(&mut self, prefix: &str) {
+        for (name, stored) in self.frames.extract_if(.., |name, _| name.starts_with(prefix)) {
+            decode_whole::<T>(&name, &stored);
+        }
     }
 
     /// Assert that every compared frame was stored, and every stored frame was compared.
@@ -91,7 +102,17 @@ impl StoredFrames {
     }
 }
 
-/// Formats a frame as a line of `frames-17311ff.txt`.
+/// Decodes a stored frame, and asserts that encoding it again gives the same bytes.
+fn decode_whole<T: Serialize + DeserializeOwned>(name: &str, stored: &[u8]) -> T {
+    let read = read_frame::<T>(&mut Cursor::new(stored), u32::MAX).now_or_never();
+    let read = read.expect("a cursor never blocks");
+    let (route, decoded) = read.unwrap_or_else(|error| panic!("{name}: {error}"));
+    let reencoded = frame(route, &decoded).expect("the value fits a frame");
+    assert_eq!(line(name, &reencoded), line(name, stored), "decoded and encoded again");
+    decoded
+}
+
+/// Formats a frame as a line of a file of frames.
 fn line(name: &str, frame: &[u8]) -> String {
     let (header, text) = frame.split_at(HEADER_BYTES);
     let header: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -369,5 +390,17 @@ fn answers_are_those_of_the_release() {
         stored.check::<Option<Committed>>(&format!("answer/committed-{at}"), &Some((13, outcome)));
     }
     stored.check::<Option<Committed>>("answer/not-committed", &None);
+    stored.finish();
+}
+
+#[test]
+fn the_later_frames_and_fields_of_a7d1c0d3_are_decoded_whole() {
+    let mut stored = StoredFrames::of_release("a7d1c0d3", "");
+    assert_eq!(stored.frames.len(), 17);
+    stored.decode_all::<Request>("request/");
+    stored.decode_all::<String>("token/");
+    stored.decode_all::<Option<VaultReport>>("vault/");
+    stored.decode_all::<Result<Vec<Result<Sealed, NotGiven>>, NotGiven>>("keys/");
+    stored.decode_all::<State>("state/");
     stored.finish();
 }
