@@ -2,7 +2,7 @@
 #
 #   docker load --input rustbalance-VERSION-x86_64.oci.tar     # or push the image to a registry of yours
 #   docker compose up --detach --wait                          # ready when clients can come
-#   docker compose exec onion rustbalance key show /data/rustbalance/main.key
+#   docker compose exec onion rustbalance status               # shows the onion address
 #
 # Keep rustbalance.toml beside this file. docs/tasks/containers.md explains each part.
 

@@ -2,7 +2,7 @@
 
 use rustbalance_lab::wait_until;
 use serde_json::Value;
-use support::pod::{FS_GROUP, Pod, USERS, stop};
+use support::pod::{FS_GROUP, Pod, USERS};
 
 /// Proves that a second user serves the first one's address with its guards, and that arti reads
 /// all files that the first one has left.
@@ -22,13 +22,11 @@ fn another_user_serves_from_the_same_volume_with_the_same_guards() {
         let is_ready = || (pod.exec(user, &["status", "--ready"]).code == 0).then_some(());
         wait_until("clients can come", 120, is_ready)
             .unwrap_or_else(|error| panic!("{error}\n{}", process.read("err")));
-        let out = process.read("out");
-        let onion = out.lines().find_map(|line| line.strip_prefix("onion "));
-        let answer = client.fetch_fresh(onion.expect("the address is printed"), 80, "/");
+        let answer = client.fetch_fresh(&pod.onion(user), 80, "/");
         let log = process.read("err");
         answer.unwrap_or_else(|error| panic!("{error:#}\n{log}"));
         assert!(!log.contains("Bad owner") && !log.contains("ermission"), "{log}");
-        let onion = stop(process);
+        let onion = pod.stop(user, process);
         let guards =
             std::fs::read(pod.place.path("volume/rustbalance/arti/state/state/guards.json"));
         let guards: Value = serde_json::from_slice(&guards.expect("it is stored")).expect("JSON");

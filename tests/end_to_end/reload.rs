@@ -74,7 +74,8 @@ fn services_come_change_and_go_without_a_gap_for_the_others() {
         assert!(clients.sum::<u64>() > 0, "{status:#}");
         let onion = second["onion"].as_str().expect("an address").to_owned();
         client.fetch_fresh(&onion, 80, "/").expect("the second service is served");
-        assert!(service.log().contains(&format!("onion {onion}")), "{}", service.log());
+        let log = service.log();
+        assert!(log.matches("onion [redacted] (").count() == 2 && !log.contains(&onion), "{log}");
 
         // The first one changes.
         service.configure(lab, &spec("intro_points_per_instance = 2", true, &echo));

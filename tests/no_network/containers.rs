@@ -1,7 +1,7 @@
 //! Volumes and secrets as Kubernetes, Podman and Docker mount them, with real users, groups and
 //! mounts: what `trusted_group` accepts, what stays refused, and whether each advice works.
 
-use support::pod::{CHECK, FS_GROUP, Pod, USERS, block, example, stop};
+use support::pod::{CHECK, FS_GROUP, Pod, USERS, block, example};
 use support::program::NO_NETWORK;
 
 const USER: u32 = USERS[0];
@@ -71,7 +71,7 @@ fn the_example_for_kubernetes_keeps_its_address_under_another_user() {
                 let said = pod.exec(user, &["admin", "token", "--config", "rustbalance.toml"]);
                 (said.code == 0).then_some(said.out)
             });
-            (stop(process), token)
+            (pod.stop(user, process), token)
         };
         let first = run_as(USER);
         assert_eq!(run_as(USERS[1]), first, "{mode}");
@@ -104,12 +104,12 @@ fn a_node_of_the_example_for_a_cluster_keeps_its_identity_under_another_user() {
     let founded = pod.exec(USER, &["cluster", "init"]);
     assert_eq!(founded.code, 0, "{founded:?}");
     let identity = pod.exec(USER, &["cluster", "identity"]).out;
-    let onion = stop(process);
+    let onion = pod.stop(USER, process);
     pod.apply_fs_group();
     let process = pod.start(USERS[1]);
     let again = pod.exec(USERS[1], &["cluster", "identity"]);
     assert!(again.code == 0 && again.out == identity, "{identity} {again:?}");
-    assert_eq!(stop(process), onion);
+    assert_eq!(pod.stop(USERS[1], process), onion);
 }
 
 /// Proves that the setting in the refusal makes each volume usable, also one of the local-path
@@ -129,7 +129,7 @@ fn a_volume_is_refused_without_the_setting_that_the_refusal_names() {
             &format!("trusted_group = {}", between(&text, "trusted_group = ", ' ')),
             "",
         );
-        stop(pod.start(USER));
+        pod.start_and_stop(USER);
         // What the process makes is closed to the group, too.
         pod.shell("test -z \"$(find volume/rustbalance -maxdepth 1 -perm /077)\"");
     }
@@ -140,7 +140,7 @@ fn a_trusted_group_opens_nothing_to_other_users() {
     let pod = Pod::new("770");
     configure(&pod, &trusting(), "");
     pod.apply_fs_group();
-    stop(pod.start(USER));
+    pod.start_and_stop(USER);
     let key = "volume/rustbalance/main.key";
     for (damage, repair, words) in [
         (format!("chmod o+r {key}"), format!("chmod o-r {key}"), "others may read or write it"),
@@ -228,8 +228,8 @@ fn both_advices_for_a_key_of_root_and_a_group_leave_it_readable() {
 fn the_advice_after_a_restore_without_owners_lets_the_service_start() {
     let pod = Pod::new("1777");
     configure(&pod, "", "");
-    let onion = stop(pod.start(USER));
+    let onion = pod.start_and_stop(USER);
     pod.shell("chown -R 0:0 volume");
     pod.shell(between(&refusal(&pod, USER), "run: ", ';'));
-    assert_eq!(stop(pod.start(USER)), onion);
+    assert_eq!(pod.start_and_stop(USER), onion);
 }

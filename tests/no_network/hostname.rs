@@ -1,10 +1,14 @@
-//! `hostname_file`, a key and a status field that only `FullConfig` and `FullStatus` carry.
+//! Where the onion address appears: in `hostname_file` and at a terminal, and in no log.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
 use rustbalance::{FullConfig, Launch};
 use serde_json::Value;
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
+use support::service::onion_of;
 
 fn configure(place: &Place, file: &str) {
     place.configure(&format!(
@@ -61,4 +65,56 @@ fn a_released_reload_does_not_drop_the_key_in_silence() {
     let error = running.apply(&config, drop).expect_err("`Config` has no field for the key");
     assert!(error.to_string().contains("`apply_full`"), "{error}");
     running.apply_full(&config, drop).expect("nothing changes");
+}
+
+/// The command that runs the binary at a terminal, and copies that terminal to standard output.
+fn at_a_terminal(place: &Place, arguments: &str) -> Command {
+    let line = format!("exec setpriv --pdeathsig KILL '{}' {arguments}", support::binary());
+    let mut command = Command::new("script");
+    command.args(["--quiet", "--flush", "--command", &line, "/dev/null"]);
+    command.current_dir(place.path("")).stdin(Stdio::piped());
+    command
+}
+
+#[test]
+fn run_prints_the_address_only_at_a_terminal() {
+    let place = Place::new();
+    configure(&place, "hostname");
+    let first_line = |process: &Process<'_>| {
+        let out = process.read("out");
+        let mut lines = out.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        lines.find(|line| line.starts_with("onion ")).map(|line| line.trim_end().to_owned())
+    };
+    let mut process = Process::start(&place);
+    let onion = onion_of(&process.status().expect("it answers"));
+    let line = process.wait_for("the line of the address", first_line);
+    assert!(line.starts_with("onion [redacted] "), "{line}");
+    assert!(line.contains("`rustbalance status`") && line.contains("`hostname_file`"), "{line}");
+    process.signal(Signal::SIGTERM);
+    assert_eq!(process.end().code(), Some(0));
+    let log = process.read("out") + &process.read("err");
+    assert!(!log.contains(&onion[..56]), "{log}");
+
+    let command = at_a_terminal(&place, "run --config rustbalance.toml");
+    let mut terminal = Process::spawn(&place, command);
+    assert_eq!(terminal.wait_for("the address", first_line), format!("onion {onion}"));
+    terminal.child.stdin.as_ref().expect("it is piped").write_all(b"\x03").expect("it reads");
+    terminal.end();
+}
+
+#[test]
+fn an_error_at_the_start_has_an_address_only_at_a_terminal() {
+    let place = Place::new();
+    let onion = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
+    place.configure(&format!(
+        "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = 80\n\
+         backends = [\"{onion}:no-port\"]\n{NO_NETWORK}"
+    ));
+    let refused = place.rustbalance(&["run", "--config", "rustbalance.toml"]);
+    assert!(refused.code == 78 && refused.err.contains("[redacted]"), "{refused:?}");
+    assert!(!refused.err.contains(&onion[..56]), "{refused:?}");
+    let mut command = at_a_terminal(&place, "run --config rustbalance.toml");
+    let mut terminal = Process::begin(&place, &mut command);
+    terminal.end();
+    assert!(terminal.read("out").contains(onion), "{}", terminal.read("out"));
 }

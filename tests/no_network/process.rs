@@ -15,6 +15,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
+use support::service::onion_of;
 use support::spellings::{gives_away, spellings};
 
 /// A place with the configuration of a service with the built-in page.
@@ -50,7 +51,7 @@ fn without_a_network_it_is_starting_and_says_what_for() {
     let states: Vec<_> = instances.iter().map(|one| one["state"].as_str()).collect();
     assert_eq!(states, [Some("starting"); 2]);
     assert_eq!(service["descriptors"], serde_json::json!([]));
-    assert_eq!(process.read("out"), format!("onion {onion}\n"), "it is not ready");
+    assert!(process.read("out").lines().all(|line| line != "ready"), "it is not ready");
 
     // The command says the same, to programs and to people.
     let json = place.rustbalance(&["status", "--json", "--config", "rustbalance.toml"]);
@@ -331,7 +332,7 @@ fn a_second_one_on_the_same_state_is_refused_and_the_first_goes_on() {
 fn after_sigkill_it_starts_again_on_what_was_left() {
     let place = place("instances = 1");
     let mut process = Process::start(&place);
-    let onion = process.read("out");
+    let onion = process.status().as_ref().map(onion_of).expect("it answers");
     process.signal(Signal::SIGKILL);
     assert_eq!(process.end().code(), None);
     drop(process);
@@ -341,7 +342,7 @@ fn after_sigkill_it_starts_again_on_what_was_left() {
     let dead = place.rustbalance(&["status", "--socket", "state/admin.sock"]);
     assert_eq!(dead.code, 1, "{}", dead.out);
     let again = Process::start(&place);
-    assert_eq!(again.read("out"), onion, "the same address");
+    assert_eq!(again.status().as_ref().map(onion_of), Some(onion), "the same address");
 }
 
 #[test]

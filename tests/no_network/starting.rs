@@ -16,7 +16,7 @@ mod upgrade;
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -190,36 +190,6 @@ fn a_journal_that_does_not_read_stops_nothing() {
     let length = journal.recv(&mut event).expect("the first ones have come");
     let event = String::from_utf8_lossy(&event[..length]);
     assert!(event.contains("SYSLOG_IDENTIFIER\n") && event.contains("rustbalance"), "{event}");
-}
-
-#[test]
-fn the_journal_is_not_told_the_address() {
-    let place = place("hello = true", "[turbo]\ninstances = 1");
-    let run = |is_journal: bool| {
-        let mut command = place.command(&RUN);
-        let mut process = Process::begin(&place, &mut command);
-        drop(process.child.kill());
-        drop(process.child.wait());
-        // The files are there now, and are truncated and not replaced by the next start.
-        let out = place.path("out").metadata().expect("it was made");
-        let mut command = place.command(&RUN);
-        if is_journal {
-            command.env("JOURNAL_STREAM", format!("{}:{}", out.dev(), out.ino()));
-        }
-        let mut process = Process::spawn(&place, command);
-        let line = process.wait_for("the first line", |process| {
-            process.read("out").lines().next().map(str::to_owned)
-        });
-        process.signal(Signal::SIGTERM);
-        assert_eq!(process.end().code(), Some(0));
-        (line, process.read("err"))
-    };
-    let (line, log) = run(false);
-    let onion = line.strip_prefix("onion ").expect("it is a fact").to_owned();
-    assert!(onion.ends_with(".onion") && !log.contains(&onion), "{line}\n{log}");
-    let (line, log) = run(true);
-    assert_eq!(line, "onion [redacted]");
-    assert!(!log.contains(&onion[..56]), "{log}");
 }
 
 #[test]

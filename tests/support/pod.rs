@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::program::{Answer, Place};
 use crate::running::Process;
+use crate::service::onion_of;
 
 /// The pod's `fsGroup`, as in the examples of `packaging/container/`.
 pub const FS_GROUP: u32 = 65532;
@@ -78,6 +79,28 @@ impl Pod {
         process
     }
 
+    /// Returns the onion address of the process that runs as `user`.
+    pub fn onion(&self, user: u32) -> String {
+        let said = self.exec(user, &["status", "--json"]);
+        onion_of(&said.out.parse().unwrap_or_else(|_| panic!("{said:?}")))
+    }
+
+    /// Stop the process of `user` as the kubelet does. Returns its onion address, which must not be
+    /// in the pod's log.
+    pub fn stop(&self, user: u32, mut process: Process<'_>) -> String {
+        let onion = self.onion(user);
+        process.signal(Signal::SIGTERM);
+        assert_eq!(process.end().code(), Some(0), "{}", process.read("err"));
+        let log = process.read("out") + &process.read("err");
+        assert!(!log.contains(onion.trim_end_matches(".onion")), "{log}");
+        onion
+    }
+
+    /// Start `run` as `user`, and stop it. Returns its onion address.
+    pub fn start_and_stop(&self, user: u32) -> String {
+        self.stop(user, self.start(user))
+    }
+
     fn command(&self, user: u32, arguments: &[&str]) -> Command {
         let mut command = Command::new("unshare");
         let mut network = "";
@@ -96,15 +119,6 @@ impl Pod {
         command.env_remove("USER").env_remove("RUSTBALANCE_LOG").env_remove("JOURNAL_STREAM");
         command
     }
-}
-
-/// Stop the process as the kubelet does. Returns its onion address.
-pub fn stop(mut process: Process<'_>) -> String {
-    process.signal(Signal::SIGTERM);
-    assert_eq!(process.end().code(), Some(0), "{}", process.read("err"));
-    let out = process.read("out");
-    let onion = out.lines().find_map(|line| line.strip_prefix("onion "));
-    onion.unwrap_or_else(|| panic!("it has printed no address: {out}")).to_owned()
 }
 
 /// Returns the text of an example in `packaging/container/`.

@@ -177,9 +177,7 @@ impl Service {
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", self.log()));
         self.ready_after = clock::since(self.started);
-        let log = self.log();
-        let onion = log.lines().find_map(|line| line.strip_prefix("onion "));
-        self.onion = onion.expect("the address is printed before ready").to_owned();
+        self.onion = onion_of(&self.status());
     }
 
     /// What it wrote so far.
@@ -288,6 +286,12 @@ fn toml(lab: &Lab, spec: &Spec, dir: &Path) -> String {
 /// The directory that a service keeps its state in.
 pub fn state_dir(service: &Service) -> PathBuf {
     service.dir.as_ref().expect("its files are there").path().join("state")
+}
+
+/// The address of the first service in a status document.
+pub fn onion_of(status: &Value) -> String {
+    let onion = status["services"][0]["onion"].as_str();
+    onion.unwrap_or_else(|| panic!("there is no address in {status}")).to_owned()
 }
 
 /// The sum of a count over the instances of one service, given that service's part of the status.

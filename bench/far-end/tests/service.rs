@@ -82,10 +82,13 @@ fn start_with(
     );
     let file = dir.join("rustbalance.toml");
     std::fs::write(&file, config).expect("there is room");
-    let mut command = Command::new(program.with_file_name("rustbalance"));
-    let mut service = Program::start(command.args(["run", "--config"]).arg(file));
-    let onion = service.line().strip_prefix("onion ").expect("it comes first").to_owned();
+    let rustbalance = || Command::new(program.with_file_name("rustbalance"));
+    let mut service = Program::start(rustbalance().args(["run", "--config"]).arg(&file));
     while service.line() != "ready" {}
+    let status = rustbalance().args(["status", "--json", "--config"]).arg(&file).output();
+    let status: Value =
+        serde_json::from_slice(&status.expect("it was built").stdout).expect("JSON");
+    let onion = status["services"][0]["onion"].as_str().expect("it has an address").to_owned();
     (far, service, onion)
 }
 

@@ -329,6 +329,10 @@ fn start_nodes(name: String, site: &Site, count: usize) -> Result<Subject> {
 struct Starting {
     /// It.
     child: Child,
+    /// Its binary.
+    program: PathBuf,
+    /// Its configuration file.
+    config: PathBuf,
     /// Where it writes why it ends, if it does.
     log: PathBuf,
 }
@@ -349,7 +353,7 @@ impl Starting {
             .spawn()
             .context("cannot run rustbalance")?;
         site.lab.keep(child.id())?;
-        Ok(Starting { child, log })
+        Ok(Starting { child, program: program.into(), config: config.to_owned(), log })
     }
 
     /// Wait until it says that it is ready; returns its onion address as well.
@@ -358,14 +362,11 @@ impl Starting {
     /// When it ends before that; with its log.
     fn ready(mut self) -> Result<(Child, String)> {
         let stdout = self.child.stdout.take().context("it is piped")?;
-        let mut onion = String::new();
         for line in BufReader::new(stdout).lines() {
-            let line = line?;
-            if let Some(address) = line.strip_prefix("onion ") {
-                onion = address.to_owned();
-            }
-            if line == "ready" {
-                return Ok((self.child, onion));
+            if line? == "ready" {
+                let status = inside::status(&self.program, &self.config)?;
+                let onion = status["services"][0]["onion"].as_str().context("it has no service")?;
+                return Ok((self.child, onion.to_owned()));
             }
         }
         bail!("it ended: {}", std::fs::read_to_string(&self.log)?)

@@ -93,15 +93,11 @@ fn filter(log: &Log) -> EnvFilter {
     })
 }
 
-/// The file descriptor of standard output.
-pub(crate) const STDOUT: u8 = 1;
-const STDERR: u8 = 2;
-
-/// Whether this file descriptor is connected to the journal. systemd puts the device and inode of
-/// the journal's socket in `$JOURNAL_STREAM` (systemd.exec(5)).
-pub(crate) fn is_journal(descriptor: u8) -> bool {
+/// Whether standard error is connected to the journal. systemd puts the device and inode of the
+/// journal's socket in `$JOURNAL_STREAM` (systemd.exec(5)).
+fn is_journal() -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
-    let Ok(opened) = std::fs::metadata(format!("/proc/self/fd/{descriptor}")) else { return false };
+    let Ok(opened) = std::fs::metadata("/proc/self/fd/2") else { return false };
     journal == format!("{}:{}", opened.dev(), opened.ino())
 }
 
@@ -128,7 +124,7 @@ impl<'a> MakeWriter<'a> for WriterByLevel {
 pub(crate) fn init(log: &Log) -> Result<(), String> {
     let format = match log.format {
         LogFormat::Auto if std::io::stderr().is_terminal() => LogFormat::Human,
-        LogFormat::Auto if is_journal(STDERR) => LogFormat::Journald,
+        LogFormat::Auto if is_journal() => LogFormat::Journald,
         LogFormat::Auto => LogFormat::Json,
         chosen => chosen,
     };
@@ -253,8 +249,8 @@ pub(crate) fn notice(prefix: &str, notice: &Notice) {
 /// error is closed.
 pub(crate) fn print_stderr(text: &dyn std::fmt::Display) {
     let text = format!("rustbalance: {text}\n");
-    // Redact only for the journal, which is stored and which other users read.
-    let text = if is_journal(STDERR) { scrub(&text) } else { text.as_str().into() };
+    // Anything but a terminal may be a log, which is stored and which others read.
+    let text = if std::io::stderr().is_terminal() { text.as_str().into() } else { scrub(&text) };
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 

@@ -3,10 +3,10 @@
 //! that child, and exits once its open streams have ended.
 //!
 //! The configuration, key files, state directory and arti's settings are checked before anything is
-//! written. Standard output carries only the lines `onion ADDRESS` and `ready`. If standard output
-//! is the journal, the address is redacted. All other output goes to standard error.
+//! written. Standard output carries only the lines `onion ADDRESS` and `ready`. Unless it is a
+//! terminal, the address is redacted. All other output goes to standard error.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::process::{ExitCode, ExitStatus};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
-use crate::logging::{self, STDOUT, inform, is_journal, warn};
+use crate::logging::{self, inform, warn};
 use crate::package::PACKAGE_FILE;
 use crate::process::start_successor;
 use crate::procfs::ProcessId;
@@ -220,9 +220,9 @@ fn exit_on_hang(cores: &[String]) -> ! {
 
 /// Prints the onion addresses, `ready` and the progress texts, each only once.
 struct ProgressPrinter {
-    /// Whether standard output is the journal. The journal is stored and other users can read it,
-    /// so onion addresses are then redacted.
-    in_journal: bool,
+    /// Whether standard output is a terminal. Anything else may be a log, which is stored and which
+    /// others read, so onion addresses are redacted there.
+    is_terminal: bool,
     started: Instant,
     printed_onions: Vec<String>,
     printed_ready: bool,
@@ -231,6 +231,10 @@ struct ProgressPrinter {
     last_text_at: Instant,
 }
 
+/// What follows a redacted address.
+const ADDRESS_ADVICE: &str =
+    "`rustbalance status` shows the address, and the setting `hostname_file` writes it to a file";
+
 /// The shortest time between two progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -238,7 +242,7 @@ impl ProgressPrinter {
     fn new() -> ProgressPrinter {
         let now = clock::now();
         ProgressPrinter {
-            in_journal: is_journal(STDOUT),
+            is_terminal: std::io::stdout().is_terminal(),
             started: now,
             printed_onions: Vec::new(),
             printed_ready: false,
@@ -255,10 +259,14 @@ impl ProgressPrinter {
     fn print(&mut self, progress: &Progress) {
         let mut stdout = std::io::stdout().lock();
         for onion in &progress.onions {
-            if !self.printed_onions.contains(onion) {
-                let shown = if self.in_journal { REDACTED } else { onion.as_str() };
-                let _ = writeln!(stdout, "onion {shown}");
+            if self.printed_onions.contains(onion) {
+                continue;
             }
+            let _ = if self.is_terminal {
+                writeln!(stdout, "onion {onion}")
+            } else {
+                writeln!(stdout, "onion {REDACTED} ({ADDRESS_ADVICE})")
+            };
         }
         self.printed_onions.clone_from(&progress.onions);
         if progress.ready && !self.printed_ready {

@@ -12,9 +12,9 @@ use crate::limits::INSTANCES_MAX;
 
 /// The description at the top of `run --help`.
 pub(super) const LONG: &str = "Run the onion service until SIGTERM or SIGINT.\n\n\
-    Prints the onion address as soon as it is known, and `ready` when clients can \
-    connect. The first SIGTERM lets open connections end and exits with 0; a second one exits at \
-    once.";
+    Prints `ready` when clients can connect. The onion address is printed only at a terminal; \
+    `rustbalance status` shows it too. The first SIGTERM lets open connections end and exits with \
+    0; a second one exits at once.";
 
 /// Arguments of `run`.
 #[derive(Clone, Debug, Args)]
