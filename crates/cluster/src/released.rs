@@ -71,8 +71,13 @@ fn the_rounds_that_a_release_has_stored_are_read_and_written_alike() {
 
 #[test]
 fn the_grants_evictions_and_locks_that_a_release_has_stored_hold() {
-    for (name, grants, evicted) in [("evicted", 1, 1), ("unlocked", 3, 0)] {
-        let directory = fixture("../../9a7d4dd").join(name);
+    for (name, grants, evicted) in [
+        ("9a7d4dd/evicted", 1, 1),
+        ("9a7d4dd/unlocked", 3, 0),
+        ("0.4.0/joiner/state", 2, 0),
+        ("a7d1c0d3/node/state", 1, 0),
+    ] {
+        let directory = fixture("../..").join(name);
         let record = VaultRecord::load(&directory).expect("the release's file is read");
         let rewritten = serde_json::to_value(record).expect("a record is JSON");
         let original: Value = text(&directory.join("grants.json")).parse().expect("a file is JSON");
@@ -93,6 +98,15 @@ fn a_ticket_of_a_release_is_read() {
     let [signer, holder] = machines();
     assert_eq!((ticket.signer, ticket.holder), (signer, Some(holder)));
     assert_eq!((ticket.grant, ticket.until), (Grant::Credentials, 1_798_328_012));
+}
+
+#[test]
+fn a_ticket_of_a_release_has_its_settings() {
+    let text = text(&fixture("../../a7d1c0d3/node/ticket"));
+    let ticket = Ticket::read(&text).expect("the signature is valid");
+    assert_eq!((ticket.grant, ticket.holder), (Grant::Master, Some(machines()[1])));
+    let settings = crate::ticket::settings(&text).expect("it was read").expect("it has some");
+    assert!(settings.to_string().contains("\"hello\":true"), "{settings}");
 }
 
 #[test]

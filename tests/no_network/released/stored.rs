@@ -32,6 +32,9 @@ const WRITTEN_BY_1D08E5AC_AT_SECONDS: i128 = 1_798_769_020;
 /// The same for 0.4.0.
 const WRITTEN_BY_0_4_0_AT_SECONDS: i128 = 1_798_855_121;
 
+/// The same for a7d1c0d3.
+const WRITTEN_BY_A7D1C0D3_AT_SECONDS: i128 = 1_799_129_912;
+
 /// Where arti keeps its guards.
 const GUARDS: &str = "state/arti/state/state/guards.json";
 
@@ -345,6 +348,27 @@ fn the_modes_in_which_a_release_has_served_its_addresses_hold() {
     assert!(refused.code == 78 && refused.err.contains("was served anonymously"), "{refused:?}");
     let accepted = checked("direct");
     assert_eq!(accepted.code, 0, "{accepted:?}");
+}
+
+#[test]
+fn a_key_that_a_release_has_sealed_in_place_opens_and_its_address_stays_revealed() {
+    in_a_namespace(|| {
+        let onion = "dk2dlr5pwbfi54a2l4ychvxxnneuirmpn667b236irth2fu3dr7hdhqd.onion";
+        let tables = format!("[vault]\nunlock = \"wait\"\n[[service]]\nname = \"main\"\n{PORT}");
+        let place = place("a7d1c0d3/single", &tables);
+        let (mut process, status) = start_at(&place, WRITTEN_BY_A7D1C0D3_AT_SECONDS);
+        assert_eq!(status["services"][0]["onion"], onion);
+        assert_eq!(status["services"][0]["vault"]["state"], "locked");
+        process.wait_for("it warns", |process| {
+            process.read("err").find("this address was served in single onion mode")
+        });
+        std::fs::write(place.path("passphrase"), "a\n").expect("there is room");
+        let passphrase = std::fs::File::open(place.path("passphrase")).expect("it is there");
+        let unlock = ["vault", "unlock", "--passphrase-fd", "0", "--socket", "state/admin.sock"];
+        let unlocked = place.command(&unlock).stdin(passphrase).output().expect("it was built");
+        assert!(unlocked.status.success(), "{unlocked:?}");
+        assert_eq!(process.status().expect("it answers")["services"][0]["vault"]["state"], "open");
+    });
 }
 
 /// The kernel's settings after `tune apply` of 17311ff, and their originals.
