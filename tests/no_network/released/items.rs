@@ -2,7 +2,8 @@
 //!
 //! `items/list.in`, which `scripts/list-items` writes, has a line of Rust for each path, field,
 //! variant, signature and trait implementation. This test program does not compile once a line is
-//! untrue, and the error shows the line. Restore the item then, or forward it in `src/compat/`.
+//! untrue, and the error shows the line. If the user docs do not show the item, change or delete
+//! the line.
 //!
 //! | name of a line | what it holds |
 //! |---|---|

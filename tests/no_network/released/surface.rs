@@ -2,7 +2,7 @@
 //! of each release keep working.
 //!
 //! `surface/VERSION.txt` is what `surface/record.py` has taken from a release's binary and source.
-//! A line is never removed from such a list. Its first word says what has to hold:
+//! `CONTRIBUTING.md` says when a line may go. Its first word says what has to hold:
 //!
 //! | line | what holds |
 //! |---|---|
