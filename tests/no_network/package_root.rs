@@ -2,7 +2,7 @@
 //! own, in which `/etc` and `/var/lib` have the package's files.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown, symlink};
 use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
@@ -75,6 +75,36 @@ fn roots_commands_find_the_configuration_and_leave_all_files_to_the_service() {
     assert!(does(&home, &format!("ctor generate stack --config {FILE}")).starts_with(&onion));
     let roots = Command::new("find").args(["/var/lib/rustbalance", "-uid", "0"]).output();
     assert_eq!(String::from_utf8_lossy(&roots.expect("find runs").stdout), "");
+}
+
+#[test]
+fn root_imports_derives_and_seals_into_the_services_directory() {
+    let Some(home) = install("") else { return };
+    let client = "descriptor:x25519:LYMZFEKJXPJOHOI4V5BRMSC5S3YP5BVL6WVU7WIAWYGKOMJ3AR2A\n";
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    let mut tors_directory = fs::DirBuilder::new();
+    tors_directory.recursive(true).mode(0o700);
+    tors_directory.create(home.path("site/authorized_clients")).expect("there is room");
+    let onion = does(&home, "key new site/hs_ed25519_secret_key");
+    let owner = |path: &str| fs::metadata(path).map(|file| file.uid()).ok();
+    let makes = |command: &str, name: &str, flags: &str| {
+        let file = format!("/var/lib/rustbalance/{name}");
+        does(&home, format!("key {command} {file} {flags}").trim_end());
+        assert_eq!(owner(&file), Some(SERVICE_USER), "{command}");
+        file
+    };
+    let public = makes("import site", "main.key", "");
+    fs::write(home.path("site/authorized_clients/alice.auth"), client).expect("there is room");
+    let private = makes("import site", "private/main.key", "");
+    let copy = fs::read_to_string("/var/lib/rustbalance/private/authorized_clients/alice.auth");
+    assert_eq!(copy.expect("the client is copied"), client);
+    let credentials = makes(&format!("derive {KEY}"), "main.periods", "--periods 3");
+    for file in [public, private, credentials] {
+        assert!(does(&home, &format!("key show {file}")).starts_with(&onion), "{file}");
+    }
+    let to = format!("--recipient {recipient}");
+    makes(&format!("derive {KEY}"), "sealed.periods", &format!("--periods 3 {to}"));
+    makes(&format!("seal {KEY}"), "sealed.key", &to);
 }
 
 #[test]

@@ -114,21 +114,27 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
 
 /// Reads the keys as [`master_keys`] returns them. For root, the service's user reads its own keys.
 fn read_keys(config: &Config) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
-    let read = || {
-        existing_keys(config, &passphrase::prompting_unlocker(&config.vault.unlock))
-            .map_err(|problems| problems.into_iter().map(|problem| problem.text).collect())
-            .and_then(|keys| master_keys(config, keys))
-    };
     let files = config.services.iter().map(|service| config.key_file(service));
     let mut users = files.map(|file| ServiceUser::of_key_file(&file));
-    let Some(user) = users.find(|user| *user != ServiceUser::Current) else { return read() };
-    let encode = |key: Option<MasterKey>| key.as_ref().map(control_port::print);
-    let texts = user.run(|| Ok(read().map(|keys| Vec::from_iter(keys.into_iter().map(encode)))));
+    let Some(user) = users.find(|user| *user != ServiceUser::Current) else {
+        return open_keys(config);
+    };
+    let texts = user.run(config, |config| {
+        let encode = |key: Option<MasterKey>| key.as_ref().map(control_port::print);
+        Ok(open_keys(config).map(|keys| Vec::from_iter(keys.into_iter().map(encode))))
+    });
     let texts: Vec<Option<SecretText>> = texts.map_err(|error| vec![error_text(error)])??;
     let parse = |text: SecretText| {
         control_port::parse(text.expose().as_bytes()).map_err(|error| vec![error.to_string()])
     };
     texts.into_iter().map(|text| text.map(parse).transpose()).collect()
+}
+
+/// Reads the keys with the rights of this process.
+fn open_keys(config: &Config) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
+    existing_keys(config, &passphrase::prompting_unlocker(&config.vault.unlock))
+        .map_err(|problems| problems.into_iter().map(|problem| problem.text).collect())
+        .and_then(|keys| master_keys(config, keys))
 }
 
 /// Returns each service's master key, or `None` for a service that has no key yet. Fails for a key

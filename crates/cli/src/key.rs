@@ -189,7 +189,7 @@ fn import(
         return Ok(format);
     }
     let directory = ServiceDirectory::read(source)?;
-    ServiceUser::of_key_file(file).run(|| directory.write(file))?;
+    directory.write(file)?;
     print_address(out, &directory.key)?;
     if !directory.clients.is_empty() {
         writeln!(
@@ -218,11 +218,11 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
         let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));
         (bytes.context("cannot read standard input")?, FileProtection::Permissions)
     } else {
-        files::read(source, KEY_FILE_BYTES_MAX, |error| match error {
-            KeyError::Exposed { .. } if source.ends_with(KEY_FILE) => {
+        files::read(source, KEY_FILE_BYTES_MAX, |error| match &error {
+            KeyError::Exposed { path, .. } if path.ends_with(KEY_FILE) => {
                 anyhow::anyhow!("{error}; for a key of tor's user, give its directory as root")
             }
-            error => one_line(error),
+            _ => one_line(error),
         })?
     };
     anyhow::ensure!(
@@ -347,7 +347,9 @@ fn create_sealed(
     address: OnionAddress,
 ) -> anyhow::Result<()> {
     let sealed = sealed::seal(contents, to)?;
-    ServiceUser::of_key_file(file).run(|| write_with_address(file, &sealed, address))
+    ServiceUser::of_key_file(file).run((file, sealed, address), |(file, sealed, address)| {
+        write_with_address(file, &sealed, address)
+    })
 }
 
 fn write_with_address(file: &Path, sealed: &[u8], address: OnionAddress) -> anyhow::Result<()> {

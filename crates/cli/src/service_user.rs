@@ -7,6 +7,7 @@
 
 #![expect(unsafe_code, reason = "fork(2)")]
 
+mod child_input;
 mod private_directory;
 
 use std::collections::BTreeSet;
@@ -24,6 +25,7 @@ use rustbalance_types::state_dir::{SYSTEM_STATE_DIR, StateDir, StateDirError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::child_input::ChildInput;
 use crate::errors::error_text;
 use crate::limits::{CHILD_ANSWER_BYTES_MAX, PATH_LINKS_MAX};
 use crate::process;
@@ -109,12 +111,16 @@ impl ServiceUser {
 
     /// Runs `work` as that user, in a child process if it is another user, and returns its result.
     /// The service may have chosen that result: root must check it before it writes it to a file.
-    pub(crate) fn run<T: Serialize + DeserializeOwned>(
+    ///
+    /// The child lacks the pages of this process's keys. So `work` can capture nothing, and gets
+    /// only `input`, whose type cannot lead to those pages.
+    pub(crate) fn run<I: ChildInput, T: Serialize + DeserializeOwned>(
         &self,
-        work: impl FnOnce() -> anyhow::Result<T>,
+        input: I,
+        work: fn(I) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         if *self == ServiceUser::Current {
-            return work();
+            return work(input);
         }
         let threads = std::fs::read_dir("/proc/self/task").context("cannot read /proc")?.count();
         ensure!(threads == 1, "this program has threads; run it as the service's user");
@@ -125,7 +131,7 @@ impl ServiceUser {
         // another thread holds, and may call any function.
         let ForkResult::Parent { child } = unsafe { fork() }? else {
             drop(reader);
-            let result = self.enter().and_then(|()| work()).map_err(error_text);
+            let result = self.enter().and_then(|()| work(input)).map_err(error_text);
             std::process::exit(serde_json::to_writer(writer, &result).is_err().into());
         };
         drop(writer);

@@ -5,10 +5,11 @@
 //! A side-channel or cold-boot attack reads memory with errors, and one wrong bit of the prekey
 //! makes decryption impossible. The shield does not stop an attacker who reads all memory exactly.
 
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
 
 use digest::{ExtendableOutput as _, Update as _};
 use rand::TryRng as _;
+use rustbalance_types::sync::Mutex;
 use tor_llcrypto::d::Shake256;
 
 use crate::memory::{Protection, SecretMemory, SecretSlice};
@@ -51,18 +52,26 @@ impl<const N: usize> Shielded<N> {
 
 /// Returns `N` bytes of SHAKE256 over the prekey and `nonce`.
 fn key_stream<const N: usize>(nonce: &[u8; 16]) -> SecretMemory<N> {
-    static PREKEY: OnceLock<SecretSlice> = OnceLock::new();
-    let prekey = PREKEY.get_or_init(|| {
+    let prekey = prekey(std::process::id());
+    let mut stream = SecretMemory::zeroed();
+    stack::wiped(|| {
+        Shake256::default().chain(prekey).chain(nonce).finalize_xof_into(stream.expose_mut());
+    });
+    stream
+}
+
+/// Returns the prekey of a process. A forked child lacks the pages of its parent's prekey, and so
+/// gets one of its own.
+fn prekey(process_id: u32) -> &'static [u8] {
+    static PREKEYS: Mutex<BTreeMap<u32, &SecretSlice>> = Mutex::new(BTreeMap::new());
+    let mut prekeys = PREKEYS.lock();
+    let prekey: &'static SecretSlice = prekeys.entry(process_id).or_insert_with(|| {
         let mut prekey = SecretSlice::zeroed(PREKEY_BYTES);
         let filled = rand::rngs::SysRng.try_fill_bytes(&mut prekey);
         filled.expect("the kernel's random numbers do not fail after boot");
-        prekey
+        Box::leak(Box::new(prekey))
     });
-    let mut stream = SecretMemory::zeroed();
-    stack::wiped(|| {
-        Shake256::default().chain(&prekey[..]).chain(nonce).finalize_xof_into(stream.expose_mut());
-    });
-    stream
+    prekey
 }
 
 /// XOR `other` into `bytes`, without leaving the result in a register or on the stack.
@@ -74,7 +83,14 @@ fn xor(bytes: &mut [u8], other: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Protection, SecretMemory, Shielded};
+    use super::{Protection, SecretMemory, Shielded, prekey};
+
+    #[test]
+    fn a_process_keeps_its_prekey_and_a_child_gets_another() {
+        let parent = prekey(std::process::id());
+        assert_ne!(prekey(u32::MAX), parent);
+        assert!(std::ptr::eq(prekey(std::process::id()), parent));
+    }
 
     #[test]
     fn a_key_rests_encrypted_in_memory_that_others_can_read() {

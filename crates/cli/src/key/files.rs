@@ -20,14 +20,16 @@ type KeyFileContents = (Zeroizing<Vec<u8>>, FileProtection);
 pub(super) fn read(
     path: &Path,
     bytes_max: usize,
-    explain: impl FnOnce(KeyError) -> anyhow::Error,
+    explain: fn(KeyError) -> anyhow::Error,
 ) -> anyhow::Result<KeyFileContents> {
-    let read = || file::read(path, bytes_max).map_err(explain);
     let user = ServiceUser::of_key_file(path);
     if user == ServiceUser::Current {
-        return read();
+        return file::read(path, bytes_max).map_err(explain);
     }
-    let text = user.run(|| Ok(SecretText::new(STANDARD.encode(read()?.0))))?;
+    let text = user.run((path, bytes_max, explain), |(path, bytes_max, explain)| {
+        let (bytes, _) = file::read(path, bytes_max).map_err(explain)?;
+        Ok(SecretText::new(STANDARD.encode(bytes)))
+    })?;
     Ok((Zeroizing::new(STANDARD.decode(text.expose())?), FileProtection::Permissions))
 }
 
@@ -43,7 +45,9 @@ pub(super) fn open(
 
 /// Writes a new file of keys.
 pub(super) fn create(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
-    ServiceUser::of_key_file(path).run(|| file::create_new(path, contents).map_err(one_line))
+    let input = (path, Zeroizing::new(contents.to_vec()));
+    ServiceUser::of_key_file(path)
+        .run(input, |(path, contents)| file::create_new(path, &contents).map_err(one_line))
 }
 
 /// Returns an error with the same message but without a source. The message already contains the

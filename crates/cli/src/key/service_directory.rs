@@ -19,6 +19,7 @@ use zeroize::Zeroizing;
 
 use super::files::one_line;
 use crate::limits::KEY_FILE_BYTES_MAX;
+use crate::service_user::ServiceUser;
 
 pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";
 
@@ -51,35 +52,42 @@ impl ServiceDirectory {
     }
 
     /// Writes the key to `key_file` and the authorized clients next to it, creating the directory
-    /// if necessary. The clients are written first, so a crash leaves no key without them.
+    /// if necessary.
     pub(super) fn write(&self, key_file: &Path) -> anyhow::Result<()> {
-        if key_file.symlink_metadata().is_ok() {
-            return Err(one_line(KeyError::Exists { path: key_file.to_owned() }));
-        }
-        file::make_directory(key_file).map_err(one_line)?;
-        if self.clients.is_empty() {
-            return self.key.create_new(key_file).map_err(one_line);
-        }
-        let directory = key_file.with_file_name(AUTHORIZED_CLIENTS);
-        DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
-            let fix = "give the key of each private service a directory of its own";
-            anyhow!("cannot make {}: {error}; {fix}", printable_path(&directory))
-        })?;
-        // Only the client's parsed key is written, so a symbolic link cannot make root copy another
-        // file's contents.
-        let write_client = |client: &ClientFile| {
-            let path = directory.join(format!("{}.auth", client.name));
-            file::create_new(&path, format!("{}\n", client.key).as_bytes())
-        };
-        let written = self.clients.iter().try_for_each(write_client);
-        let written = written.and_then(|()| self.key.create_new(key_file));
-        if written.is_err() && key_file.symlink_metadata().is_err() {
-            // The key was not written, so remove the copies of the clients. If that fails, the next
-            // import reports that their directory exists.
-            let _ = std::fs::remove_dir_all(&directory);
-        }
-        written.map_err(one_line)
+        let input = (key_file, self.key.to_tor_file_bytes(), &self.clients);
+        ServiceUser::of_key_file(key_file)
+            .run(input, |(key_file, key, clients)| write_files(key_file, &key, clients))
     }
+}
+
+/// Writes the clients first, so that a crash leaves no key without them.
+fn write_files(key_file: &Path, key: &[u8], clients: &[ClientFile]) -> anyhow::Result<()> {
+    if key_file.symlink_metadata().is_ok() {
+        return Err(one_line(KeyError::Exists { path: key_file.to_owned() }));
+    }
+    file::make_directory(key_file).map_err(one_line)?;
+    if clients.is_empty() {
+        return file::create_new(key_file, key).map_err(one_line);
+    }
+    let directory = key_file.with_file_name(AUTHORIZED_CLIENTS);
+    DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
+        let fix = "give the key of each private service a directory of its own";
+        anyhow!("cannot make {}: {error}; {fix}", printable_path(&directory))
+    })?;
+    // Only the client's parsed key is written, so a symbolic link cannot make root copy another
+    // file's contents.
+    let write_client = |client: &ClientFile| {
+        let path = directory.join(format!("{}.auth", client.name));
+        file::create_new(&path, format!("{}\n", client.key).as_bytes())
+    };
+    let written = clients.iter().try_for_each(write_client);
+    let written = written.and_then(|()| file::create_new(key_file, key));
+    if written.is_err() && key_file.symlink_metadata().is_err() {
+        // The key was not written, so remove the copies of the clients. If that fails, the next
+        // import reports that their directory exists.
+        let _ = std::fs::remove_dir_all(&directory);
+    }
+    written.map_err(one_line)
 }
 
 /// Reads the master key. Fails if a user other than the directory's owner has access to the key.

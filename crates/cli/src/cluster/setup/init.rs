@@ -30,33 +30,34 @@ pub(crate) fn run(args: &InitArgs, target: &Target, confirmation: &str) -> anyho
     let config = installation.check_changes()?;
     let Installation { file, user, config: old_config } = installation;
     let path = file.path().display();
-    if !file.has_changes() && user.run(|| is_member(&config, file.path()))? {
+    let input = (&config, file.path());
+    if !file.has_changes() && user.run(input, |(config, path)| is_member(config, path))? {
         print_stdout("this node is in a cluster already; nothing was changed\n");
         return Ok(());
     }
-    user.run(|| {
-        check_process(&config, file.path())?;
-        check_listen(&config)?;
-        store_cluster(&config)
+    user.run(input, |(config, path)| {
+        check_process(config, path)?;
+        check_listen(config)?;
+        store_cluster(config)
     })?;
     let forget_cluster = || {
         // After an interrupted run, the old file has `[cluster]` too, and needs a stored cluster.
         if old_config.cluster.enabled {
             return Ok(());
         }
-        user.run(|| Ok(StoredMembership::forget(&config.state_dir)?))
+        user.run(&config, |config| Ok(StoredMembership::forget(&config.state_dir)?))
     };
     let replaced = file.write().or_else(|error| forget_cluster().and(Err(error)))?;
     print_stdout(&format!("added [cluster] to {path}\n"));
-    let socket = config.admin_socket();
     // If the child itself is killed, the upgrade continues, and needs the new file.
-    let upgraded = user.run(|| Ok(upgrade::replace(&socket).map_err(error_text)));
+    let upgraded = user
+        .run(&config, |config| Ok(upgrade::replace(&config.admin_socket()).map_err(error_text)));
     if let Err(error) = upgraded? {
         replaced.restore().and_then(|()| forget_cluster()).context(error.clone())?;
         return Err(anyhow!("{error}\n{path} is as it was before"));
     }
     drop(replaced);
-    user.run(|| wait_for_node(&config, |status| status.quorum).map(drop))?;
+    user.run(&config, |config| wait_for_node(config, |status| status.quorum).map(drop))?;
     print_stdout(confirmation);
     Ok(())
 }

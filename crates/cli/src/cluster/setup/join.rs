@@ -50,17 +50,18 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
     let config = installation.check_changes()?;
     let is_changed = installation.file.text().parse::<toml::Table>()? != before;
     let Installation { file, user, .. } = &installation;
-    let is_running = user.run(|| is_node_running(&config))?;
+    let is_running = user.run(&config, |config| is_node_running(config))?;
     if is_changed {
         check_single_onion(&tables, &config, args)?;
-        user.run(|| {
-            check_no_keys(&installation.config)?;
-            check_no_keys(&config)?;
-            check_ticket(&ticket, &config)?;
-            if !is_running || config.cluster.listen != installation.config.cluster.listen {
-                check_listen(&config)?;
+        let input = (&installation.config, &config, &ticket, is_running);
+        user.run(input, |(old_config, config, ticket, is_running)| {
+            check_no_keys(old_config)?;
+            check_no_keys(config)?;
+            check_ticket(ticket, config)?;
+            if !is_running || config.cluster.listen != old_config.cluster.listen {
+                check_listen(config)?;
             }
-            check_start(&config)
+            check_start(config)
         })?;
         let path = file.path().display();
         let settings = format_tables(&tables);
@@ -84,9 +85,9 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
             shell_word(&file.path().to_string_lossy())
         );
     }
-    user.run(|| {
-        join(text, &ticket, &config)?;
-        wait_for_node(&config, |status| status.quorum)?;
+    user.run((text.to_owned(), &ticket, &config), |(text, ticket, config)| {
+        join(&text, ticket, config)?;
+        wait_for_node(config, |status| status.quorum)?;
         Ok(client::status(&config.admin_socket())?)
     })
 }
