@@ -56,6 +56,9 @@ pub const SCRYPT_LOG_MAX: u8 = 20;
 /// The scrypt work factor of a new sealed file, as in `age`: 256 MiB, and a second on most
 /// machines.
 pub const SCRYPT_LOG_NEW: u8 = 18;
+/// The fewest visible characters of a passphrase to which a file is sealed.
+#[cfg(feature = "sealed")]
+pub(crate) const PASSPHRASE_CHARS_MIN: usize = 8;
 /// The memory that has to be free beside scrypt's, for the clients that are served meanwhile.
 pub(crate) const SCRYPT_SPARE_BYTES: u64 = 32 << 20;
 /// How many attempts the operator has to type the right passphrase.

@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 use self::visible::visible;
 use crate::error::SealedError;
-use crate::limits::{SCRYPT_LOG_MAX, SCRYPT_LOG_NEW};
+use crate::limits::{PASSPHRASE_CHARS_MIN, SCRYPT_LOG_MAX, SCRYPT_LOG_NEW};
 use crate::scrypt_memory::in_turn;
 
 /// The passphrase or the recipients that a file is encrypted to.
@@ -49,7 +49,8 @@ impl SealTo {
 
 /// The passphrase of sealed key files. A program makes one with [`Self::from_bytes`] to unlock keys
 /// without a prompt. Sealing uses only the visible text: control characters, zero-width characters
-/// and space at either end are removed. `Debug` prints `[redacted]`.
+/// and space at either end are removed. That text needs eight characters; opening takes any length.
+/// `Debug` prints `[redacted]`.
 #[derive(Clone)]
 pub struct Passphrase(SecretString);
 
@@ -66,8 +67,20 @@ impl Passphrase {
         }
     }
 
-    /// Returns the visible text of the passphrase, with which new files are sealed.
+    /// Returns the text with which new files are sealed.
     fn for_sealing(&self) -> Result<SecretString, SealedError> {
+        let text = self.visible_line()?;
+        if text.expose_secret().chars().count() < PASSPHRASE_CHARS_MIN {
+            return Err(SealedError::Seal(format!(
+                "the passphrase has fewer than {PASSPHRASE_CHARS_MIN} characters, and is soon \
+                 guessed; choose a longer one, such as six random words"
+            )));
+        }
+        Ok(text)
+    }
+
+    /// Returns the visible text of the passphrase.
+    fn visible_line(&self) -> Result<SecretString, SealedError> {
         let multiline_error =
             "the passphrase has several lines, which cannot be typed; give one line";
         match visible(self.0.expose_secret()) {
@@ -82,7 +95,7 @@ impl Passphrase {
     /// RustBalance seal to the text as given, invisible characters included. If that text came from
     /// a file with CR LF, it ends in a CR that cannot be typed at a terminal.
     fn for_opening(&self) -> Vec<SecretString> {
-        let mut texts = Vec::from_iter(self.for_sealing().ok());
+        let mut texts = Vec::from_iter(self.visible_line().ok());
         let with_cr = texts.first().map(|text| [text.expose_secret(), "\r"].concat().into());
         for text in [self.0.clone()].into_iter().chain(with_cr) {
             if texts.iter().all(|known| known.expose_secret() != text.expose_secret()) {
@@ -203,8 +216,8 @@ impl fmt::Debug for Opener {
 /// Seal a file.
 ///
 /// # Errors
-/// [`SealedError::Seal`], also for a passphrase of several lines; [`SealedError::NoPassphrase`] for
-/// a passphrase without visible characters.
+/// [`SealedError::Seal`], also for a passphrase that is too short or has several lines;
+/// [`SealedError::NoPassphrase`] for a passphrase without visible characters.
 pub fn seal(contents: &[u8], to: &SealTo) -> Result<Vec<u8>, SealedError> {
     seal_at_cost(contents, to, SCRYPT_LOG_NEW)
 }

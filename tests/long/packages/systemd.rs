@@ -186,7 +186,7 @@ fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes(
 fn instances_hold_up_no_boot_are_told_apart_and_are_purged() {
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let guest = &mut installed(&lab, &["rustbalance", "shop"], None);
-    let seal = r#""$0" key new plain.key; echo secret | "$0" key seal plain.key shop.key \
+    let seal = r#""$0" key new plain.key; echo correct horse | "$0" key seal plain.key shop.key \
         --passphrase-fd 0"#;
     run(Command::new("sh").args(["-ec", seal, support::binary()]).current_dir(guest.share()));
     let offline = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";

@@ -21,6 +21,7 @@ fn a_running_service_is_sealed_once_its_disk_allows_and_starts_locked() {
         fails(server.run("vault lock"), "no key is sealed");
     }
     fails(server.vault("seal", "two\nlines"), "several lines");
+    fails(server.vault("seal", "1234567"), "fewer than 8 characters");
     assert_eq!(server.keys()["key_on_disk"], "plain");
 
     // A link under the temporary name is replaced, and not followed.
@@ -80,7 +81,7 @@ fn a_passphrase_with_which_the_next_start_would_fail_is_refused() {
         .expect("the file is new");
     let _process = server.start();
     let plain = server.read("main.key");
-    fails(server.vault("seal", "another"), "[vault] unlock");
+    fails(server.vault("seal", "another horse"), "[vault] unlock");
     assert_eq!(server.read("main.key"), plain);
     succeeds(server.vault("seal", PASSPHRASE));
 }

@@ -31,6 +31,18 @@ fn place() -> (Place, String) {
 }
 
 #[test]
+fn key_seal_refuses_a_short_passphrase_and_writes_nothing() {
+    let place = Place::new();
+    assert_eq!(place.rustbalance(&["key", "new", "plain.key"]).code, 0);
+    std::fs::write(place.path("passphrase"), "1234567\n").expect("there is room");
+    let passphrase = std::fs::File::open(place.path("passphrase")).expect("it is there");
+    let seal = ["key", "seal", "plain.key", "sealed.key", "--passphrase-fd", "0"];
+    let refused = answer(place.command(&seal).stdin(passphrase));
+    assert!(refused.code == 1 && refused.err.contains("fewer than 8 characters"), "{refused:?}");
+    assert!(!place.path("sealed.key").exists() && !place.path("sealed.key.address").exists());
+}
+
+#[test]
 fn a_first_start_that_cannot_open_the_key_waits_if_the_address_is_beside_it() {
     let (place, onion) = place();
     {

@@ -149,7 +149,7 @@ fn a_missing_unlock_file_fails_and_a_taken_address_of_the_cluster_is_named() {
     use rustbalance_vault::{MasterKey, file};
 
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let to = SealTo::Passphrase(Passphrase::from_bytes(b"right").expect("it is one"));
+    let to = SealTo::Passphrase(Passphrase::from_bytes(b"right horse").expect("it is one"));
     let sealed =
         seal_at_cost(&MasterKey::generate().to_tor_file_bytes(), &to, 4).expect("it seals");
     file::create_new(&directory.path().join("sealed"), &sealed).expect("the directory is ours");

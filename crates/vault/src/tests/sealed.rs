@@ -23,7 +23,8 @@ fn passphrase(text: &str) -> Passphrase {
 }
 
 fn by_passphrase(contents: &[u8]) -> Vec<u8> {
-    seal_at_cost(contents, &SealTo::Passphrase(passphrase("right")), LITTLE).expect("it is sealed")
+    seal_at_cost(contents, &SealTo::Passphrase(passphrase("right horse")), LITTLE)
+        .expect("it is sealed")
 }
 
 fn open(with: &str, sealed: &[u8]) -> Result<Vec<u8>, SealedError> {
@@ -33,8 +34,8 @@ fn open(with: &str, sealed: &[u8]) -> Result<Vec<u8>, SealedError> {
 #[test]
 fn a_passphrase_opens_what_it_has_sealed_and_no_other_does() {
     let sealed = by_passphrase(b"secret");
-    assert_eq!(open("right", &sealed).expect("it is right"), b"secret");
-    assert_eq!(open("right\n", &sealed).expect("one newline does not count"), b"secret");
+    assert_eq!(open("right horse", &sealed).expect("it is right"), b"secret");
+    assert_eq!(open("right horse\n", &sealed).expect("one newline does not count"), b"secret");
     assert_eq!(open("wrong", &sealed), Err(SealedError::Wrong));
     assert!(matches!(Passphrase::from_bytes(b"\n"), Err(SealedError::NoPassphrase)));
     assert!(matches!(Passphrase::from_bytes(&[0xff]), Err(SealedError::NoPassphrase)));
@@ -88,6 +89,17 @@ fn nothing_is_sealed_to_several_lines_or_to_nothing_visible() {
 }
 
 #[test]
+fn sealing_needs_eight_visible_characters_and_opening_takes_fewer() {
+    let sealed = |given| seal_at_cost(b"secret", &SealTo::Passphrase(passphrase(given)), LITTLE);
+    for short in ["a", "1234567", " 1234567\u{200b}\r\n", "\u{f6}\u{f6}\u{f6}\u{f6}"] {
+        let error = sealed(short).expect_err("it is short").to_string();
+        assert!(error.contains("fewer than 8 characters"), "{short:?}: {error}");
+    }
+    sealed("123 5678").expect("it has eight");
+    assert_eq!(open(" a\r\n", &sealed_to_exactly("a")), Ok(b"secret".into()));
+}
+
+#[test]
 fn a_file_that_is_sealed_to_invisible_characters_opens_with_them() {
     for given in ALIKE.into_iter().chain(["blue\ndoor\n", "\r\n", "  "]) {
         let sealed = sealed_to_exactly(given.strip_suffix('\n').unwrap_or(given));
@@ -100,12 +112,12 @@ fn a_file_that_is_sealed_to_invisible_characters_opens_with_them() {
 fn damage_is_found_wherever_it_is() {
     let sealed = by_passphrase(&[7; 96]);
     for length in 0..sealed.len() {
-        open("right", &sealed[..length]).expect_err("it is cut off");
+        open("right horse", &sealed[..length]).expect_err("it is cut off");
     }
     for at in 0..sealed.len() {
         let mut bytes = sealed.clone();
         bytes[at] ^= 1;
-        open("right", &bytes).expect_err("a bit is wrong");
+        open("right horse", &bytes).expect_err("a bit is wrong");
     }
 }
 
@@ -119,7 +131,7 @@ fn too_much_work_is_refused_before_memory_is_taken() {
     let at = text.find(line).expect("it is there");
     let bytes = [&sealed[..at], more.as_bytes(), &sealed[at + line.len()..]].concat();
     let before = clock::now();
-    assert_eq!(open("right", &bytes), Err(SealedError::Work(21)));
+    assert_eq!(open("right horse", &bytes), Err(SealedError::Work(21)));
     // 2^21 takes five seconds on a fast machine.
     assert!(clock::since(before) < Duration::from_secs(1));
 }
@@ -139,7 +151,7 @@ fn a_sealed_key_is_opened_as_the_configuration_says() {
     let master = MasterKey::generate();
     let key = write(&at("main.key"), &by_passphrase(&master.to_tor_file_bytes()));
     let source = KeySource::Master(key);
-    let right = write(&at("passphrase"), b"right\n");
+    let right = write(&at("passphrase"), b"right horse\n");
     let wrong = write(&at("wrong"), b"wrong");
 
     let unlocker = Unlocker::new(Unlock::File(right));
@@ -159,7 +171,7 @@ fn a_sealed_key_is_opened_as_the_configuration_says() {
     for nobody in [Unlocker::new(Unlock::Prompt), Unlocker::new(Unlock::Wait)] {
         assert!(matches!(nobody.load(&source), Ok(Found::Sealed(_))), "{nobody:?}");
     }
-    let given = Unlocker::new(Unlock::Prompt).with_passphrase(passphrase("right"));
+    let given = Unlocker::new(Unlock::Prompt).with_passphrase(passphrase("right horse"));
     assert!(matches!(given.load(&source), Ok(Found::Keys(_))));
     assert!(matches!(Unlocker::closed().load(&source), Ok(Found::Sealed(_))));
     let typed = Unlocker::new(Unlock::Prompt).with_prompt(|_| Ok(passphrase("wrong")));
@@ -205,7 +217,7 @@ fn age_itself_opens_ours_and_we_open_its() {
     for form in [&[][..], &["-a"]] {
         let sealed = age("age", &[&["-r", &recipient], form, &[&plain]].concat()).expect("there");
         assert_eq!(**opener.open(&sealed).expect("it is for us"), *b"its secret");
-        assert_eq!(open("right", &sealed), Err(SealedError::WantsIdentity));
+        assert_eq!(open("right horse", &sealed), Err(SealedError::WantsIdentity));
     }
     let other = age("age-keygen", &[]).expect("it is there");
     let other = Opener::from_bytes(&other).expect("it is an identity");
@@ -228,7 +240,7 @@ fn what_is_open_is_handed_over_and_what_is_locked_is_not() {
     let master = MasterKey::generate();
     let sealed = by_passphrase(&master.to_tor_file_bytes());
     let source = KeySource::Master(write(&directory.path().join("main.key"), &sealed));
-    let before = Unlocker::new(Unlock::Wait).with_passphrase(passphrase("right"));
+    let before = Unlocker::new(Unlock::Wait).with_passphrase(passphrase("right horse"));
     assert!(before.hand_over().expect("there is memory").is_none(), "nothing is open yet");
     let found = before.load(&source).expect("the passphrase is right");
     let Found::Keys(keys) = &found else { panic!("it is closed") };
@@ -248,7 +260,7 @@ fn what_is_open_is_handed_over_and_what_is_locked_is_not() {
     let error = before.unlock(&source, Some(passphrase("wrong"))).expect_err("it is wrong");
     assert!(error.is_locked(), "{error}");
     assert!(matches!(before.load(&source), Ok(Found::Sealed(_))), "it is locked still");
-    let opened = before.unlock(&source, Some(passphrase("right"))).expect("it is right");
+    let opened = before.unlock(&source, Some(passphrase("right horse"))).expect("it is right");
     assert_eq!(contents(&opened), *master.to_tor_file_bytes());
 }
 
@@ -269,8 +281,8 @@ fn a_file_is_refused_for_its_own_work_factor_and_only_where_scrypt_would_run() {
     let unlocker = with_room_below(LITTLE);
     assert!(matches!(unlocker.load(&plain), Ok(Found::Keys(_))));
     assert!(matches!(unlocker.load(&sealed), Ok(Found::Sealed(_))));
-    let error = unlocker.unlock(&sealed, Some(passphrase("right"))).expect_err("no room");
+    let error = unlocker.unlock(&sealed, Some(passphrase("right horse"))).expect_err("no room");
     assert!(error.to_string().contains("needs 1 MiB of free memory"), "{error}");
-    let opened = with_room_below(LITTLE + 1).unlock(&sealed, Some(passphrase("right")));
+    let opened = with_room_below(LITTLE + 1).unlock(&sealed, Some(passphrase("right horse")));
     assert!(matches!(opened, Ok(Found::Keys(_))), "{opened:?}");
 }

@@ -19,7 +19,7 @@ use crate::command::ChangeKind;
 use crate::registry::testing::{registry, service, service_with_keys};
 
 fn passphrase() -> Passphrase {
-    Passphrase::from_bytes(b"right").expect("it is a passphrase")
+    Passphrase::from_bytes(b"right horse").expect("it is a passphrase")
 }
 
 /// A service, `open`, with a common key, and another, `shut`, with a sealed one, which is open.
