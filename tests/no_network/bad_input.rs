@@ -217,6 +217,31 @@ fn a_dashboard_without_an_address_or_on_a_sites_own_is_refused() {
 }
 
 #[test]
+fn the_control_port_is_no_backend() {
+    let place = Place::new();
+    std::os::unix::fs::symlink(".", place.path("link")).expect("the name is free");
+    let unix = |name: &str| format!("unix:{}", place.path(name).display());
+    for (listen, backend) in [
+        ("127.0.0.1:9051", "127.0.0.1:9051"),
+        ("127.0.0.1:9051", "localhost:9051"),
+        ("127.0.0.1:9051", "[::ffff:127.0.0.1]:9051"),
+        (&unix("control"), &unix("control")),
+        (&unix("control"), &unix("link/control")),
+    ] {
+        place.configure(&format!(
+            "state_dir = \"state\"\n[control]\nlisten = {listen:?}\ncookie_file = \"cookie\"\n\
+             [[service]]\n[[service.port]]\nvirtual = 80\nbackends = [{backend:?}]\n{NO_NETWORK}"
+        ));
+        for command in ["check", "run"] {
+            let arguments = [command, "--config", "rustbalance.toml"];
+            let refused = without_connections(|| place.rustbalance(&arguments));
+            assert_eq!(refused.code, 78, "{backend}: {refused:?}");
+            assert_says(&refused.err, &["control.listen", "leads to the control port"]);
+        }
+    }
+}
+
+#[test]
 fn an_admin_socket_that_cannot_be_made_is_refused_before_anything_is_written() {
     let place = place();
     let refused = |socket: &Path, words: &[&str]| {

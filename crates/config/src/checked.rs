@@ -32,6 +32,7 @@ mod defaults;
 mod defence;
 mod hydra;
 mod listen;
+mod passwords;
 mod port;
 mod pow;
 mod remote;

@@ -214,6 +214,7 @@ fn find_problems(
     config.trust_group();
     let mut problems = Problems::default();
     let arti = problems.add_all("arti", check_arti(config));
+    problems.add_permanent("arti", config.password_problems());
     problems.add_all("backend", check_handlers(config, handlers));
     problems.add_all("hydra", check_standby(config));
     if config.vault.requires_memory && memory::protection() == Protection::Plain {

@@ -49,6 +49,39 @@ fn follow_advice(place: &Place, command: impl Fn(&[&str]) -> Command, path: &str
 }
 
 #[test]
+fn a_proxys_password_in_a_file_that_all_can_read_is_refused() {
+    let proxy = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
+    let proxy = proxy.local_addr().expect("it is bound");
+    let tables = |login: &str| {
+        format!(
+            "[turbo]\ninstances = 1\n[arti.channel]\noutbound_proxy = 'socks5://{login}{proxy}'"
+        )
+    };
+    let place = place("hello = true", &tables("me:hunter2@"));
+    let is_accepted = || place.rustbalance(&CHECK).code == 0;
+    let assert_refused = |file: &str| {
+        for command in [CHECK, RUN] {
+            let refused = place.rustbalance(&command);
+            let is_named = refused.err.contains(&format!("{file} has a proxy's password"));
+            assert!(refused.code == 78 && is_named, "{refused:?}");
+            assert!(refused.err.contains("chmod 640") && !refused.err.contains("hunter2"));
+        }
+    };
+    shell(&place, "chmod 700 .; chmod 644 rustbalance.toml");
+    assert!(is_accepted(), "no other user can enter the directory");
+    shell(&place, "chmod 755 .");
+    assert_refused("rustbalance.toml");
+    shell(&place, "chmod 640 rustbalance.toml");
+    start_and_stop(&place, place.command(&RUN));
+
+    configure(&place, "hello = true", &format!("{}\n[ctor]\nextra_torrc = 'extra'", tables("")));
+    shell(&place, "echo 'socks5proxypassword hunter2' > extra; chmod 644 extra rustbalance.toml");
+    assert_refused("extra");
+    shell(&place, "chmod 640 extra");
+    assert!(is_accepted(), "a proxy without a login is no secret");
+}
+
+#[test]
 fn a_spoiled_file_is_refused_by_check_and_run_with_an_advice_that_works() {
     let place = used_place();
     for (path, script, cause) in [

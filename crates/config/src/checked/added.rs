@@ -5,7 +5,6 @@ use std::path::Path;
 
 use toml::{Table, Value};
 
-use super::checker::Checker;
 use super::{admin, arti};
 use crate::full::{FullConfig, ServiceExtension};
 use crate::problem::{ConfigError, Problem};
@@ -50,8 +49,8 @@ impl FullConfig {
         Ok((service, extension))
     }
 
-    /// Returns the conflicts between `service` and this configuration's `[admin]` and `[arti]`
-    /// tables.
+    /// Returns the conflicts between `service` and this configuration's `[admin]`, `[control]`
+    /// and `[arti]` tables.
     fn conflicts_with(&self, service: &Service) -> Vec<Problem> {
         let services = std::slice::from_ref(service);
         let mut problems = Vec::new();
@@ -61,8 +60,7 @@ impl FullConfig {
         }
         problems.extend(admin::socket_problem(&self.admin, &self.state_dir, services));
         problems.extend(arti::onion_backend_problem(&self.arti, services));
-        let mut checker = Checker::new(self.state_dir.clone(), &mut problems);
-        admin::check_backends(&self.admin, services, &mut checker);
+        admin::check_backends(&self.admin, &self.extension.control, services, &mut problems);
         problems
     }
 }
@@ -79,6 +77,7 @@ mod tests {
     /// A process without a service.
     const PROCESS: &str = "state_dir = '/srv/state'\nadded_services_max = 256\n\
         [admin]\nlisten = '127.0.0.1:9180'\n[defence]\nclose_overused = true\n\
+        [control]\nlisten = '127.0.0.1:9051'\ncookie_file = '/srv/cookie'\n\
         [single_onion]\nenabled = true\nlocation_is_public = true\n";
 
     fn process() -> FullConfig {
@@ -108,6 +107,7 @@ mod tests {
             ("key = '/srv/a.key'", "127.0.0.1:80", "key: only a configured service"),
             ("name = 'a b'", "127.0.0.1:80", "name: \"a b\" is not a valid"),
             ("", "127.0.0.1:9180", "leads to the dashboard"),
+            ("", "localhost:9051", "leads to the control port"),
             ("", "unix:/srv/state/admin.sock", "a socket of RustBalance itself"),
         ] {
             let refused = process().check_added(&table(keys, backend), Path::new("/"));

@@ -1,5 +1,5 @@
 //! Checks `[admin]`, and builds the dashboard's onion service. Also refuses backends that lead to
-//! the admin socket or to the dashboard.
+//! the admin socket, the dashboard or the control port.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 
 use super::checker::{Checker, has_instances};
 use crate::address;
+use crate::full::{ControlAddress, ControlKeys};
 use crate::keys::{RawAdmin, RawConfig};
 use crate::problem::Problem;
 use crate::reader::At;
@@ -121,20 +122,15 @@ pub(super) fn dashboard_port(state_dir: &Path) -> PortConfig {
     PortConfig::new(80, PortTarget::backends([backend]))
 }
 
-/// Returns a problem if a service's backend is the admin socket or the dashboard's socket. The
-/// service's clients could then give admin commands, or see the dashboard.
+/// Returns a problem if a service's backend is a socket of `[admin]`. The service's clients could
+/// then give admin commands, or see the dashboard.
 pub(super) fn socket_problem(
     admin: &Admin,
     state_dir: &Path,
     services: &[Service],
 ) -> Option<Problem> {
-    let own_sockets = [state_dir.join(&admin.socket), state_dir.join(DASHBOARD_SOCKET)];
-    let is_own_socket = |address: &BackendAddress| match address {
-        BackendAddress::Unix(path) => own_sockets.iter().any(|socket| {
-            let resolve = |path: &Path| std::fs::canonicalize(path).ok();
-            socket == path || resolve(path).is_some_and(|path| Some(path) == resolve(socket))
-        }),
-        _ => false,
+    let is_own_socket = |address: &BackendAddress| {
+        admin_sockets(admin).any(|socket| leads_to_file(address, &state_dir.join(socket)))
     };
     let service = services.iter().find(|service| {
         service.settings.name != DASHBOARD_SERVICE && has_backend(service, is_own_socket)
@@ -144,25 +140,66 @@ pub(super) fn socket_problem(
     Some(Problem::nowhere("backends", reason, "name the application's socket"))
 }
 
-/// Refuse services whose backend is the dashboard's TCP address, `admin.listen`. The dashboard must
-/// have its own onion address, unknown to the clients of other services.
-pub(super) fn check_backends(admin: &Admin, services: &[Service], checker: &mut Checker<'_>) {
-    let Some(listen) = admin.listen else { return };
-    let ip = listen.ip();
-    let is_dashboard = |address: &BackendAddress| match address {
-        BackendAddress::Tcp(tcp) => {
-            tcp.port() == listen.port() && (tcp.ip() == ip || ip.is_unspecified())
-        }
-        BackendAddress::Localhost { port } => {
-            *port == listen.port() && (ip.is_loopback() || ip.is_unspecified())
-        }
-        _ => false,
+/// Returns the paths of the sockets of `[admin]`, which are relative to the state directory.
+pub(super) fn admin_sockets(admin: &Admin) -> impl Iterator<Item = &Path> {
+    let always = [&admin.socket, Path::new(DASHBOARD_SOCKET)];
+    always.into_iter().chain(admin.onionbalance_socket.as_deref())
+}
+
+/// Refuses services whose backend is `admin.listen` or the control port. The dashboard must have
+/// its own onion address, and only a password would keep visitors from controlling the process.
+pub(super) fn check_backends(
+    admin: &Admin,
+    control: &ControlKeys,
+    services: &[Service],
+    problems: &mut Vec<Problem>,
+) {
+    let is_dashboard = |address: &_| admin.listen.is_some_and(|at| leads_to_port(address, at));
+    let is_control_port = |address: &_| match &control.listen {
+        Some(ControlAddress::Tcp(listen)) => leads_to_port(address, *listen),
+        Some(ControlAddress::Unix(socket)) => leads_to_file(address, socket),
+        None => false,
     };
-    for service in services.iter().filter(|service| has_backend(service, is_dashboard)) {
-        let reason = format!("service \"{}\" leads to the dashboard", service.settings.name);
-        let fix = "write `onion = true` below [admin]: the dashboard gets an address of its own";
-        checker.problems.push(Problem::nowhere("admin.listen", reason, fix));
+    for service in services {
+        let name = &service.settings.name;
+        if has_backend(service, is_dashboard) {
+            let reason = format!("service \"{name}\" leads to the dashboard");
+            let fix =
+                "write `onion = true` below [admin]: the dashboard gets an address of its own";
+            problems.push(Problem::nowhere("admin.listen", reason, fix));
+        }
+        if has_backend(service, is_control_port) {
+            let reason = format!("service \"{name}\" leads to the control port");
+            let fix = "name the application's address as the backend";
+            problems.push(Problem::nowhere("control.listen", reason, fix));
+        }
     }
+}
+
+/// Whether a connection to `backend` may arrive at a socket that listens at `listen`.
+fn leads_to_port(backend: &BackendAddress, listen: SocketAddr) -> bool {
+    let own = listen.ip().to_canonical();
+    let (port, is_own) = match backend {
+        BackendAddress::Tcp(tcp) => {
+            let ip = tcp.ip().to_canonical();
+            // Linux connects to loopback in place of the unspecified address.
+            (tcp.port(), ip == own || (ip.is_unspecified() && own.is_loopback()))
+        }
+        BackendAddress::Localhost { port } => (*port, own.is_loopback()),
+        _ => return false,
+    };
+    port == listen.port() && (is_own || own.is_unspecified())
+}
+
+/// Whether `backend` is the socket file `socket`, also through a link.
+fn leads_to_file(backend: &BackendAddress, socket: &Path) -> bool {
+    let BackendAddress::Unix(path) = backend else { return false };
+    // Before a start, only the socket's directory exists.
+    let resolve = |path: &Path| {
+        let in_directory = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        path.canonicalize().ok().or_else(in_directory)
+    };
+    socket == path || resolve(path).is_some_and(|path| Some(path) == resolve(socket))
 }
 
 /// Whether `predicate` is true for the address of any backend of `service`.

@@ -71,7 +71,7 @@ pub(super) fn check(
         None => Vec::new(),
     };
     if let Some(services) = &mut services {
-        admin::check_backends(&admin, services, &mut checker);
+        admin::check_backends(&admin, &checker.extension.control, services, checker.problems);
         let own_socket = admin::socket_problem(&admin, &state_dir, services);
         checker.problems.extend(own_socket);
         services.extend(admin::dashboard_service(&raw, &admin, &state_dir, services, &mut checker));

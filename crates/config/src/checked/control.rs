@@ -9,6 +9,7 @@ use std::path::Path;
 use nix::unistd::{Group, getegid};
 use rustbalance_proxy::config::BackendAddress;
 
+use super::admin::admin_sockets;
 use super::checker::Checker;
 use super::port::{check_allowed_hosts, check_choice};
 use super::pow::check_queue_rate;
@@ -17,7 +18,7 @@ use crate::keys::{OVER_LIMIT, RawControl};
 use crate::kinds::Scalar;
 use crate::limits::{CIRCUIT_RATE_MAX, STREAMS_PER_CIRCUIT_MAX};
 use crate::reader::At;
-use crate::settings::{Admin, DASHBOARD_SOCKET};
+use crate::settings::Admin;
 
 /// Checks `[control]`. A control port needs a cookie file or a password, and must not have an
 /// address that `[admin]` uses.
@@ -41,14 +42,14 @@ pub(super) fn check_control(
         let fix = "write cookie_file or hashed_password as well";
         checker.problems.push(entry.problem("the control port has no login", fix));
     }
-    let admin_sockets = [&admin.socket, Path::new(DASHBOARD_SOCKET)].into_iter();
-    let mut admin_sockets = admin_sockets.chain(admin.onionbalance_socket.as_deref());
     let is_used_by_admin = match &listen {
         Some(ControlAddress::Tcp(address)) => admin.listen.is_some_and(|used| {
             let takes_every_address = address.ip().is_unspecified();
             used == *address || takes_every_address && used.port() == address.port()
         }),
-        Some(ControlAddress::Unix(path)) => admin_sockets.any(|used| state_dir.join(used) == *path),
+        Some(ControlAddress::Unix(path)) => {
+            admin_sockets(admin).any(|used| state_dir.join(used) == *path)
+        }
         None => false,
     };
     if is_used_by_admin {
