@@ -12,6 +12,7 @@ mod directory;
 mod disks;
 mod hostname;
 mod library;
+mod maintenance;
 mod package_root;
 mod probe;
 mod process;

@@ -197,16 +197,26 @@ impl Backend {
     }
 
     pub(crate) fn command(&self) -> BackendCommand {
-        match self.command.load(Ordering::Relaxed) {
+        match self.command.load(Ordering::Acquire) {
             command if command == BackendCommand::Drain as u8 => BackendCommand::Drain,
             command if command == BackendCommand::Maintenance as u8 => BackendCommand::Maintenance,
             _ => BackendCommand::Ready,
         }
     }
 
-    pub(crate) fn set_command(&self, command: BackendCommand) {
-        self.command.store(command as u8, Ordering::Relaxed);
+    /// Applies the operator's command. A backend that leaves maintenance at a port with checks gets
+    /// no stream before its next check. Returns whether it waits for that check.
+    pub(crate) fn set_command(&self, command: BackendCommand, rule: CheckRule) -> bool {
+        let is_returning = self.command() == BackendCommand::Maintenance
+            && command != BackendCommand::Maintenance
+            && rule != CheckRule::None;
+        if is_returning {
+            self.update_checks(|checks| *checks = CheckRecord::returning());
+        }
+        // A stream that sees the command sees that verdict too.
+        self.command.store(command as u8, Ordering::Release);
         self.note_state();
+        is_returning
     }
 
     pub(crate) fn is_host_name(&self) -> bool {

@@ -9,6 +9,8 @@
 //!     Slow or Hung, if checks connect and time out; else Failing
 //! ```
 //!
+//! After maintenance an address is `Returning`, and its next check decides alone.
+//!
 //! A check that has timed out is *overdue*, and still waits for its answer. That answer tells a
 //! slow backend from one that hangs, and from one that is slow to send a wrong status.
 
@@ -28,6 +30,8 @@ pub(crate) enum CheckVerdict {
     /// Checks connect and time out, and no answer follows.
     Hung,
     Failing,
+    /// The address has been in maintenance, and no check has ended since.
+    Returning,
 }
 
 /// How a check has ended.
@@ -59,7 +63,8 @@ pub(crate) struct CheckRecord {
 
 impl CheckVerdict {
     pub(crate) fn from_discriminant(discriminant: u8) -> CheckVerdict {
-        let others = [Self::Passing, Self::Rising, Self::Slow, Self::Hung, Self::Failing];
+        let others =
+            [Self::Passing, Self::Rising, Self::Slow, Self::Hung, Self::Failing, Self::Returning];
         others.into_iter().find(|verdict| *verdict as u8 == discriminant).unwrap_or_default()
     }
 
@@ -70,9 +75,18 @@ impl CheckVerdict {
 }
 
 impl CheckRecord {
+    /// Returns the record of an address that leaves maintenance. Earlier checks say nothing of it.
+    pub(crate) fn returning() -> CheckRecord {
+        CheckRecord {
+            verdict: CheckVerdict::Returning,
+            last_result: Some("not checked since its maintenance".to_owned()),
+            ..CheckRecord::default()
+        }
+    }
+
     /// Records how a check stood at its end, or at its timeout.
     pub(crate) fn note(&mut self, outcome: CheckOutcome, check: &CheckConfig) {
-        use CheckVerdict::{Failing, Hung, Passing, Rising, Slow, Unchecked};
+        use CheckVerdict::{Failing, Hung, Passing, Returning, Rising, Slow, Unchecked};
         let in_a_row = |count: u32, goes_on| if goes_on { count.saturating_add(1) } else { 0 };
         let has_passed = outcome == CheckOutcome::Passed;
         let is_broken = outcome == CheckOutcome::Broken;
@@ -82,13 +96,13 @@ impl CheckRecord {
         self.was_wrong = outcome == CheckOutcome::Wrong || (self.was_wrong && !has_passed);
         self.verdict = match self.verdict {
             _ if self.passed_in_a_row >= check.rise => Passing,
-            Unchecked | Passing if has_passed => Passing,
+            Unchecked | Returning | Passing if has_passed => Passing,
             Slow | Hung if has_passed => Slow,
             _ if has_passed => Rising,
             Passing if self.failed_in_a_row < check.fall => Passing,
             _ if self.was_wrong || self.broken_in_a_row >= check.fall => Failing,
             Unchecked if self.failed_in_a_row < check.fall => Unchecked,
-            Rising | Failing if is_broken => Failing,
+            Returning | Rising | Failing if is_broken => Failing,
             // A saturated server breaks a check now and then.
             _ if self.answers_late => Slow,
             _ => Hung,
@@ -163,6 +177,16 @@ mod tests {
         ] {
             assert_eq!(after(&mut CheckRecord::default(), outcomes), verdict, "{outcomes:?}");
         }
+    }
+
+    #[test]
+    fn the_first_check_after_maintenance_decides_alone() {
+        for (outcome, verdict) in
+            [(Passed, Passing), (Wrong, Failing), (Broken, Failing), (Unanswered, Hung)]
+        {
+            assert_eq!(after(&mut CheckRecord::returning(), &[outcome]), verdict, "{outcome:?}");
+        }
+        assert!(after(&mut CheckRecord::returning(), &[]).is_down());
     }
 
     #[test]

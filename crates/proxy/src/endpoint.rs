@@ -128,7 +128,9 @@ impl Endpoint {
         let by_checks = match (self.verdict(), rule) {
             (CheckVerdict::Passing, _) | (_, CheckRule::None) => Preference::Up,
             (CheckVerdict::Unchecked, _) => Preference::Unproven,
-            (CheckVerdict::Failing, _) | (_, CheckRule::Strict) => return None,
+            (CheckVerdict::Failing | CheckVerdict::Returning, _) | (_, CheckRule::Strict) => {
+                return None;
+            }
             (CheckVerdict::Rising, _) => Preference::Rising,
             (CheckVerdict::Slow, _) => Preference::Slow,
             (CheckVerdict::Hung, _) => Preference::Hung,

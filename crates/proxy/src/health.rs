@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use self::answer::{AnswerError, ResponseReader};
 use self::connection::CheckConnection;
 use crate::backend::{Backend, is_exhaustion};
-use crate::check_record::{CheckOutcome, CheckRecord};
+use crate::check_record::{CheckOutcome, CheckRecord, CheckVerdict};
 use crate::config::{BackendAddress, CheckConfig, CheckRequest};
 use crate::endpoint::{CheckRule, Endpoint};
 use crate::limits::{
@@ -256,7 +256,8 @@ impl WatchedEndpoint<'_> {
 
     /// Updates the record of the checks after a check with this `result`, and logs a change.
     fn record(&self, result: &Result<(), CheckError>, update: impl FnOnce(&mut CheckRecord)) {
-        let was_down = self.endpoint.verdict().is_down();
+        let before = self.endpoint.verdict();
+        let was_down = before.is_down();
         self.endpoint.update_checks(update);
         let is_down = self.endpoint.verdict().is_down();
         let shared = &self.entry.backend;
@@ -272,7 +273,7 @@ impl WatchedEndpoint<'_> {
             Ok(()) => {}
             Err(error) => {
                 shared.activity.note_error(format!("health check: {error}"));
-                if is_down && !was_down {
+                if is_down && (!was_down || before == CheckVerdict::Returning) {
                     tracing::warn!(backend, "{subject} is down: {error}");
                 }
             }

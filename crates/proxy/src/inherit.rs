@@ -18,11 +18,12 @@ impl ServiceProxy {
         else {
             return;
         };
-        backend.set_command(match old.state {
+        let command = match old.state {
             BackendState::Draining => BackendCommand::Drain,
             BackendState::Maintenance => BackendCommand::Maintenance,
             BackendState::Up | BackendState::Down => BackendCommand::Ready,
-        });
+        };
+        self.command_backend(port, backend, command);
         let Some(result) = old.check.as_deref() else { return };
         let verdict = match old.state {
             BackendState::Up => CheckVerdict::Passing,

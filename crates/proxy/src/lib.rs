@@ -185,12 +185,23 @@ impl ServiceProxy {
     /// Returns the number of matching backends. The command outlasts a reload.
     pub fn set_order(&self, address: &str, port: Option<u16>, command: BackendCommand) -> usize {
         let ports = self.ports();
-        let matching = ports.iter().filter(|range| port.is_none_or(|port| range.serves(port)));
-        let backends = matching.flat_map(|port| &port.backends).map(|entry| &entry.backend);
-        let of_address = |backend: &&Arc<Backend>| backend.address.to_string() == address;
-        let found: Vec<&Arc<Backend>> = backends.filter(of_address).collect();
-        found.iter().for_each(|backend| backend.set_command(command));
-        found.len()
+        let mut found = 0;
+        for range in ports.iter().filter(|range| port.is_none_or(|port| range.serves(port))) {
+            for backend in range.backends.iter().map(|entry| &entry.backend) {
+                if backend.address.to_string() == address {
+                    self.command_backend(range, backend, command);
+                    found += 1;
+                }
+            }
+        }
+        found
+    }
+
+    fn command_backend(&self, port: &Port, backend: &Backend, command: BackendCommand) {
+        if backend.set_command(command, port.check_rule) {
+            // The checks start over at once, and those that began earlier are dropped.
+            self.backends_changed.send_replace(());
+        }
     }
 
     /// Set the limits of every client circuit; they apply from the circuit's next stream on.

@@ -220,7 +220,7 @@ pub fn variant_name(variant: impl std::fmt::Debug) -> String {
 /// Describes a backend's state after `command`, as the rest of a sentence about the backend.
 pub fn effect_text(command: BackendCommand) -> &'static str {
     match command {
-        BackendCommand::Ready => "gets streams",
+        BackendCommand::Ready => "gets streams when it is up",
         BackendCommand::Drain => "gets no new stream",
         BackendCommand::Maintenance => "gets no new stream and is not checked",
     }

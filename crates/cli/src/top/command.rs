@@ -50,7 +50,7 @@ fn backend_question(request: &BackendRequest) -> String {
         BackendCommand::Maintenance => {
             ("Maintenance of", "It gets no new stream and is not checked.")
         }
-        BackendCommand::Ready => ("Put back", "It gets streams again."),
+        BackendCommand::Ready => ("Put back", "It gets streams when it is up."),
     };
     format!("{action} {address} ({service}{port})? {effect}")
 }
