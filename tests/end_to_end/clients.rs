@@ -6,14 +6,20 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::measure::has_ended;
-use rustbalance_lab::{Client, Lab, wait_until};
+use rustbalance_lab::{Client, Lab, free_port, wait_until};
 use rustbalance_types::clock;
+use rustbalance_vault::MasterKey;
+use rustbalance_vault::client_keys::{ClientKey, generate};
+use support::controller::{Controller, LOGIN, hashed_password};
 use support::nodes::{Node, agreed};
 
-use crate::service::{Service, Spec, echo, reaches, state_dir};
+use crate::daemon::all_serve;
+use crate::service::{Service, Spec, ctor_table, echo, echoes, reaches, state_dir};
 use crate::upgrading::{process, serving};
 
 /// The table that makes a service private.
@@ -141,7 +147,7 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     };
     wait_until("the new generation has published", 90, is_replaced).expect("the reload is applied");
     open.write_all(b"x").and_then(|()| open.read_exact(&mut [0])).expect("a reload cuts nothing");
-    run(&service, &["client", "remove", "bob", "--disconnect"]);
+    run(&service, &["client", "remove", "bob"]);
     let removed = clock::now();
     wait_until_cut(&service, &bob, &mut open);
     println!("its circuit has closed after {:?}", clock::since(removed));
@@ -262,4 +268,63 @@ fn a_client_that_is_added_on_one_node_is_known_on_all() {
     agreed(&nodes, "it is served", || alice.fetch_fresh(&follower.onion, 80, "/").ok());
     run(&nodes[0].service, &["client", "remove", "alice"]);
     all_have(0);
+    let has_closed = |node: &Node| node.service.log().contains("closed the circuits");
+    agreed(&nodes, "all close their circuits", || nodes.iter().all(has_closed).then_some(()));
+}
+
+/// The daemon is the only instance, so it has the client's circuit.
+#[test]
+fn a_deleted_file_shuts_a_client_out_of_a_managed_daemon() {
+    let (lab, _) = crate::lab();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (key, private_key) = generate();
+    let file = dir.path().join("clients/bob.auth");
+    std::fs::create_dir(dir.path().join("clients")).expect("there is room");
+    std::fs::write(&file, key.to_string()).expect("there is room");
+    let spec = Spec {
+        instances: 0,
+        backends: vec![echo()],
+        service_lines: PRIVATE.to_owned(),
+        port_lines: ctor_table(lab, dir.path(), 1),
+        ..Spec::default()
+    };
+    let service = Service::start_in(lab, &spec, dir);
+    let line = format!("{}:{}", service.onion.trim_end_matches(".onion"), *private_key);
+    let (bob, _keys) = client(lab, "auth-daemon", &line);
+    let open = || bob.stream(&service.onion, 80, &fresh_user()).ok();
+    let mut stream = wait_until("bob is served", 120, open).expect("bob is authorized");
+    std::fs::remove_file(file).expect("the test has written it");
+    run(&service, &["reload"]);
+    wait_until_cut(&service, &bob, &mut stream);
+    all_serve(&service, 1);
+    assert!(!reaches(&bob, &service.onion), "its descriptor still works");
+}
+
+/// The control port has no command for clients, and `DEL_ONION` lets open streams go on.
+#[test]
+fn a_controller_shuts_a_client_out_by_adding_its_service_again_without_it() {
+    let (lab, _) = crate::lab();
+    let address = format!("127.0.0.1:{}", free_port().expect("loopback has room"));
+    let port_lines =
+        format!("[control]\nlisten = {address:?}\nhashed_password = {:?}", hashed_password());
+    let service = Service::start(lab, &Spec { instances: 1, port_lines, ..Spec::default() });
+    let mut controller = Controller::logged_in(&address, LOGIN);
+    let master = STANDARD.encode(&MasterKey::generate().to_tor_file_bytes()[32..]);
+    let backend = echo();
+    let for_client = |key: ClientKey| {
+        let key = key.to_string().replace("descriptor:x25519:", "");
+        format!("ED25519-V3:{master} Port=80,{backend} Flags=V3Auth ClientAuthV3={key}")
+    };
+    let (key, private_key) = generate();
+    let id = controller.add(&for_client(key));
+    let (bob, _keys) = client(lab, "auth-controller", &format!("{id}:{}", *private_key));
+    let open = || {
+        bob.control().ok()?.new_identity().ok()?;
+        bob.stream(&format!("{id}.onion"), 80, &fresh_user()).ok()
+    };
+    let mut stream = wait_until("bob is served", 120, open).expect("bob is authorized");
+    controller.ask(&format!("DEL_ONION {id}"));
+    assert!(echoes(&mut stream, 5), "the stream outlives its service");
+    controller.add(&for_client(generate().0));
+    wait_until_cut(&service, &bob, &mut stream);
 }

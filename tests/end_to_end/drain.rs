@@ -51,7 +51,7 @@ fn a_stopping_process_takes_changes_of_its_clients_and_ends_after_drain_s() {
     service.signal(Signal::SIGTERM);
     let drains = || (service.service_status()["state"] == "draining").then_some(());
     wait_until("it drains", 30, drains).expect("it has got the signal");
-    clients::run(&service, &["client", "remove", "alice"]);
+    clients::run(&service, &["client", "remove", "alice", "--keep-circuits"]);
     assert_eq!(service.service_status()["clients"]["count"], 0);
     assert!(service.wait(60).success(), "an idle stream keeps it for drain_s only");
 }

@@ -214,7 +214,7 @@ fn the_survivor_of_two_nodes_publishes_the_removal_of_a_client_and_serves_the_ot
     agreed(&nodes, "the survivor is alone", || is_alone().then_some(()));
     let revision = || nodes[0].uploaded()?[0]["revision"].as_u64();
     let before = agreed(&nodes, "its descriptors are uploaded", revision);
-    clients::run(&nodes[0].service, &["client", "remove", "bob"]);
+    clients::run(&nodes[0].service, &["client", "remove", "bob", "--keep-circuits"]);
     let removed = clock::now();
     agreed(&nodes, "the removal is published", || revision().filter(|now| *now > before));
     println!("published {:.1?} after the removal", clock::since(removed));

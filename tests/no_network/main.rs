@@ -2,6 +2,7 @@
 
 mod added;
 mod bad_input;
+mod clients;
 mod cluster_setup;
 mod commands;
 mod containers;

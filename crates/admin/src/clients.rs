@@ -30,10 +30,15 @@ pub enum ClientsCommand {
         service: Option<String>,
         /// The client's name.
         name: String,
-        /// Close the open circuits too: those of all clients, since they cannot be told apart.
-        #[serde(default)]
+        /// Whether the open circuits close: those of all clients, since they cannot be told apart.
+        /// The default is `true`. With `false`, the removed client keeps its open circuits.
+        #[serde(default = "disconnect_default")]
         disconnect: bool,
     },
+}
+
+fn disconnect_default() -> bool {
+    true
 }
 
 /// The clients of a service after the command.

@@ -34,10 +34,10 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
                 }
             })
         }
-        ClientSubcommand::Remove { name, disconnect, target } => {
+        ClientSubcommand::Remove { name, disconnect: _, keep_circuits, target } => {
             let service = target.service.clone();
             let confirmation = format!("{name:?} is removed\n");
-            let command = ClientsCommand::Remove { service, name, disconnect };
+            let command = ClientsCommand::Remove { service, name, disconnect: !keep_circuits };
             send(&target, &command, |_| confirmation)
         }
         ClientSubcommand::List { json: as_json, target } => {

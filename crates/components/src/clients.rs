@@ -115,14 +115,15 @@ pub fn command(
         }
         changed => changed.map_err(|error| refused(&error))?,
     }
-    // Every external instance that is not a node of the cluster is a C tor instance.
-    let externals = shared.service.external_instances();
-    let has_ctor_instances =
-        externals.iter().any(|external| external.config.engine != Engine::Node);
-    if has_ctor_instances && matches!(command, ClientsCommand::Remove { .. }) {
-        let text = "the client can use the introduction points of C tor instances until these \
-                    replace them; restart those instances";
-        warnings.push(text.to_owned());
+    if let ClientsCommand::Remove { disconnect, .. } = command {
+        let externals = shared.service.external_instances();
+        let has = |engine| externals.iter().any(|external| external.config.engine == engine);
+        // A disconnect restarts the managed daemons.
+        if has(Engine::Remote) || has(Engine::Ctor) && !disconnect {
+            let text = "the client can use the circuits and introduction points of C tor \
+                        instances until you restart those instances";
+            warnings.push(text.to_owned());
+        }
     }
     if !matches!(command, ClientsCommand::List { .. }) {
         warnings.extend(shared.why_change_waits().map(str::to_owned));

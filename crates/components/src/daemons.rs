@@ -274,8 +274,8 @@ impl Daemons {
         while running.next().await.is_some() {}
     }
 
-    /// Run one daemon until `stop` is true, and keep its list of services up to date. Returns
-    /// `number`.
+    /// Run one daemon until `stop` is true or a client is shut out, and keep its list of services
+    /// up to date. Returns `number`.
     async fn run_one(
         &self,
         number: u16,
@@ -310,7 +310,17 @@ impl Daemons {
             self.on_report(settings.number, &report, &mut readers, stack)
         };
         let stop = async {
-            let _ = stop.wait_for(|stop| *stop).await;
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => {}
+                // Only a new tor process has neither the client's circuits nor the points that the
+                // client knows. `run` starts it.
+                () = self.next_disconnect() => {
+                    let reason = "the daemon restarts, to shut a removed client out";
+                    tracing::info!(daemon = number, "{reason}");
+                    let report = DaemonReport::Down { reason };
+                    self.on_report(number, &report, &mut HashMap::new(), stack);
+                }
+            }
         };
         tokio::select! {
             () = daemon::run(&settings, service_updates, close_requests, on_report, stop) => {}
@@ -318,6 +328,23 @@ impl Daemons {
         }
         self.note_guards(number, &[]);
         number
+    }
+
+    /// Wait until a revocation closes the circuits of a configured service.
+    async fn next_disconnect(&self) {
+        let counts = || -> HashMap<String, u64> {
+            let services = self.registry.all_configured().into_iter();
+            services.map(|shared| (shared.onion.clone(), shared.service.disconnects())).collect()
+        };
+        let mut before = counts();
+        loop {
+            tokio::time::sleep(REGISTRY_POLL).await;
+            let now = counts();
+            if now.iter().any(|(onion, count)| count > before.get(onion).unwrap_or(&0)) {
+                return;
+            }
+            before = now;
+        }
     }
 
     /// The services that a daemon should serve now.

@@ -472,9 +472,11 @@ impl ServiceRegistry {
         self.current.borrow().iter().filter(|shared| shared.onion == onion).cloned().collect()
     }
 
-    /// Apply `service`'s client authorization to all generations of its address. Blocks.
+    /// Apply `service`'s client authorization to all generations of its address. That includes a
+    /// removed service that still drains: a controller drops a client by removing the service, and
+    /// adding it again. Blocks.
     pub fn configure_clients(&self, service: &Arc<ServiceShared>) {
-        let newest = self.newest_generation_of(service).unwrap_or_else(|| Arc::clone(service));
+        let newest = self.generations(&service.onion).pop().unwrap_or_else(|| Arc::clone(service));
         let result = service.service.configure_clients(&newest.service, &service.directory);
         if let Err(error) = result {
             tracing::error!(service = service.name(), "{error}");

@@ -256,6 +256,12 @@ impl Service {
         self.clients.with(|address| address.revocations())
     }
 
+    /// How many of the [`Self::revocations`] have closed the circuits.
+    #[doc(hidden)]
+    pub fn disconnects(&self) -> u64 {
+        self.clients.with(|address| address.disconnects())
+    }
+
     /// Exports the client list for another process that serves the same address; `None` for a
     /// public service.
     pub fn export_clients(&self) -> Option<ExportedClients> {

@@ -47,15 +47,19 @@ pub(crate) enum ClientSubcommand {
         #[command(flatten)]
         target: ClientTarget,
     },
-    /// Shut a client out within 20 seconds, by replacing all introduction points
+    /// Shut a client out within 20 seconds; the other clients have to reconnect once
     Remove {
         /// The client's name
         #[arg(value_name = "NAME")]
         name: String,
 
-        /// Also close the open circuits, of all clients: they cannot be told apart
+        /// Close the open circuits of all clients, which cannot be told apart (the default)
         #[arg(long)]
         disconnect: bool,
+
+        /// Keep all open circuits, also the removed client's, for up to 24 hours
+        #[arg(long, conflicts_with = "disconnect")]
+        keep_circuits: bool,
 
         /// Which service is meant.
         #[command(flatten)]

@@ -46,8 +46,8 @@ impl Running {
         self.command_clients(command).await.map(warnings)
     }
 
-    /// Revoke a client's authorization. With `disconnect`, open circuits are closed too: those of
-    /// all clients, because the service cannot tell them apart.
+    /// Revoke a client's authorization. `disconnect` shuts the client out, by closing the circuits
+    /// of all clients: the service cannot tell them apart. `false` is `--keep-circuits`.
     ///
     /// # Errors
     /// [`ErrorKind::Key`] if there is no such client. Also if the client is revoked, but a disk

@@ -3,7 +3,8 @@
 //! Clients come from three sources: the *client directory* of `*.auth` files, which is read at a
 //! start or reload; the commands `client add` and `client remove`; and other nodes. Descriptors are
 //! encrypted for these clients. When a client is removed, the service replaces its introduction
-//! points, because that client knows them.
+//! points, because that client knows them. It also closes all circuits, because it cannot tell
+//! whose they are, unless the removal asks to *spare* them.
 //!
 //! The *client list* ([`ClientList`]) is stored in `clients-NAME.json`, and is authoritative. The
 //! client directory is updated to match the list, if the directory is writable. Of two entries with
@@ -106,8 +107,13 @@ impl ClientList {
         self.entries.iter().filter_map(|(name, entry)| Some((name, entry.key?)))
     }
 
+    /// Whether the client `name` was removed, and its removal has spared the open circuits.
+    fn spares(&self, name: &str) -> bool {
+        self.entries.get(name).is_some_and(|entry| entry.key.is_none() && !entry.disconnects)
+    }
+
     /// Authorizes the client `name` with `key`, or removes it if `key` is `None`. With
-    /// `disconnects`, a removal also closes all circuits.
+    /// `disconnects`, all circuits close if the name's previous key loses access.
     fn set(&mut self, name: &str, key: Option<ClientKey>, disconnects: bool) {
         let now = clock::unix_time().as_millis();
         // The new entry must be later than the one that it replaces, even if the clock is behind.
@@ -124,10 +130,10 @@ impl ClientList {
     fn apply_directory(&mut self, files: BTreeMap<String, ClientKey>, is_new: bool) {
         let before = std::mem::replace(&mut self.files, files.clone());
         for name in before.keys().filter(|name| !files.contains_key(*name)) {
-            self.set(name, None, false);
+            self.set(name, None, !self.spares(name));
         }
         for (name, key) in files.into_iter().filter(|(name, key)| before.get(name) != Some(key)) {
-            self.set(&name, Some(key), false);
+            self.set(&name, Some(key), before.contains_key(&name));
             if is_new {
                 self.entries.entry(name).and_modify(|entry| entry.at_ms = 0);
             }

@@ -115,7 +115,9 @@ impl Deployment for Nodes<'_> {
             Event::Turbo => node.change_turbo()?,
             // A swap is refused until a standby has its points.
             Event::Swap => retry(|| node.swap())?,
-            Event::Remove => drop(node.command(&["client", "remove", REMOVED_CLIENT])?),
+            Event::Remove => {
+                node.command(&["client", "remove", REMOVED_CLIENT, "--keep-circuits"])?;
+            }
             Event::Stall => bail!("{} is an event of the network", event.name()),
         }
         Ok(begun.elapsed())

@@ -42,6 +42,8 @@ pub(crate) struct AddressClients {
     generations: Vec<Weak<ServiceGeneration>>,
     /// How often access was revoked, by removing clients or by making the service private.
     revocations: u64,
+    /// How many of the `revocations` have closed the circuits.
+    disconnects: u64,
 }
 
 impl AddressClients {
@@ -119,9 +121,14 @@ impl AddressClients {
         })
     }
 
-    /// Revokes the client `name`. With `disconnects`, all circuits close after a grace period.
+    /// Revokes the client `name`. With `disconnects`, all circuits close after a grace period, also
+    /// if an earlier removal of this client has spared them.
     pub(crate) fn remove(&mut self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
         self.edit(|list| {
+            if disconnects && list.spares(name) {
+                list.set(name, None, true);
+                return Ok(());
+            }
             let found = list.clients().find(|(other, _)| *other == name);
             let (_, key) = found.ok_or(ClientsError::Unknown)?;
             // Remove every name with this key, or a copy of the client's file would keep its
@@ -176,6 +183,10 @@ impl AddressClients {
         self.revocations
     }
 
+    pub(crate) fn disconnects(&self) -> u64 {
+        self.disconnects
+    }
+
     /// Returns the clients for another process that serves the address; `None` for a public
     /// service.
     pub(crate) fn export(&self) -> Option<ExportedClients> {
@@ -199,10 +210,10 @@ impl AddressClients {
         });
         // If the service's name and directory were changed, the other process has begun a new list.
         // That list can lack a client that this process has authorized, without a removal entry for
-        // that client. Such a client has lost access, so replace the introduction points.
+        // that client. Such a client has lost access.
         let is_exported = |key| exported.entries.values().any(|entry| entry.key == Some(key));
         if !self.list.clients().all(|(_, key)| is_exported(key)) {
-            self.generations().for_each(|generation| generation.revoke(false));
+            self.revoke(true);
         }
     }
 
@@ -228,7 +239,7 @@ impl AddressClients {
 
     /// Runs `work`, which may change the clients. If the clients change, all generations publish
     /// new descriptors. If a client has lost access, the generations also replace their
-    /// introduction points, and may close their circuits.
+    /// introduction points, and close their circuits unless the removal spares them.
     fn change<T>(&mut self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
         let was_public = self.directory.is_none();
         let old_keys = self.descriptor_readers();
@@ -239,21 +250,23 @@ impl AddressClients {
         for generation in self.generations() {
             generation.dispatcher.set_private(new_keys.is_some());
         }
-        if new_keys == old_keys && !has_turned_private {
+        let disconnects_spared =
+            self.list.entries.iter().any(|(name, entry)| {
+                before.spares(name) && entry.key.is_none() && entry.disconnects
+            });
+        if new_keys == old_keys && !has_turned_private && !disconnects_spared {
             return result;
         }
         self.generations().for_each(|generation| generation.republish());
         let Some(new_keys) = new_keys else { return result };
         let revoked: Vec<_> = before.clients().filter(|(_, key)| !new_keys.contains(key)).collect();
-        if has_turned_private || old_keys.is_none() || !revoked.is_empty() {
-            let wants_disconnect =
-                |name: &String| self.list.entries.get(name).is_some_and(|entry| entry.disconnects);
-            // A service that becomes private closes all circuits. Otherwise a client that connected
-            // while the service was public could go on opening streams indefinitely.
-            let disconnects =
-                has_turned_private || revoked.iter().any(|(name, _)| wants_disconnect(name));
-            self.generations().for_each(|generation| generation.revoke(disconnects));
-            self.revocations += 1;
+        // When a service becomes private, everybody has lost access.
+        let disconnects = has_turned_private
+            || old_keys.is_none()
+            || disconnects_spared
+            || revoked.iter().any(|(name, _)| !self.list.spares(name));
+        if disconnects || !revoked.is_empty() {
+            self.revoke(disconnects);
         }
         let service = &self.service_name;
         tracing::info!(
@@ -263,6 +276,13 @@ impl AddressClients {
             revoked.len()
         );
         result
+    }
+
+    /// Retires the points of all generations. With `disconnects`, their circuits close too.
+    fn revoke(&mut self, disconnects: bool) {
+        self.generations().for_each(|generation| generation.revoke(disconnects));
+        self.revocations += 1;
+        self.disconnects += u64::from(disconnects);
     }
 
     /// Changes the client list of a private service, and stores it.

@@ -111,7 +111,9 @@ impl ServiceClients {
     pub(crate) fn retire_points_if_revoked(&self, readers: Option<&[ClientKey]>) {
         let Some(authorized) = self.descriptor_readers() else { return };
         if readers.is_none_or(|readers| readers.iter().any(|key| !authorized.contains(key))) {
-            self.generation.revoke(false);
+            // These points answer for longer than the others, so the circuits close later too.
+            let disconnects = self.generation.pending_disconnects.lock().is_some();
+            self.generation.revoke(disconnects);
         }
     }
 

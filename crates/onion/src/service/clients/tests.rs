@@ -136,6 +136,55 @@ fn a_removal_reaches_an_older_generation_of_another_name_and_directory() {
 }
 
 #[test]
+fn every_loss_of_access_closes_the_circuits_on_all_nodes() {
+    let changes: [fn(&Service, &Path); 4] = [
+        |service, _| service.remove_client("bob", true).expect("bob is authorized"),
+        |_, file| std::fs::remove_file(file).expect("it was written"),
+        |_, file| std::fs::write(file, generate().0.to_string()).expect("there is room"),
+        // The other node sees only the second change.
+        |service, _| {
+            service.remove_client("bob", true).expect("bob is authorized");
+            service.add_client("bob", generate().0).expect("the name is free");
+        },
+    ];
+    for change in changes {
+        let places = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+        let [first, second] = places.each_ref().map(|place| service(place.path()));
+        let send = || second.merge_clients(&first.client_entries().expect("it is private"));
+        first.add_client("bob", generate().0).and_then(|()| send()).expect("there is room");
+        assert!(!disconnects(&first) && !disconnects(&second));
+        change(&first, &places[0].path().join("clients/bob.auth"));
+        first.read_clients(places[0].path()).and_then(|()| send()).expect("all files are right");
+        assert!(disconnects(&first) && disconnects(&second));
+    }
+}
+
+#[test]
+fn a_second_removal_closes_the_circuits_that_the_first_has_spared() {
+    let places = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+    let [first, second] = places.each_ref().map(|place| service(place.path()));
+    let send = || second.merge_clients(&first.client_entries().expect("it is private"));
+    first.add_client("bob", generate().0).and_then(|()| send()).expect("there is room");
+    first.remove_client("bob", false).and_then(|()| send()).expect("bob is authorized");
+    assert!(!disconnects(&first) && !disconnects(&second));
+    first.remove_client("bob", true).and_then(|()| send()).expect("bob's circuits are open");
+    assert!(disconnects(&first) && disconnects(&second));
+    assert!(matches!(first.remove_client("bob", true), Err(ClientsError::Unknown)));
+}
+
+#[test]
+fn a_client_that_a_renamed_service_lacks_is_shut_out_in_both_processes() {
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let older = service(place.path());
+    older.add_client("bob", generate().0).expect("the name is free");
+    let old_process = service(place.path());
+    let newer = generation("renamed", Some(place.path().join("empty")));
+    newer.configure_clients(&older, place.path()).expect("all files are right");
+    old_process.import_clients(&newer.export_clients().expect("the service is private"));
+    assert!(disconnects(&older) && disconnects(&old_process) && !disconnects(&newer));
+}
+
+#[test]
 fn a_public_generation_turns_private_with_its_successor_even_if_no_file_can_be_read() {
     let place = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(place.path().join("clients-main.json"), "{").expect("there is room");
