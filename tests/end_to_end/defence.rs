@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::wait_until;
 
+use crate::clients;
 use crate::service::{Service, Spec, echo, echoes};
 
 #[test]
@@ -29,6 +30,46 @@ fn a_circuit_closes_at_its_bytes_and_at_its_age() {
     wait_until("it closes", 90, || (!echoes()).then_some(())).expect("it is too old");
     assert!(found("circuit_age") >= Some(1) && found("circuit_bytes") == Some(1));
     assert!(service.log().contains("circuit_age_max_s"), "{}", service.log());
+}
+
+/// The fault shortens the default limit.
+#[test]
+fn the_default_age_limit_cuts_a_stream_only_on_a_circuit_that_a_removal_has_spared() {
+    let (lab, _) = crate::lab();
+    let spec = Spec {
+        instances: 1,
+        backends: vec![echo()],
+        service_lines: clients::PRIVATE.to_owned(),
+        fault: Some("age:8".to_owned()),
+        ..Spec::default()
+    };
+    let service = Service::start(lab, &spec);
+    let line = clients::run(&service, &["client", "add", "bob"]);
+    let (bob, _keys) = clients::client(lab, "of-old-circuits", &line);
+    let open = || {
+        // The client may hold a descriptor from before it was added.
+        bob.control().ok()?.new_identity().ok()?;
+        bob.stream(&service.onion, 80, &fresh_user()).ok()
+    };
+    let [ending, mut lasting] =
+        [(); 2].map(|()| wait_until("bob is served", 120, open).expect("bob has a key"));
+    let closed = || service.status()["defence_total"]["circuit_age"].as_u64();
+    let wait_for_a_closure = |before| {
+        wait_until("an old circuit closes", 90, || (closed() > before).then_some(()))
+            .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    };
+    // A younger circuit without a stream closes, so the other two have passed the limit.
+    let before = closed();
+    drop(wait_until("bob is served", 120, open).expect("bob has a key"));
+    wait_for_a_closure(before);
+    let before = closed();
+    drop(ending);
+    wait_for_a_closure(before);
+    assert!(echoes(&mut lasting, 5), "a stream keeps its circuit");
+
+    clients::run(&service, &["client", "remove", "bob", "--keep-circuits"]);
+    clients::wait_until_cut(&service, &bob, &mut lasting);
+    assert!(!service.log().contains("closed the circuits"), "{}", service.log());
 }
 
 #[test]

@@ -9,6 +9,7 @@
 //! | `core-dying:NUMBER:SECONDS` | like `core-died`, but eight times in all |
 //! | `core-hung:NUMBER:SECONDS` | like `core-died`, but the core hangs |
 //! | `slots:NUMBER` | each core builds at most `NUMBER` rendezvous circuits at a time |
+//! | `age:SECONDS` | the age limit of clients' circuits is `SECONDS` |
 //! | `control-died` | the control core panics at its start |
 //! | `memory:BYTES` | the first data core holds `BYTES` more memory |
 //! | `leak:FILE` | the unpublished points of standby instances are written to `FILE` |
@@ -70,6 +71,11 @@ fn argument<T: FromStr>(name: &str) -> Option<T> {
 /// The number of rendezvous circuits that a core may build at a time, with the fault `slots`.
 pub fn rendezvous_slots() -> Option<usize> {
     argument("slots")
+}
+
+/// The age limit of clients' circuits, with the fault `age`.
+pub fn circuit_age_max() -> Option<Duration> {
+    argument("age").map(Duration::from_secs)
 }
 
 /// How long Roulette publishes the same nodes, with the fault `epoch`.

@@ -113,6 +113,8 @@ pub struct DefenceSettings {
     pub circuit_bytes_max: u64,
     /// The age at which a client's circuit closes.
     pub circuit_age_max: Duration,
+    /// Whether a circuit of that age closes even with open streams: the operator has set the age.
+    pub age_cuts_streams: bool,
     /// Having no link to any relay for this long counts as an outage.
     pub no_link: Duration,
     /// If all circuits to clients fail for this long, that counts as an outage.
@@ -127,6 +129,7 @@ impl Default for DefenceSettings {
             hsdir_bytes_max: limits::HSDIR_ANSWER_BYTES_DEFAULT,
             circuit_bytes_max: 0,
             circuit_age_max: Duration::from_secs(limits::CIRCUIT_AGE_SECONDS_DEFAULT),
+            age_cuts_streams: false,
             no_link: Duration::from_secs(limits::NO_LINK_SECONDS_DEFAULT),
             circuits_failing: Duration::from_secs(limits::CIRCUITS_FAILING_SECONDS_DEFAULT),
         }

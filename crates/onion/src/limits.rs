@@ -45,8 +45,11 @@ pub(crate) const RENDEZVOUS_UNLISTED_SHARE: f64 = 0.01;
 /// descriptor.
 pub const HSDIR_ANSWER_BYTES_DEFAULT: u64 = 30 << 10;
 
-/// The default age at which a client's circuit is closed, even if it has open streams.
+/// The default age at which a client's circuit is closed, once it has no stream.
 pub const CIRCUIT_AGE_SECONDS_DEFAULT: u64 = 24 * 3600;
+
+/// How often a circuit beyond that age is checked for streams.
+pub(crate) const CIRCUIT_AGE_POLL_SECONDS: u64 = 5;
 
 /// By default, an outage is reported after this long without a connection to any relay.
 pub const NO_LINK_SECONDS_DEFAULT: u64 = 15;

@@ -208,6 +208,11 @@ impl OpenCircuit {
         self.streams_max.saturating_sub(self.stream_permits.available_permits())
     }
 
+    /// Whether a stream is open, or the last cells of one are on their way to the client.
+    pub(crate) fn has_stream(&self) -> bool {
+        self.streams() > 0 || self.delivering_since_ms().is_some()
+    }
+
     /// Records that a stream has begun, or is about to release its permit.
     pub(crate) fn note_used(&self, now_ms: u64) {
         self.last_used_ms.store(now_ms, Ordering::Relaxed);
@@ -312,7 +317,7 @@ impl OpenCircuit {
         }
         let is_scarce = shortage >= Shortage::Scarce;
         let was_used = self.last_used_ms.load(Ordering::Relaxed) != 0;
-        if self.streams() > 0 || self.delivering_since_ms().is_some() {
+        if self.has_stream() {
             let StreamActivity { queued_bytes, stuck_bytes, quiet_ms } = self.poll(now_ms);
             // A stream that still waits for a backend has no `Flow`, so the poll misses it. The
             // beginning or end of any stream therefore counts as activity too.

@@ -110,14 +110,18 @@ pub(crate) async fn run(
         let serve = serve.clone();
         let streams_max = context.settings.streams_per_circuit_max;
         let limit = StreamLimit { streams_max, closes_circuit: serve.closes_circuits() };
+        let received = request.received;
         let connecting = connect_in_time(Arc::clone(&context), pool.clone(), request, limit, slot);
         // Boxed: the task lives as long as the session, and would otherwise keep the memory of this
         // large future.
         let connecting = Box::pin(connecting);
         runtime::spawn(async move {
             let Some(session) = connecting.await else { return };
-            let RendezvousContext { settings, defence, local, .. } = &*context;
-            session.run(local, &settings.defence, defence, new_client_guard, &serve).await;
+            let RendezvousContext { settings, defence, local, dispatcher, .. } = &*context;
+            let is_spared = || dispatcher.is_spared(received);
+            session
+                .run(local, &settings.defence, defence, new_client_guard, is_spared, &serve)
+                .await;
             drop(open_guard);
         });
     }

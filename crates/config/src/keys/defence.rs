@@ -10,10 +10,10 @@ use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::{Number, Switch};
 use crate::limits::{
-    CIRCUIT_AGE_SECONDS_DEFAULT, CIRCUITS_FAILING_SECONDS_DEFAULT, HSDIR_ANSWER_BYTES_DEFAULT,
-    NO_LINK_SECONDS_DEFAULT, RENDEZVOUS_USE_RATIO_DEFAULT,
+    CIRCUITS_FAILING_SECONDS_DEFAULT, HSDIR_ANSWER_BYTES_DEFAULT, NO_LINK_SECONDS_DEFAULT,
+    RENDEZVOUS_USE_RATIO_DEFAULT,
 };
-use crate::schema::{number, switch};
+use crate::schema::{number, switch, unset};
 
 table! {
     /// The checks of the vanguards add-on, for every service. A value of 0 switches a check off.
@@ -38,8 +38,8 @@ table! {
         circuit_bytes_max: Number = number(0), Reload, |config| config.defence().circuit_bytes_max;
 
         /// A client's circuit closes at this age in seconds, also with open streams.
-        circuit_age_max_s: Number = number(CIRCUIT_AGE_SECONDS_DEFAULT), Reload,
-            |config| config.defence().circuit_age_max;
+        circuit_age_max_s: Number = unset("after 24 hours, once it has no stream", "86400"), Reload,
+            |config| config.defence().age_cuts_streams.then(|| config.defence().circuit_age_max);
 
         /// Warn after this many seconds without a link to any relay.
         no_link_s: Number = number(NO_LINK_SECONDS_DEFAULT), Reload,

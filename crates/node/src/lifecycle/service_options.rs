@@ -104,13 +104,17 @@ fn log_protection(service: &str, protection: Option<FileProtection>) {
 }
 
 /// Returns all settings of `service`. A test with fault injection can override how many rendezvous
-/// circuits are built at a time.
+/// circuits are built at a time, and their age limit.
 fn resolve(config: &FullConfig, service: &Service) -> ResolvedService {
     #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
     let mut settings = service.settings.clone();
     #[cfg(feature = "fault-injection")]
     if let Some(slots) = rustbalance_components::fault::rendezvous_slots() {
         settings.rendezvous_building_max = slots;
+    }
+    #[cfg(feature = "fault-injection")]
+    if let Some(age_max) = rustbalance_components::fault::circuit_age_max() {
+        settings.defence.circuit_age_max = age_max;
     }
     let extension = config.extension.service(&settings.name);
     extension.resolve(settings, service.ports.clone(), service.circuit_limits.clone())

@@ -47,6 +47,9 @@ pub(crate) struct Dispatcher {
     /// Set by [`Self::disconnect`]: a client whose introduction arrived before this time gets no
     /// circuit. Written by the control core.
     disconnected_until: Mutex<Option<Instant>>,
+    /// Set by [`Self::spare`]: a client whose introduction arrived before this time may be one that
+    /// was removed. Written by the thread that changes the clients; read by every core.
+    spared_until: Mutex<Option<Instant>>,
 }
 
 /// The node that is tried first for a client.
@@ -80,6 +83,7 @@ impl Dispatcher {
             building_max: settings.rendezvous_building_max,
             is_private: AtomicBool::new(settings.clients_directory.is_some()),
             disconnected_until: Mutex::default(),
+            spared_until: Mutex::default(),
         }
     }
 
@@ -98,6 +102,16 @@ impl Dispatcher {
     pub(crate) fn is_disconnected(&self, arrived: Instant) -> bool {
         let until = *self.disconnected_until.lock();
         until.is_some_and(|until| arrived <= until)
+    }
+
+    /// Records that a removed client keeps its circuits, and can introduce itself until `until`.
+    pub(crate) fn spare(&self, until: Instant) {
+        *self.spared_until.lock() = Some(until);
+    }
+
+    /// Whether [`Self::spare`] applies to a client that arrived at `arrived`.
+    pub(crate) fn is_spared(&self, arrived: Instant) -> bool {
+        self.spared_until.lock().is_some_and(|until| arrived <= until)
     }
 
     /// Whether a queued introduction may be from a client whose authorization was revoked. After a

@@ -5,6 +5,7 @@
 //! knows which: `rendezvous_circuit` builds the circuit, and `carrier` gives both engines the same
 //! interface. All other kinds of circuits are in the crate `tor`.
 
+mod age_limit;
 mod carrier;
 mod rendezvous_circuit;
 
@@ -24,6 +25,7 @@ use rustbalance_types::overload;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::Semaphore;
 
+use self::age_limit::AgeLimit;
 pub(crate) use self::carrier::StreamLimit;
 use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
 pub(crate) use self::rendezvous_circuit::{ClientCircuitError, RendezvousCircuit};
@@ -77,19 +79,20 @@ impl Session {
     /// is asked to close.
     ///
     /// While `new_client_guard` exists, the instance's counters count the client as new. The guard
-    /// is dropped when the first stream ends, or when no stream has come in time.
+    /// is dropped when the first stream ends, or when no stream has come in time. `is_spared` says
+    /// whether the circuit may be that of a removed client.
     pub(crate) async fn run(
         mut self,
         local: &LocalInstance,
         settings: &DefenceSettings,
         defence: &Arc<Defence>,
         new_client_guard: OpenGuard,
+        is_spared: impl Fn() -> bool,
         serve: &impl ServeStream,
     ) {
         let instance = local.number();
         let budget = CircuitBudget::new(settings.circuit_bytes_max, defence);
-        let age_max = Some(settings.circuit_age_max).filter(|age| !age.is_zero());
-        let too_old_at = age_max.map(|age| clock::now() + age);
+        let mut age_limit = AgeLimit::new(settings, clock::now());
         let serial = circuit_number::allocate();
         let circuit = CircuitId { instance: u16::try_from(instance).unwrap_or(u16::MAX), serial };
         let idle_wait = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
@@ -104,8 +107,13 @@ impl Session {
         let mut closed = std::pin::pin!(self.tunnel.closed());
         loop {
             let wait = if new_client_guard.is_some() { first_stream_wait } else { idle_wait };
-            let lifetime_left =
-                too_old_at.map_or(wait, |at| at.saturating_duration_since(clock::now()));
+            if let Some(limit) = &mut age_limit
+                && limit.closes(clock::now(), registered.circuit.has_stream(), &is_spared)
+            {
+                defence.note(DefenceFinding::CircuitAge);
+                return self.tunnel.close();
+            }
+            let age_wait = age_limit.as_ref().map_or(wait, |limit| limit.wait(clock::now()));
             let next = tokio::select! {
                 () = &mut closed => return,
                 request = registered.circuit.next_request() => match request {
@@ -116,17 +124,13 @@ impl Session {
                         continue;
                     }
                 },
-                next = runtime::timeout(wait.min(lifetime_left), self.new_streams.next()) => next,
+                next = runtime::timeout(wait.min(age_wait), self.new_streams.next()) => next,
             };
             let unanswered = match next {
                 Ok(Some(_)) if self.limit.has_to_close(&self.tunnel) => return self.tunnel.close(),
                 Ok(Some(unanswered)) => unanswered,
                 Ok(None) => return,
-                // The circuit has reached its maximum age.
-                Err(_) if lifetime_left < wait => {
-                    defence.note(DefenceFinding::CircuitAge);
-                    return self.tunnel.close();
-                }
+                Err(_) if age_wait < wait => continue,
                 // No first stream has come in time. From now on, `idle_wait` applies.
                 Err(_) if new_client_guard.take().is_some() => continue,
                 // No stream has begun for `idle_wait`, and none is being served.

@@ -142,12 +142,15 @@ impl ServiceGeneration {
         self.dispatcher.table.point_store().wake_writer();
     }
 
-    /// Retires the published points. With `disconnects`, all circuits close after the grace period.
+    /// Retires the published points. With `disconnects`, all circuits close after the grace period;
+    /// without, they close at the age limit.
     pub(super) fn revoke(&self, disconnects: bool) {
         let end = clock::now() + GRACE;
         if disconnects {
             let mut pending = self.pending_disconnects.lock();
             *pending = Some((pending.map_or(end, |(first, _)| first), end));
+        } else {
+            self.dispatcher.spare(end);
         }
         self.dispatcher.table.retire_points(end);
     }
