@@ -17,6 +17,7 @@ mod maintenance;
 mod package_root;
 mod probe;
 mod process;
+mod protections;
 mod released;
 mod reload;
 mod reverse_proxy;

@@ -16,7 +16,7 @@ pub mod testing;
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustbalance_config::resolved::ResolvedService;
 use rustbalance_onion::config::RemoteConfig;
@@ -42,6 +42,7 @@ use tokio::sync::watch;
 use crate::command::RunCommand;
 use crate::list_tasks::for_each;
 use crate::onion_clients::OnionClients;
+use crate::served;
 use crate::test_circuits::TestCircuits;
 
 /// The state that all services share.
@@ -104,6 +105,8 @@ pub struct ServiceShared {
     pub intro_instances: Option<u16>,
     /// A warning for the status, if single onion mode may have revealed this address's location.
     pub warning: Option<&'static str>,
+    /// Whether `served.json` has this generation. Written when a failed write is repeated.
+    is_recorded: AtomicBool,
     /// The service's keys. Written by a reload, the vault and the cluster; read by the publisher.
     pub keys: watch::Sender<Arc<ServiceKeys>>,
     /// The publisher's status.
@@ -139,17 +142,15 @@ impl ServiceShared {
         // vanguards, so it cannot serve an anonymous service.
         let configured = settings.single_onion.take();
         settings.single_onion = common.is_single_onion.then(|| configured.unwrap_or_default());
-        // Both calls return the warning about single onion mode. `begin` also records the address
-        // on disk, which must not happen for an added service.
-        let warning = if is_added {
-            Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion))
-        } else {
-            crate::single_onion::begin(&common.state_dir, &settings, &onion)
-        };
-        let warning = warning.map_err(|source| RevisionError::Write {
-            path: revisions_file(&common.state_dir, &settings.name),
-            source,
-        })?;
+        // The address of an added service must not reach the disk.
+        let is_recorded = !is_added
+            && served::begin(&directory, &settings, resolved.declared, &onion).map_err(
+                |source| RevisionError::Write {
+                    path: revisions_file(&directory, &settings.name),
+                    source,
+                },
+            )?;
+        let warning = served::warning(&common.state_dir, &settings, &onion);
         let older = replaces.last();
         let proxy = match older {
             // Reuse the older generation's proxy, with its state of backends and circuits. The
@@ -191,6 +192,7 @@ impl ServiceShared {
             finishes_streams: Arc::default(),
             intro_instances,
             warning,
+            is_recorded: AtomicBool::new(is_recorded),
             keys: watch::channel(keys).0,
             publisher: watch::channel(PublisherStatus::default()).0,
             peer_state: PeerState::default(),
@@ -299,6 +301,9 @@ pub fn needs_new_generation(running: &ServiceShared, wanted: &ResolvedService) -
     let ResolvedService {
         settings,
         intro_instances,
+        // A change of this either needs a restart, or comes with a change of `settings`, or has no
+        // effect on a running service.
+        declared: _,
         // `reconfigure` applies these.
         ports: _,
         circuit_limits: _,
@@ -320,6 +325,8 @@ pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedServic
         is_queue_rate_auto,
         // The module `hostname_files` reads this from the copy that is stored below.
         hostname_file: _,
+        // `ServiceRegistry::record_again` reads this from the same copy.
+        declared: _,
         // A change of this needs a new generation.
         intro_instances: _,
     } = resolved;
@@ -532,6 +539,23 @@ impl ServiceRegistry {
         let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
         if let Err(error) = erased.and(unused) {
             tracing::warn!("cannot erase the introduction points of a removed service: {error}");
+        }
+    }
+
+    /// Whether `served.json` has all configured services.
+    pub fn are_recorded(&self) -> bool {
+        self.all_configured().iter().all(|shared| shared.is_recorded.load(Ordering::Relaxed))
+    }
+
+    /// Repeat the failed writes of `served.json`. Call it only when this process owns the state
+    /// directory. Blocks.
+    pub fn record_again(&self) {
+        // The oldest generation comes first, so the newest one's name stays.
+        for shared in self.all_configured() {
+            let declared = shared.resolved.lock().declared;
+            let settings = &shared.service.settings;
+            let written = served::record(&shared.directory, settings, declared, &shared.onion);
+            shared.is_recorded.store(written.is_ok(), Ordering::Relaxed);
         }
     }
 

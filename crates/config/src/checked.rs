@@ -61,6 +61,7 @@ impl Config {
             ctor: Ctor::default(),
             cluster: Cluster::default(),
             arti: toml::Table::new(),
+            has_direct_links: false,
             admin: Admin::default(),
             log: Log::default(),
             warnings: Vec::new(),

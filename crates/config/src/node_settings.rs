@@ -12,7 +12,7 @@ use crate::full::FullConfig;
 use crate::keys::{KEY_FROM_CLUSTER, RawConfig};
 use crate::kinds::RawTable as _;
 use crate::schema::{self, ExampleLine, Key};
-use crate::settings::{Config, DASHBOARD_SERVICE};
+use crate::settings::{Config, DASHBOARD_SERVICE, has_proxy};
 
 /// The keys that a ticket carries, by the heading of their table.
 const CARRIED: &[(&str, &str)] = &[
@@ -105,7 +105,7 @@ impl NodeSettings {
         Ok(NodeSettings {
             tables,
             private: private.map(|settings| settings.name.clone()).collect(),
-            has_proxy: has_proxy(&config),
+            has_proxy: has_proxy(&config.arti),
             has_reachable_addrs: has_reachable_addrs(&config),
         })
     }
@@ -117,7 +117,7 @@ impl NodeSettings {
     /// [`NodeSettingsError`].
     pub fn tables_for(&self, local: &Config) -> Result<Table, NodeSettingsError> {
         check_carried(&self.tables, RawConfig::TABLE)?;
-        if self.has_proxy && !has_proxy(local) {
+        if self.has_proxy && !has_proxy(&local.arti) {
             return Err(NodeSettingsError::Unrestricted("[arti.channel] outbound_proxy"));
         }
         if self.has_reachable_addrs && !has_reachable_addrs(local) {
@@ -140,11 +140,6 @@ impl NodeSettings {
 fn services_mut(tables: &mut Table) -> impl Iterator<Item = &mut Table> {
     let services = tables.get_mut("service").and_then(Value::as_array_mut);
     services.into_iter().flatten().filter_map(Value::as_table_mut)
-}
-
-fn has_proxy(config: &Config) -> bool {
-    let proxy = config.arti.get("channel").and_then(|channel| channel.get("outbound_proxy"));
-    proxy.and_then(Value::as_str).is_some_and(|url| !url.trim().is_empty())
 }
 
 fn has_reachable_addrs(config: &Config) -> bool {

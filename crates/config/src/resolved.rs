@@ -10,6 +10,7 @@ use rustbalance_onion::config::ServiceSettings;
 use rustbalance_proxy::config::{CircuitLimits, PortConfig, ResolvedPort};
 
 use crate::full::ServiceExtension;
+use crate::settings::{Config, Service, has_proxy};
 
 /// Every setting with which a service runs. The type is not released, so it may get new fields.
 #[derive(Clone, Debug)]
@@ -26,6 +27,30 @@ pub struct ResolvedService {
     pub is_queue_rate_auto: bool,
     /// The maximum number of instances that keep introduction points; `None` for all.
     pub intro_instances: Option<u16>,
+    /// What the configuration says about the protections that the state directory remembers.
+    pub declared: Declared,
+}
+
+/// The keys, other than a service's settings, that keep or give up a protection of its address.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Declared {
+    /// Whether `[arti.channel] outbound_proxy` is set.
+    pub has_proxy: bool,
+    /// `direct_links`.
+    pub has_direct_links: bool,
+    /// `[service.clients] public`.
+    pub is_public: bool,
+}
+
+impl Declared {
+    /// Returns what `config` declares for `service`.
+    pub fn of(config: &Config, service: &Service) -> Declared {
+        Declared {
+            has_proxy: has_proxy(&config.arti),
+            has_direct_links: config.has_direct_links,
+            is_public: service.is_declared_public,
+        }
+    }
 }
 
 impl ServiceExtension {
@@ -52,6 +77,7 @@ impl ServiceExtension {
             hostname_file,
             is_queue_rate_auto,
             intro_instances,
+            declared: Declared::default(),
         }
     }
 

@@ -46,8 +46,6 @@ pub const LOG_LEVEL_DEFAULT: &str =
 ///
 /// Create it with [`ConfigBuilder`](crate::builder::ConfigBuilder), or from a file with
 /// [`Config::load`]. The fields follow the file's tables. Changes to them are not checked again.
-///
-/// This type and its field types never get new fields. Newer keys are in `FullConfig`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The configuration file; `None` if the configuration was built from the command line.
@@ -75,12 +73,20 @@ pub struct Config {
     pub cluster: Cluster,
     /// The table `[arti]`, with arti's own configuration. The Tor stack checks it when it starts.
     pub arti: toml::Table,
+    /// `direct_links`: an address that was served through a proxy may be served without one.
+    pub has_direct_links: bool,
     /// The admin socket, the dashboard and the metrics.
     pub admin: Admin,
     /// The log.
     pub log: Log,
     /// Settings that are allowed but suspicious, one sentence each. Show them to the operator.
     pub warnings: Vec<String>,
+}
+
+/// Whether the table `[arti]` has the links to relays go through a proxy.
+pub(crate) fn has_proxy(arti: &toml::Table) -> bool {
+    let proxy = arti.get("channel").and_then(|channel| channel.get("outbound_proxy"));
+    proxy.and_then(toml::Value::as_str).is_some_and(|url| !url.trim().is_empty())
 }
 
 /// A service: one onion address.

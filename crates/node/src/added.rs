@@ -22,9 +22,9 @@ use std::sync::{Arc, MutexGuard};
 use rustbalance_components::change_lock::ChangeLock;
 use rustbalance_components::command::{ChangeKind, RunCommand};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_components::single_onion;
+use rustbalance_components::served;
 use rustbalance_config::FullConfig;
-use rustbalance_config::resolved::ResolvedService;
+use rustbalance_config::resolved::{Declared, ResolvedService};
 use rustbalance_onion::FileMask;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_torcontrol::ListedOnion;
@@ -114,7 +114,9 @@ impl ServiceDefinition {
         if !problems.is_empty() {
             return Err(ServiceError::Invalid(problems));
         }
+        let declared = Declared::of(config, &service);
         let resolved = extension.resolve(service.settings, service.ports, service.circuit_limits);
+        let resolved = ResolvedService { declared, ..resolved };
         Ok(CheckedService { definition: self, resolved, keys: Arc::new(key.into()) })
     }
 }
@@ -184,13 +186,11 @@ impl AddedServices {
         let checked = definition.check(key, &config, &common.handlers)?;
         self.check_can_serve(&checked)?;
         self.check_count(config.extension.added_services_max())?;
-        // An existing key may have been served anonymously. Single onion mode would then reveal the
-        // location behind that address.
+        // An existing key may have been that of a configured service with more protections.
         if !is_new_key {
             let onion = checked.keys.onion_address().to_string();
-            let refusal =
-                single_onion::refusal(&common.state_dir, &checked.resolved.settings, &onion);
-            if let Some(text) = refusal {
+            let ResolvedService { settings, declared, .. } = &checked.resolved;
+            if let Some(text) = served::refusal(&common.state_dir, settings, *declared, &onion) {
                 return Err(ServiceError::Invalid(vec![text]));
             }
         }

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
+use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::{clients, link_ports, outages};
@@ -250,6 +251,7 @@ impl ControlCore {
     }
 
     /// Repeat the writes of the commands that hold in memory only: a wipe, or a client's removal.
+    /// Also repeat that of the record of served addresses.
     fn repeat_failed_writes(&self) {
         let registry = Arc::clone(&self.process.components.registry);
         let vault = Arc::clone(&self.process.components.vault);
@@ -265,6 +267,16 @@ impl ControlCore {
                     let registry = Arc::clone(&registry);
                     let lock = Arc::clone(&change_lock);
                     let _ = on_own_thread(move || clients::store_again(&registry, &lock)).await;
+                }
+                if !registry.are_recorded() {
+                    let registry = Arc::clone(&registry);
+                    let lock = Arc::clone(&change_lock);
+                    let record = move || {
+                        if let Ok(_guard) = lock.begin_change(ChangeKind::Clients) {
+                            registry.record_again();
+                        }
+                    };
+                    let _ = on_own_thread(record).await;
                 }
                 runtime::sleep_aligned(Duration::from_millis(limits::WRITE_RETRY_MS)).await;
             }

@@ -24,10 +24,10 @@ use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
-use rustbalance_components::keys::vault::{address_file, source};
+use rustbalance_components::keys::vault::{address_file, address_of, source};
 use rustbalance_components::registry::revisions_file;
-use rustbalance_components::single_onion::refusal;
-use rustbalance_components::{clients, cluster, daemons};
+use rustbalance_components::{clients, cluster, daemons, served};
+use rustbalance_config::resolved::Declared;
 use rustbalance_config::{CircuitEngine, Config, FullConfig, InstanceCount, Service};
 use rustbalance_host::sizing::{configured_data_cores, turbo_options};
 use rustbalance_link::stream::check_source;
@@ -182,7 +182,6 @@ const DASHBOARD: &str = "dashboard";
 const CONTROL_PORT: &str = "control port";
 const STATE_DIR: &str = "state_dir";
 const GUARDS: &str = "guards";
-const SINGLE_ONION: &str = "single onion";
 
 /// Check a start that is about to happen. Returns the settings and keys that were read.
 pub(crate) fn check(
@@ -309,7 +308,7 @@ impl Problems {
 fn error_kind(problem: &StartProblem) -> ErrorKind {
     match problem.what {
         _ if problem.lasts == Lasts::Running => ErrorKind::AlreadyRunning,
-        KEY | SINGLE_ONION => ErrorKind::Key,
+        KEY => ErrorKind::Key,
         STATE_DIR => ErrorKind::StateDir,
         SOCKET | LISTENER | DASHBOARD | CONTROL_PORT | GUARDS => ErrorKind::Address,
         _ => ErrorKind::Config,
@@ -418,12 +417,15 @@ pub fn with_auto_counted(config: &Config) -> Config {
 ///
 /// # Errors
 /// One problem for each key that cannot be used, that two services share, or that is missing
-/// although its service had a key before. Also one problem for each service that had authorized
-/// clients and would now become public.
+/// although its service had a key before. Also one problem for each address that would lose a
+/// protection.
 pub fn existing_keys(
     config: &Config,
     unlocker: &Unlocker,
 ) -> Result<Vec<Option<Found>>, Vec<StartProblem>> {
+    if let Some(text) = served::problem(&config.state_dir) {
+        return Err(vec![StartProblem { what: STATE_DIR, text, lasts: Lasts::Always }]);
+    }
     let mut errors = Vec::new();
     let mut keys = Vec::new();
     let mut service_by_address = HashMap::new();
@@ -440,12 +442,8 @@ pub fn existing_keys(
         clients::problems(config, service).into_iter().for_each(|text| fail(Lasts::Always, text));
         match unlocker.load(&source) {
             Ok(found) => {
-                // Refuse single onion mode for an address that may have been served anonymously.
-                if let Found::Keys(keys) = &found
-                    && let onion = keys.onion_address().to_string()
-                    && let Some(text) = refusal(&config.state_dir, &service.settings, &onion)
-                {
-                    errors.push(StartProblem { what: SINGLE_ONION, text, lasts: Lasts::Always });
+                if let Some(text) = lost_protection(config, service, &found) {
+                    errors.push(StartProblem { what: KEY, text, lasts: Lasts::Always });
                     continue;
                 }
                 let address = match &found {
@@ -488,21 +486,25 @@ pub fn existing_keys(
     if errors.is_empty() { Ok(keys) } else { Err(errors) }
 }
 
+/// Returns an error message if the address of the keys that were `found` would lose a protection.
+fn lost_protection(config: &Config, service: &Service, found: &Found) -> Option<String> {
+    let onion = address_of(config, service, found)?.to_string();
+    served::refusal(&config.state_dir, &service.settings, Declared::of(config, service), &onion)
+}
+
 /// Whether a service without a key needs a new one, for which the disk has no room.
 fn needs_room(config: &Config, service: &Service) -> bool {
     !service.has_clusters_key && full_disk_warning(&config.state_dir).is_some()
 }
 
-/// Returns an error message if a service that had authorized clients would become public, although
-/// its configuration does not say `public = true`.
+/// Returns an error message if a service would become public without `public = true`, although
+/// files of C tor or of an earlier release show that it had clients. [`served`] knows of neither.
 fn privacy_problem(config: &Config, service: &Service, key: &Path) -> Option<String> {
     if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
     }
     if ClientList::path(&config.state_dir, &service.settings.name).exists() {
-        let text = "it had authorized clients, and RustBalance would serve everybody who knows the \
-                    address: in [service.clients], write `directory` again, or `public = true`";
-        return Some(text.to_owned());
+        return Some(served::WAS_PRIVATE.to_owned());
     }
     let clients = AuthorizedClients::find_next_to(key)?;
     Some(format!(

@@ -33,7 +33,7 @@ use rustbalance_vault::config::Unlock;
 use rustbalance_vault::file::sealed_address_file;
 use rustbalance_vault::sealed::Passphrase;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
-use rustbalance_vault::{KeyError, KeysKind, Locked, ServiceKeys};
+use rustbalance_vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
 use tokio::sync::watch;
 
 use self::address::save_address;
@@ -173,6 +173,17 @@ pub fn source(config: &Config, service: &Service) -> KeySource {
     }
 }
 
+/// Returns the address of the keys that were `found` for a service. That of sealed keys is known
+/// only from a file: `rustbalance key seal` writes one next to the keys, and `save_address`
+/// writes one to the state directory.
+pub fn address_of(config: &Config, service: &Service, found: &Found) -> Option<OnionAddress> {
+    if let Found::Keys(keys) = found {
+        return Some(keys.onion_address());
+    }
+    read_address(&sealed_address_file(source(config, service).path()))
+        .or_else(|| read_address(&address_file(&config.state_dir, &service.settings.name)))
+}
+
 /// Returns the name and the key file of each configured service.
 pub fn sources(config: &Config) -> Vec<(String, KeySource)> {
     let entry = |service: &Service| (service.settings.name.clone(), source(config, service));
@@ -219,18 +230,12 @@ impl SealedKeysContext<'_> {
             };
         }
         let key_source = source(config, service);
-        // Two files may hold the address: `rustbalance key seal` writes one next to the keys, and
-        // `save_address` writes one to the state directory.
-        let next_to_keys = sealed_address_file(key_source.path());
-        let stored_address = [next_to_keys.clone(), address_file(&config.state_dir, name)]
-            .into_iter()
-            .find_map(|path| read_address(&path));
-        let Some(address) = stored_address else {
+        let Some(address) = address_of(config, service, &found) else {
             return Err(format!(
                 "service {name:?}: its keys are sealed, and its address is not known: put the file \
                  beside them that `rustbalance key seal` has made ({}), or start it once with its \
                  passphrase (at a terminal, or with --passphrase-fd)",
-                next_to_keys.display()
+                sealed_address_file(key_source.path()).display()
             ));
         };
         // A running service with this address and another name is the same service, renamed.

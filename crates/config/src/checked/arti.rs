@@ -4,8 +4,10 @@
 
 use rustbalance_tor::config::without_effect;
 
+use super::checker::Checker;
+use crate::keys::RawConfig;
 use crate::problem::Problem;
-use crate::settings::{Config, Service};
+use crate::settings::{Config, Service, has_proxy};
 
 /// Returns a warning for each `[arti]` key that has no effect, for each override of a circuit
 /// build timeout parameter (`cbt*`), and for each override that lifts a protection.
@@ -42,6 +44,16 @@ fn price_of_override(name: &str, value: i64) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Checks `direct_links`. Beside a proxy the line would wait unnoticed until the proxy's is lost.
+pub(super) fn check_direct_links(raw: &RawConfig, checker: &mut Checker<'_>) -> bool {
+    let entry = raw.direct_links().at;
+    if entry.value && has_proxy(&raw.arti) {
+        let fix = "remove `direct_links`, or [arti.channel] outbound_proxy";
+        checker.problems.push(entry.problem("the links go through a proxy", fix));
+    }
+    entry.value
 }
 
 /// Returns a problem if a backend is an onion service although `[arti]` forbids onion addresses.

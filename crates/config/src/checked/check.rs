@@ -111,6 +111,7 @@ pub(super) fn check(
         hydra,
         ctor,
         cluster,
+        has_direct_links: super::arti::check_direct_links(&raw, &mut checker),
         arti: raw.arti,
         admin,
         log,

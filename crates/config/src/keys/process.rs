@@ -76,6 +76,12 @@ table! {
         added_services_max: Number = number(ADDED_SERVICES_DEFAULT as u64), Reload,
             |config| config.extension.added_services_max() as u64;
 
+        /// `true`: an address that was served through `outbound_proxy` may be served without a
+        /// proxy, so that its guards see this machine's address. `false`: it is refused.
+        ///
+        /// See [Proxies](docs/tasks/network.md#proxies).
+        direct_links: Switch = switch(false), Reload, |config| config.has_direct_links;
+
         services as "service": Vec<RawService> = subtable(), Reload, |_| Shown::Nothing;
         vault: RawVault = subtable(), Reload, |_| Shown::Nothing;
         turbo: RawTurbo = subtable(), Restart, |_| Shown::Nothing;

@@ -186,11 +186,13 @@ table! {
         directory: Text = unset("none: the service is public", "\"clients\""), Reload,
             |service| service.settings.clients_directory.as_deref();
 
-        /// `true`: serve everybody although `authorized_clients/*.auth` lies beside the key, with
-        /// which C tor serves those clients only. `false`: such a key is refused.
+        /// `true`: serve everybody although the address was private, or although
+        /// `authorized_clients/*.auth` lies beside the key, with which C tor serves those clients
+        /// only. `false`: such a key is refused.
         ///
-        /// RustBalance looks beside the file of `key` or `credentials`, and beside each file that
-        /// it is a symbolic link to. A copy of the key elsewhere is not recognised.
+        /// The state directory remembers each private address. RustBalance looks for the files
+        /// beside that of `key` or `credentials`, and beside each file that it is a symbolic link
+        /// to. A copy of the key with another state directory is not recognised.
         public: Switch = switch(false), Reload, |service| service.is_declared_public;
     }
 }

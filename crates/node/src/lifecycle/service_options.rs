@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use rustbalance_components::keys::receiving::ReceivingService;
 use rustbalance_components::keys::vault::SealedKeysContext;
-use rustbalance_components::single_onion;
-use rustbalance_config::resolved::ResolvedService;
+use rustbalance_components::served;
+use rustbalance_config::resolved::{Declared, ResolvedService};
 use rustbalance_config::{Config, FullConfig, Service};
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{FileProtection, MasterKey};
@@ -76,7 +76,9 @@ pub(crate) fn wanted_services(
         };
         // The address of a sealed key is known only now.
         let onion = keys.onion_address().to_string();
-        if let Some(text) = single_onion::refusal(&config.state_dir, &service.settings, &onion) {
+        let refusal =
+            served::refusal(&config.state_dir, &service.settings, resolved.declared, &onion);
+        if let Some(text) = refusal {
             return Err(refused(text));
         }
         wanted.keyed.push(KeyedService { resolved, keys });
@@ -117,5 +119,7 @@ fn resolve(config: &FullConfig, service: &Service) -> ResolvedService {
         settings.defence.circuit_age_max = age_max;
     }
     let extension = config.extension.service(&settings.name);
-    extension.resolve(settings, service.ports.clone(), service.circuit_limits.clone())
+    let resolved =
+        extension.resolve(settings, service.ports.clone(), service.circuit_limits.clone());
+    ResolvedService { declared: Declared::of(config, service), ..resolved }
 }
