@@ -126,3 +126,93 @@ fn an_added_service_is_not_recorded() {
     assert_eq!(added.code, 0, "{added:?}");
     assert_eq!(record(), before);
 }
+
+#[test]
+fn a_reload_fails_for_a_protection_that_it_cannot_apply() {
+    let place = Place::new();
+    let (_listener, proxy) = proxy();
+    let control = format!("control.listen = 'unix:{}'", place.path("control").display());
+    let base = format!("{control}\ncontrol.cookie_file = 'cookie'");
+    configure(&place, &base, "");
+    let _process = Process::start(&place);
+    for (line, key) in [
+        (proxy.as_str(), "[arti.channel]"),
+        ("arti.path_rules.reachable_addrs = ['127.0.0.0/8:443']", "[arti.path_rules]"),
+        ("arti.vanguards.mode = 'lite'", "[arti.vanguards]"),
+        ("turbo.source_addresses = ['127.0.0.2']", "source_addresses"),
+        ("vault.memory = 'require'", "[vault] memory"),
+        ("control.default_pow = true", "[control]"),
+    ] {
+        configure(&place, &format!("{base}\n{line}"), "");
+        let answer = command(&place, "reload");
+        assert_refused(&answer, key);
+        assert_refused(&answer, "`rustbalance upgrade` or restart");
+    }
+    configure(&place, &format!("{base}\narti.system.memory.max = '1 GB'"), "");
+    let answer = command(&place, "reload");
+    assert!(answer.code == 0 && answer.out.contains("after a restart"), "{answer:?}");
+}
+
+#[test]
+fn a_reload_that_fails_still_shuts_removed_clients_out() {
+    let place = Place::new();
+    let (_listener, proxy) = proxy();
+    configure(&place, "", PRIVATE);
+    let mut process = Process::start(&place);
+    let names = ["alice", "bob", "carol", "dave", "erin"];
+    for name in names {
+        assert_eq!(command(&place, &format!("client add {name}")).code, 0);
+    }
+    let file = |name: &str| place.path(&format!("clients/{name}.auth"));
+    let assert_left = |left: &[&str]| {
+        let answer = command(&place, "reload");
+        assert!(answer.code == 78 && answer.out.contains("shut out"), "{answer:?}");
+        let list = command(&place, "client list").out;
+        assert_eq!(Vec::from_iter(names.into_iter().filter(|name| list.contains(name))), left);
+    };
+    for (index, top) in [proxy.as_str(), "misspelt = 1"].into_iter().enumerate() {
+        configure(&place, top, PRIVATE);
+        std::fs::remove_file(file(names[index])).expect("it was written");
+        assert_left(&names[index + 1..]);
+    }
+    configure(&place, "", PRIVATE);
+    std::fs::write(file("carol"), "# has left").expect("it is ours");
+    assert_left(&["dave", "erin"]);
+    std::fs::remove_file(file("carol")).expect("it is still there");
+
+    std::fs::create_dir(place.path("moved")).expect("there is room");
+    std::fs::copy(file("erin"), place.path("moved/erin.auth")).expect("there is room");
+    configure(&place, &proxy, "clients.directory = 'moved'");
+    assert_left(&["erin"]);
+    process.wait_for("the circuits close", |process| process.read("err").find("closed the circ"));
+    // Dave's file was left alone, so he is back with the first directory.
+    configure(&place, "", PRIVATE);
+    assert_eq!(command(&place, "reload").code, 0);
+    assert!(command(&place, "client list").out.contains("dave"));
+}
+
+#[test]
+fn neither_a_reload_nor_an_upgrade_replaces_an_address_with_a_new_key() {
+    let place = Place::new();
+    let check = || run(&place, "check --config rustbalance.toml");
+    configure(&place, "", "");
+    assert!(check().out.contains("\"main\" would get a new key"), "{:?}", check());
+    let process = Process::start(&place);
+    assert!(!check().out.contains("new key"), "{:?}", check());
+    let onion = || process.status().map(|status| status["services"][0]["onion"].to_string());
+    let before = onion();
+
+    configure(&place, "", "name = 'shop'");
+    assert!(check().out.contains("\"shop\" would get a new key"), "{:?}", check());
+    assert_refused(&command(&place, "reload"), "name its key file with `key`");
+    let upgrade = run(&place, "run --take-over --config rustbalance.toml");
+    assert_refused(&upgrade, "the running process may serve it");
+    assert!(!place.path("state/shop.key").exists() && onion() == before);
+
+    configure(&place, "", &format!("name = 'shop'\n{KEY}"));
+    assert_eq!(command(&place, "reload").code, 0);
+    configure(&place, "", "name = 'wiki'");
+    assert_refused(&command(&place, "reload"), "state/wiki.key` first");
+    assert_eq!(run(&place, "key new state/wiki.key").code, 0);
+    assert!(command(&place, "reload").out.contains("\"wiki\" comes"));
+}

@@ -14,7 +14,7 @@ use rustbalance_node::capacity;
 use rustbalance_node::launch::existing_keys;
 use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::state_files::FileProblems;
-use rustbalance_vault::unlock::Unlocker;
+use rustbalance_vault::unlock::{Found, Unlocker};
 
 use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE};
 use crate::package::{self, PACKAGE_FILE};
@@ -80,15 +80,15 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     if !problems.is_empty() {
         return Ok(EXIT_CONFIG);
     }
+    // `preflight::problems` has already read the keys without an error. A closed `Unlocker`
+    // decrypts no key file.
+    let keys = existing_keys(&config, &Unlocker::closed()).unwrap_or_default();
     if args.explain {
         write!(out, "{}", explain::explain(&config))?;
         writeln!(out, "\n# What keeps other users from the keys:")?;
-        // `preflight::problems` has already read the keys without an error. A closed `Unlocker`
-        // decrypts no key file.
-        let keys = existing_keys(&config, &Unlocker::closed()).unwrap_or_default();
-        for (service, key) in config.services.iter().zip(keys) {
+        for (service, key) in config.services.iter().zip(&keys) {
             let name = &service.settings.name;
-            match key.and_then(|found| found.guard()) {
+            match key.as_ref().and_then(Found::guard) {
                 Some(protection) => writeln!(out, "# service {name:?}: {protection}")?,
                 None => writeln!(out, "# service {name:?}: there is no key yet")?,
             }
@@ -96,8 +96,24 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     } else {
         writeln!(out, "{file}: the configuration is right")?;
     }
+    print_notes(&config, &keys, out)?;
+    Ok(0)
+}
+
+/// Prints what a start with this configuration would do, where that may surprise the operator.
+fn print_notes(
+    config: &FullConfig,
+    keys: &[Option<Found>],
+    out: &mut impl Write,
+) -> std::io::Result<()> {
+    for (service, key) in config.services.iter().zip(keys) {
+        if key.is_none() && !service.has_clusters_key {
+            let name = &service.settings.name;
+            writeln!(out, "# service {name:?} would get a new key, and so a new onion address")?;
+        }
+    }
     if let Some(mbit) = config.extension.bandwidth_mbit() {
-        let plan = capacity::configured_plan(&config);
+        let plan = capacity::configured_plan(config);
         writeln!(out, "# bandwidth_mbit = {mbit}, stacks = {}: {}", plan.stacks, plan.price())?;
     }
     if let Some(instances) = chosen_instances(&config.workload()) {
@@ -107,7 +123,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
              place of [turbo] until `rustbalance turbo reset`"
         )?;
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Loads the files that `args` names, or else `default_file`.

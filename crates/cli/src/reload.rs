@@ -1,27 +1,41 @@
 //! Both sides of a reload: the command `rustbalance reload`, and the work of the running process,
 //! which SIGHUP and the control port start too.
 
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rustbalance_admin::ReloadAnswer;
 use rustbalance_admin::client::AskError;
-use rustbalance_config::{FullConfig, Service, restart};
-use rustbalance_node::{Changes, Running};
+use rustbalance_config::{Admin, FullConfig, Service, restart};
+use rustbalance_node::{Changes, Notice, Running};
 
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, ReloadArgs, RunArgs};
-use crate::configuration;
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, ReloadArgs, RunArgs, Target};
 use crate::logging::{self, inform, warn};
 use crate::output::{fail, print_stdout, with_socket};
+use crate::{configuration, target};
 
 /// Runs `rustbalance reload`.
 pub(crate) fn run(args: &ReloadArgs) -> ExitCode {
-    with_socket(&args.target, |socket| match rustbalance_admin::reload::ask(socket) {
+    let ask = |socket: &Path| match rustbalance_admin::reload::ask(socket) {
         Ok(answer) => print(&answer),
         Err(error @ AskError::Refused { .. }) => {
             fail(EXIT_FAILED, format!("{error}; version 0.3.0 and earlier reload at SIGHUP"))
         }
         Err(error) => fail(EXIT_FAILED, error),
-    })
+    };
+    match &args.state_dir {
+        Some(state_dir) => ask(&socket_in(state_dir, &args.target)),
+        None => with_socket(&args.target, ask),
+    }
+}
+
+/// Returns the admin socket of a process that was started with `--state-dir`. A wrong configuration
+/// is no error here: the process reports it, and still shuts removed clients out.
+fn socket_in(state_dir: &Path, target: &Target) -> PathBuf {
+    let config = target::load_config(target).ok().flatten();
+    let configured = config.map(|config| state_dir.join(config.admin.socket));
+    let configured = configured.filter(|socket| socket.exists());
+    configured.unwrap_or_else(|| state_dir.join(Admin::default().socket))
 }
 
 fn print(answer: &ReloadAnswer) -> ExitCode {
@@ -61,13 +75,12 @@ impl Reloader<'_> {
     }
 
     fn apply(&mut self, running: &Running, answer: &mut ReloadAnswer) -> Result<(), Vec<String>> {
-        let config = configuration::from_run_args(self.args)?;
-        logging::check(&config.log).map_err(|error| vec![error])?;
-        let changes = running.reconfigure(&config, |notice| {
+        let mut notify = |notice: Notice| {
             answer.notices.push(notice.to_string());
             logging::notice("SIGHUP: ", &notice);
-        });
-        let changes = changes.map_err(|error| {
+        };
+        let config = self.load().inspect_err(|_| running.revoke_withdrawn_clients(&mut notify))?;
+        let changes = running.reconfigure(&config, notify).map_err(|error| {
             answer.is_transient = error.is_transient();
             error.problems().to_vec()
         })?;
@@ -83,6 +96,12 @@ impl Reloader<'_> {
         answer.notices.extend(config.warnings.iter().map(|text| format!("warning: {text}")));
         self.in_force = config;
         Ok(())
+    }
+
+    fn load(&self) -> Result<FullConfig, Vec<String>> {
+        let config = configuration::from_run_args(self.args)?;
+        logging::check(&config.log).map_err(|error| vec![error])?;
+        Ok(config)
     }
 }
 

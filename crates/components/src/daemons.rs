@@ -153,6 +153,12 @@ impl Daemons {
         is_possible
     }
 
+    /// Whether `config` gives the daemons other extra lines than they have. Blocks.
+    pub fn has_other_extra(&self, config: &Config) -> bool {
+        let have_daemons = self.options.instances > 0 && config.ctor.instances > 0;
+        have_daemons && locate_files(config).is_ok_and(|(_, extra)| extra != self.options.extra)
+    }
+
     /// Watch the wanted number of daemons.
     pub(crate) fn watch_wanted_count(&self) -> watch::Receiver<u16> {
         self.wanted_count.subscribe()

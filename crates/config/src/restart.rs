@@ -1,6 +1,9 @@
 //! Finds the changes to a configuration that a reload applies, and those that need a start.
 //!
-//! A reload (SIGHUP) calls [`differences`], and reports the result to the operator.
+//! A reload (SIGHUP) fails for the changes that [`protections`] finds. Otherwise it calls
+//! [`differences`], and reports the result to the operator.
+
+use std::collections::BTreeSet;
 
 use crate::full::FullConfig;
 use crate::keys::{
@@ -9,6 +12,39 @@ use crate::keys::{
 };
 use crate::kinds::RawTable;
 use crate::schema::{Effect, ExampleLine, Key, Table};
+
+/// The tables of `[arti]` that have no say in who sees the service's links or circuits.
+const ARTI_TUNING: [&str; 5] =
+    ["circuit_timing", "download_schedule", "preemptive_circuits", "stream_timeouts", "system"];
+
+/// Returns those of the [`differences`] that may be meant to protect the service: they change how
+/// it reaches Tor, or who may reach the process or its keys.
+pub fn protections(old: &FullConfig, new: &FullConfig) -> Vec<String> {
+    fn is_withdrawn<T: PartialEq>(old: &Option<T>, new: &Option<T>) -> bool {
+        old.is_some() && old != new
+    }
+    let has_control_port = old.extension.control.listen.is_some();
+    let has_dashboard = old.admin.listen.is_some();
+    let loses_host = old.admin.hosts.iter().any(|host| !new.admin.hosts.contains(host));
+    let keys = [
+        ("trusted_group", is_withdrawn(&old.extension.trusted_group, &new.extension.trusted_group)),
+        ("[vault] memory", new.vault.requires_memory && !old.vault.requires_memory),
+        ("[turbo] source_addresses", old.turbo.source_addresses != new.turbo.source_addresses),
+        ("[admin] listen", is_withdrawn(&old.admin.listen, &new.admin.listen)),
+        ("[admin] hosts", has_dashboard && loses_host),
+        (
+            "[admin] metrics_token_file",
+            is_withdrawn(&old.extension.metrics_token_file, &new.extension.metrics_token_file),
+        ),
+        ("[control]", has_control_port && old.extension.control != new.extension.control),
+    ];
+    let keys = keys.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key.to_owned());
+    let tables: BTreeSet<&String> = old.arti.keys().chain(new.arti.keys()).collect();
+    let tables = tables.into_iter().filter(|table| {
+        !ARTI_TUNING.contains(&table.as_str()) && old.arti.get(*table) != new.arti.get(*table)
+    });
+    keys.chain(tables.map(|table| format!("[arti.{table}]"))).collect()
+}
 
 /// Returns the keys that differ between the two configurations and take effect only at the next
 /// start. If all keys of a table need a restart, its heading is returned in place of its keys.

@@ -1,12 +1,11 @@
-//! The checks for a master key that a program provides from its memory: at a start, when the
-//! program provides it again, and at a reload.
+//! The checks for a master key that a program provides from its memory: at a start, and when the
+//! program provides it again.
 
 use std::collections::BTreeMap;
 
 use rustbalance_components::keys::vault::{address_file, read_address, source};
-use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_config::Config;
-use rustbalance_vault::unlock::{Found, Unlocker};
+use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{MasterKey, Protection};
 
 use crate::error::{Error, ErrorKind};
@@ -54,27 +53,6 @@ pub(crate) fn check_provided_key(
         return Err(refusal(name, &format!("it has had another onion address; {fix}")));
     }
     Ok(())
-}
-
-/// Returns an error message if a reload looks like a new name for a service with a key from memory.
-/// The service would get a new address, and a plain key. `keys` has those of `config`'s services.
-pub(crate) fn rename_error(
-    config: &Config,
-    keys: &[Option<Found>],
-    registry: &ServiceRegistry,
-    unlocker: &Unlocker,
-) -> Option<String> {
-    let (keyless, _) = config.services.iter().zip(keys).find(|(_, keys)| keys.is_none())?;
-    let dropped = registry.configured().into_iter().find(|shared| {
-        config.services.iter().all(|service| service.settings.name != shared.name())
-            && unlocker.is_memory_only(shared.keys.borrow().onion_address())
-    })?;
-    Some(format!(
-        "service {:?} has no key, and cannot take the one that {:?} has from a program; restart to \
-         rename the service, or remove and add in two steps",
-        keyless.settings.name,
-        dropped.name()
-    ))
 }
 
 fn refusal(service: &str, reason: &str) -> Error {

@@ -152,21 +152,31 @@ impl Running {
     /// [`Notice`] for each new key, and for each changed setting that needs a restart.
     ///
     /// # Errors
-    /// [`Error`]; the services stay as they were. Only a failure of the last step, which
-    /// opens the listeners' sockets, comes after the services have changed.
+    /// [`Error`], also for a protection that needs a restart, such as a proxy. The services stay as
+    /// they were, except that clients whose files are gone are shut out. Only a failure of the last
+    /// step, which opens the listeners' sockets, comes after the services have changed.
     pub fn reconfigure(
         &self,
         config: &FullConfig,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
-        let changes = self.components.reload(config, &mut notify)?;
-        if let Some(start_config) = &self.control.started_with {
+        let started_with = self.control.started_with.as_ref();
+        let changes = self.components.reload(config, started_with, &mut notify);
+        let changes = changes
+            .inspect_err(|_| self.components.revoke_withdrawn_clients(Some(config), &mut notify))?;
+        if let Some(start_config) = started_with {
             for key in restart::differences(start_config, config) {
                 let text = format!("{key}: the change takes effect after a restart");
                 notify(Notice::Warning(text));
             }
         }
         Ok(changes)
+    }
+
+    /// Does what a failed [`Running::reconfigure`] does, for a configuration that cannot be read.
+    #[doc(hidden)]
+    pub fn revoke_withdrawn_clients(&self, notify: impl FnMut(Notice)) {
+        self.components.revoke_withdrawn_clients(None, notify);
     }
 
     /// Serve these services from now on, as [`Running::reconfigure`] does for a configuration.

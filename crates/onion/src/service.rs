@@ -216,6 +216,13 @@ impl Service {
         self.clients.with(|address| address.read(state_dir))
     }
 
+    /// Revokes the clients whose files are gone from the client directory, or from `moved_to` if
+    /// that is to replace it. Authorizes no client. Blocks.
+    #[doc(hidden)]
+    pub fn revoke_withdrawn_clients(&self, moved_to: Option<&Path>) -> Result<(), ClientsError> {
+        self.clients.with(|address| address.revoke_withdrawn(moved_to))
+    }
+
     /// Authorize a client. Blocks.
     pub fn add_client(&self, name: &str, key: ClientKey) -> Result<(), ClientsError> {
         self.clients.with(|address| address.add(name, key))

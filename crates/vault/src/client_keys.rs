@@ -265,7 +265,35 @@ pub fn read_directory(directory: &Path) -> Result<BTreeMap<String, ClientKey>, C
 /// # Errors
 /// [`ClientFileError`], also for more than [`CLIENTS_MAX`] files.
 pub fn read_files(directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
-    let failed = |path: &Path, cause| ClientFileError { path: path.to_owned(), cause };
+    let files = list_files(directory)?.into_iter();
+    files.map(|(name, path)| read_file(name, &path).map_err(|cause| failed(&path, cause))).collect()
+}
+
+/// Returns the names of the `clients` whose key is in no file of a directory. A wrong file is no
+/// error here, and a file that cannot be read counts as unchanged.
+///
+/// # Errors
+/// [`ClientFileError`], if the directory cannot be listed.
+pub fn withdrawn(
+    directory: &Path,
+    clients: &BTreeMap<String, ClientKey>,
+) -> Result<Vec<String>, ClientFileError> {
+    let key_of = |(name, path): (String, PathBuf)| match read_file(name.clone(), &path) {
+        Ok(file) => Some(file.key),
+        Err(ClientFileCause::Read(_)) => clients.get(&name).copied(),
+        Err(_) => None,
+    };
+    let keys: Vec<ClientKey> = list_files(directory)?.into_iter().filter_map(key_of).collect();
+    let withdrawn = clients.iter().filter(|(_, key)| !keys.contains(key));
+    Ok(withdrawn.map(|(name, _)| name.clone()).collect())
+}
+
+fn failed(path: &Path, cause: ClientFileCause) -> ClientFileError {
+    ClientFileError { path: path.to_owned(), cause }
+}
+
+/// Returns the paths of the `*.auth` files of a directory, by the names of their clients.
+fn list_files(directory: &Path) -> Result<BTreeMap<String, PathBuf>, ClientFileError> {
     let cannot_list = |error| failed(directory, ClientFileCause::List(error));
     let mut paths = BTreeMap::new();
     for entry in std::fs::read_dir(directory).map_err(cannot_list)? {
@@ -278,8 +306,7 @@ pub fn read_files(directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> 
             return Err(failed(directory, ClientFileCause::TooMany));
         }
     }
-    let files = paths.into_iter();
-    files.map(|(name, path)| read_file(name, &path).map_err(|cause| failed(&path, cause))).collect()
+    Ok(paths)
 }
 
 /// Whether a client's name is printable and can be used as a file name.

@@ -1,5 +1,7 @@
 //! The arguments and help text of `rustbalance reload`.
 
+use std::path::PathBuf;
+
 use clap::Args;
 
 use super::target::Target;
@@ -18,4 +20,8 @@ pub(super) const LONG: &str = "Apply a changed configuration to the running serv
 pub(crate) struct ReloadArgs {
     #[command(flatten)]
     pub(crate) target: Target,
+
+    /// The state directory, if the process was started with --state-dir
+    #[arg(long, value_name = "DIR", conflicts_with = "socket")]
+    pub(crate) state_dir: Option<PathBuf>,
 }

@@ -7,7 +7,9 @@
 //! points. The old generation's open streams run to their end. The newest generation's list of
 //! authorized clients applies to all generations at once.
 
-use std::path::absolute;
+mod refusals;
+mod withdrawn_clients;
+
 use std::sync::Arc;
 
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
@@ -17,10 +19,9 @@ use rustbalance_components::registry::{
     ServiceRegistry, ServiceShared, needs_new_generation, reconfigure,
 };
 use rustbalance_config::full::ConfigExtension;
-use rustbalance_config::{Config, FullConfig, Service, restart};
+use rustbalance_config::{FullConfig, restart};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
-use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
 use tokio::sync::watch;
 
@@ -28,8 +29,7 @@ use super::service_options::wanted_services;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
 use crate::options::{KeyedService, ServiceOptions};
-use crate::preflight::{check_handlers, check_standby, existing_keys, unused_socket_warnings};
-use crate::provided_keys::rename_error;
+use crate::preflight::{existing_keys, unused_socket_warnings};
 use crate::wiring::Components;
 
 /// The changes that [`crate::Running::reconfigure`] has begun, by service name.
@@ -53,9 +53,10 @@ impl Components {
     pub(crate) fn reload(
         &self,
         config: &FullConfig,
+        started_with: Option<&FullConfig>,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
-        self.check_reloadable(config)?;
+        self.check_reloadable(config, started_with)?;
         let lock_count = *self.vault.lock_count();
         let unlocker = self.vault.unlocker();
         // Encrypted key files are opened as the new `[vault] unlock` says.
@@ -63,12 +64,7 @@ impl Components {
         let keys = existing_keys(config, unlocker).map_err(|problems| {
             Error::new(ErrorKind::Key, problems.into_iter().map(|problem| problem.text).collect())
         })?;
-        let mut problems = self.lost_key_errors(config, &keys);
-        problems.extend(self.address_change_errors(config, &keys));
-        problems.extend(rename_error(config, &keys, &self.registry, unlocker));
-        if !problems.is_empty() {
-            return Err(Error::new(ErrorKind::Key, problems));
-        }
+        self.check_addresses(config, &keys)?;
         let mut notices = Vec::new();
         let result = self.apply_locked(config, keys, lock_count, |notice| notices.push(notice));
         // `notify` is called only after the change lock is released, since it may request another
@@ -83,69 +79,6 @@ impl Components {
             notify(Notice::Warning(warning.to_owned()));
         }
         Ok(changes)
-    }
-
-    /// Check that this process can apply `config` without a restart.
-    fn check_reloadable(&self, config: &FullConfig) -> Result<(), Error> {
-        let common = self.registry.common();
-        if absolute(&config.state_dir).ok() != absolute(&common.state_dir).ok() {
-            let error = "state_dir cannot change while the service runs: restart to change it";
-            return Err(Error::config(vec![error.to_owned()]));
-        }
-        if config.single_onion().is_some() != common.is_single_onion {
-            let error = "[single_onion] cannot change while the service runs: restart to change it";
-            return Err(Error::config(vec![error.to_owned()]));
-        }
-        check_handlers(config, &common.handlers).map_err(Error::config)?;
-        check_standby(config).map_err(Error::config)?;
-        let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
-        if has_pow && !common.daemons.borrow().is_empty() {
-            let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
-                         solve a puzzle; restart to apply this change";
-            return Err(Error::config(vec![error.to_owned()]));
-        }
-        Ok(())
-    }
-
-    /// Returns an error message for each running service that has lost its key file. A new key
-    /// would change the service's address.
-    fn lost_key_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
-        let served = self.registry.configured_names();
-        let mut errors = Vec::new();
-        for (service, key) in config.services.iter().zip(keys) {
-            let name = &service.settings.name;
-            if key.is_none() && served.contains(name) {
-                errors.push(format!(
-                    "service {name:?}: its key file {} is gone; put it back, or take the service \
-                     out",
-                    config.key_file(service).display()
-                ));
-            }
-        }
-        errors
-    }
-
-    /// Returns an error message for each service whose credentials file (which allows publishing
-    /// without the master key) now belongs to another onion address. Most likely the wrong file was
-    /// copied, and the clients of the old address would lose the service.
-    fn address_change_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
-        let served = self.registry.configured();
-        let error_message = |(service, keys): (&Service, &Option<Found>)| {
-            let Some(Found::Keys(keys)) = keys else { return None };
-            if matches!(**keys, ServiceKeys::Master(_)) {
-                return None;
-            }
-            let before =
-                served.iter().find(|generation| generation.name() == service.settings.name)?;
-            (before.onion != keys.onion_address().to_string()).then(|| {
-                format!(
-                    "service {:?}: its credentials are those of another onion address; give it the \
-                     right file, or give the other address a service with another name",
-                    service.settings.name
-                )
-            })
-        };
-        config.services.iter().zip(keys).filter_map(error_message).collect()
     }
 
     /// The part of [`Self::reload`] that runs under the [`ChangeLock`], which allows one

@@ -7,7 +7,7 @@ use rustbalance_components::keys::receiving::ReceivingService;
 use rustbalance_components::keys::vault::SealedKeysContext;
 use rustbalance_components::served;
 use rustbalance_config::resolved::{Declared, ResolvedService};
-use rustbalance_config::{Config, FullConfig, Service};
+use rustbalance_config::{Config, DASHBOARD_SERVICE, FullConfig, Service};
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{FileProtection, MasterKey};
 
@@ -46,7 +46,7 @@ pub(crate) fn wanted_services(
                 return Err(refused(format!(
                     "service {name:?} has no keys, and the running process may serve it: restore \
                      the key file, or rename the file if the service was renamed; for a new \
-                     service, reload the configuration (SIGHUP) first"
+                     service, first remove the old one with a reload, or run `rustbalance key new`"
                 )));
             }
             None if service.has_clusters_key => {
@@ -86,12 +86,13 @@ pub(crate) fn wanted_services(
     Ok(wanted)
 }
 
-/// Whether `service` may be one of the `old` process's services. A service with `key = "cluster"`
-/// may have been renamed, so it counts if any of the old names is no longer configured.
+/// Whether `service` may be one of the `old` process's services. It may have been renamed, so it
+/// counts if any of the old names is no longer configured.
 fn may_have_served(old: &[String], config: &Config, service: &Service) -> bool {
     let is_gone =
         |name: &String| config.services.iter().all(|service| service.settings.name != *name);
-    old.contains(&service.settings.name) || service.has_clusters_key && old.iter().any(is_gone)
+    let name = &service.settings.name;
+    old.contains(name) || name != DASHBOARD_SERVICE && old.iter().any(is_gone)
 }
 
 /// Log how a key file is protected; at debug level if only its file permissions protect it.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_types::clock;
 use rustbalance_types::file_version;
-use rustbalance_vault::client_keys::{ClientEntries, ClientKey, read_directory};
+use rustbalance_vault::client_keys::{ClientEntries, ClientKey, read_directory, withdrawn};
 
 use super::generation::ServiceGeneration;
 use super::{ClientList, ClientsError, ExportedClients};
@@ -136,6 +136,21 @@ impl AddressClients {
             let same_key = list.clients().filter(|(_, other)| *other == key);
             for name in same_key.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
                 list.set(&name, None, disconnects);
+            }
+            Ok(())
+        })
+    }
+
+    /// Revokes the clients whose keys have left the client directory, or are not in `moved_to`, the
+    /// directory that is to replace it. Authorizes no client, and deletes no file.
+    pub(crate) fn revoke_withdrawn(&mut self, moved_to: Option<&Path>) -> Result<(), ClientsError> {
+        let directory = self.directory.as_ref().filter(|_| !self.list.files.is_empty());
+        let Some(directory) = directory else { return Ok(()) };
+        let names = withdrawn(moved_to.unwrap_or(directory), &self.list.files)?;
+        self.edit(|list| {
+            for name in &names {
+                list.files.remove(name);
+                list.set(name, None, !list.spares(name));
             }
             Ok(())
         })
