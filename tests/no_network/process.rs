@@ -34,6 +34,16 @@ fn place_with(turbo: &str, arti: &str) -> Place {
 }
 
 #[test]
+#[cfg(feature = "pow")]
+fn the_rate_of_proof_of_work_is_automatic_unless_the_file_has_a_number() {
+    for (line, explained) in [("", "\"auto\""), ("queue_rate = 250", "250")] {
+        let place = place(&format!("[service.pow]\nenabled = true\n{line}"));
+        let said = place.rustbalance(&["check", "--config", "rustbalance.toml", "--explain"]);
+        assert!(said.out.contains(&format!("\nqueue_rate = {explained}\n")), "{said:?}");
+    }
+}
+
+#[test]
 fn without_a_network_it_is_starting_and_says_what_for() {
     let place = place("instances = 2");
     let mut process = Process::start(&place);

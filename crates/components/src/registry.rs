@@ -174,7 +174,6 @@ impl ServiceShared {
         let service =
             common.instances.create_service(settings, externals, overload, intro_instances);
         if let Some(pow) = &service.pow {
-            pow.set_rate_auto(resolved.is_queue_rate_auto);
             let now = rustbalance_types::clock::now();
             let older = older.and_then(|older| older.service.pow.as_ref());
             if let Some(tightening) = older.and_then(|older| older.tightening(now)) {
@@ -308,7 +307,6 @@ pub fn needs_new_generation(running: &ServiceShared, wanted: &ResolvedService) -
         ports: _,
         circuit_limits: _,
         hostname_file: _,
-        is_queue_rate_auto: _,
     } = wanted;
     running.service.settings != *settings || running.intro_instances != *intro_instances
 }
@@ -322,7 +320,6 @@ pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedServic
         settings,
         ports,
         circuit_limits,
-        is_queue_rate_auto,
         // The module `hostname_files` reads this from the copy that is stored below.
         hostname_file: _,
         // `ServiceRegistry::record_again` reads this from the same copy.
@@ -334,9 +331,6 @@ pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedServic
     newest.proxy.set_resolved_ports(ports.clone());
     newest.proxy.set_circuit_limits(circuit_limits.clone());
     for generation in generations {
-        if let Some(pow) = &generation.service.pow {
-            pow.set_rate_auto(*is_queue_rate_auto);
-        }
         *generation.resolved.lock() = resolved.clone();
     }
 }

@@ -84,8 +84,6 @@ pub(crate) struct WantedBandwidth {
 pub struct ServiceExtension {
     /// The file to which the onion address is written.
     pub hostname_file: Option<PathBuf>,
-    /// Whether `[service.pow] queue_rate` is `"auto"`. If so, `PowSettings` has the default rate.
-    pub is_queue_rate_auto: bool,
     /// The maximum number of instances that keep introduction points; `None` for all.
     pub intro_instances: Option<u16>,
     /// The first virtual port of each port range with `proxy_protocol = "tor"`. Such a range sends
@@ -139,8 +137,6 @@ pub struct AddOnionDefaults {
     pub has_pow: bool,
     /// `[service.pow] queue_rate`, if it is a number.
     pub pow_queue_rate: Option<u32>,
-    /// Whether `[service.pow] queue_rate` is `"auto"`.
-    pub is_queue_rate_auto: bool,
     /// `streams_per_circuit_max`.
     pub streams_max: Option<u32>,
     /// `streams_per_circuit_per_second`.

@@ -23,8 +23,6 @@ pub struct ResolvedService {
     pub circuit_limits: CircuitLimits,
     /// The file to which the onion address is written.
     pub hostname_file: Option<PathBuf>,
-    /// Whether the rate of the proof-of-work queue adapts to the load.
-    pub is_queue_rate_auto: bool,
     /// The maximum number of instances that keep introduction points; `None` for all.
     pub intro_instances: Option<u16>,
     /// What the configuration says about the protections that the state directory remembers.
@@ -63,22 +61,9 @@ impl ServiceExtension {
     ) -> ResolvedService {
         let ports = ports.into_iter().map(|port| self.resolve_port(port)).collect();
         // Every field is named, so a new key does not compile until it is passed on.
-        let Self {
-            hostname_file,
-            is_queue_rate_auto,
-            intro_instances,
-            tor_line_ports: _,
-            checks: _,
-        } = self;
-        ResolvedService {
-            settings,
-            ports,
-            circuit_limits,
-            hostname_file,
-            is_queue_rate_auto,
-            intro_instances,
-            declared: Declared::default(),
-        }
+        let Self { hostname_file, intro_instances, tor_line_ports: _, checks: _ } = self;
+        let declared = Declared::default();
+        ResolvedService { settings, ports, circuit_limits, hostname_file, intro_instances, declared }
     }
 
     /// Joins the keys of one port range with the other keys of the same range.

@@ -143,17 +143,17 @@ pub struct PowSettings {
     /// Whether descriptors announce a puzzle, and introductions wait in a queue that is ordered by
     /// the effort of their solutions.
     pub enabled: bool,
-    /// How many introductions are taken from the queue per second.
-    pub queue_rate: u32,
+    /// How many introductions are taken from the queue per second. `None` stands for `"auto"`: the
+    /// rate follows the rendezvous that guards and cores complete.
+    pub queue_rate: Option<u32>,
     /// How many introductions may be taken from the queue in one burst.
     pub queue_burst: u32,
 }
 
 impl Default for PowSettings {
     fn default() -> PowSettings {
-        let queue_rate = limits::POW_QUEUE_RATE_DEFAULT;
-        let queue_burst = queue_rate * limits::POW_QUEUE_BURST_SECONDS;
-        PowSettings { enabled: false, queue_rate, queue_burst }
+        let queue_burst = limits::POW_QUEUE_RATE_DEFAULT * limits::POW_QUEUE_BURST_SECONDS;
+        PowSettings { enabled: false, queue_rate: None, queue_burst }
     }
 }
 

@@ -128,7 +128,8 @@ impl MeasuredService {
     }
 
     fn new(threads: u16, queue_rate: u32) -> MeasuredService {
-        let pow = PowSettings { enabled: true, queue_rate, queue_burst: queue_rate };
+        let pow =
+            PowSettings { enabled: true, queue_rate: Some(queue_rate), queue_burst: queue_rate };
         let settings = ServiceSettings { pow, ..ServiceSettings::new("speed") };
         let service = Instances::new(threads, threads).create_service(
             settings,

@@ -127,15 +127,20 @@ fn a_single_onion_service_is_imported_with_a_warning() {
 }
 
 #[test]
-fn proof_of_work_has_tors_rate_and_burst() {
+fn proof_of_work_has_the_rate_and_burst_that_the_torrc_sets() {
     let place = place();
-    for (lines, rate, burst) in [
-        ("", 250, 2500),
-        ("HiddenServicePoWQueueRate 3\nHiddenServicePoWQueueBurst 10\n", 3, 10),
-        ("HiddenServicePoWQueueRate 0\n", 1_000_000, 1_000_000),
+    for (lines, keys) in [
+        ("", ""),
+        ("HiddenServicePoWQueueBurst 300\n", "queue_burst = 300"),
+        ("HiddenServicePoWQueueRate 250\n", "queue_rate = 250\nqueue_burst = 2500"),
+        (
+            "HiddenServicePoWQueueRate 3\nHiddenServicePoWQueueBurst 10\n",
+            "queue_rate = 3\nqueue_burst = 10",
+        ),
+        ("HiddenServicePoWQueueRate 0\n", "queue_rate = 1000000\nqueue_burst = 1000000"),
     ] {
         let found = tables(&place, format!("{SERVICE}{lines}HiddenServicePoWDefensesEnabled 1\n"));
-        let expected = format!("enabled = true\nqueue_rate = {rate}\nqueue_burst = {burst}");
+        let expected = format!("enabled = true\n{keys}");
         assert_eq!(found["service"][0]["pow"].as_table(), expected.parse().ok().as_ref());
     }
 }

@@ -138,10 +138,7 @@ fn check_defaults(raw: &RawControl, checker: &mut Checker<'_>) -> AddOnionDefaul
         checker.problems.push(pow.problem("this program was built without proof of work", fix));
     }
     let mut defaults = AddOnionDefaults { has_pow: pow.value, ..AddOnionDefaults::default() };
-    if let Some(entry) = &raw.default_pow_queue_rate {
-        defaults.pow_queue_rate = check_queue_rate(entry, checker);
-        defaults.is_queue_rate_auto = defaults.pow_queue_rate.is_none();
-    }
+    defaults.pow_queue_rate = check_queue_rate(&raw.default_pow_queue_rate().at, checker);
     let streams_max = raw.default_streams_per_circuit_max.as_ref();
     defaults.streams_max =
         streams_max.map(|entry| checker.number(Some(entry), 1..=STREAMS_PER_CIRCUIT_MAX, 1));

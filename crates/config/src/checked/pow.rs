@@ -9,13 +9,12 @@ use crate::kinds::Scalar;
 use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_DEFAULT, POW_QUEUE_RATE_MAX};
 use crate::reader::At;
 
-/// Checks `[service.pow]`. For `queue_rate = "auto"` the result has the default rate; the caller
-/// detects that case with [`is_rate_auto`].
+/// Checks `[service.pow]`.
 pub(super) fn check_pow(raw: &RawService, checker: &mut Checker<'_>) -> PowSettings {
-    let queue_rate =
-        check_queue_rate(&raw.pow.queue_rate().at, checker).unwrap_or(POW_QUEUE_RATE_DEFAULT);
-    let burst_range = queue_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
-    let burst_default = queue_rate * POW_QUEUE_BURST_SECONDS;
+    let queue_rate = check_queue_rate(&raw.pow.queue_rate().at, checker);
+    let first_rate = queue_rate.unwrap_or(POW_QUEUE_RATE_DEFAULT);
+    let burst_range = first_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
+    let burst_default = first_rate * POW_QUEUE_BURST_SECONDS;
     let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), burst_range, burst_default);
     PowSettings { enabled: raw.pow.enabled().value(), queue_rate, queue_burst }
 }
@@ -34,10 +33,6 @@ pub(super) fn check_queue_rate(entry: &At<Scalar>, checker: &mut Checker<'_>) ->
             Some(POW_QUEUE_RATE_DEFAULT)
         }
     }
-}
-
-pub(super) fn is_rate_auto(raw: &RawService) -> bool {
-    matches!(raw.pow.queue_rate().value(), Scalar::Text(text) if text == "auto")
 }
 
 /// Reports a problem if proof of work is enabled and some instance cannot verify solutions: in a

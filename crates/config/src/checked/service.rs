@@ -137,17 +137,10 @@ fn check_ports_and_extension(
         let first_port = ports.as_ref().and_then(|ports| Some(ports.get(index)?.virtual_first));
         checks.extend(first_port.zip(check));
     }
-    let is_queue_rate_auto = super::pow::is_rate_auto(raw);
     let intro_instances = raw.intro_instances.as_ref();
     let intro_instances =
         intro_instances.map(|entry| checker.number(Some(entry), 1..=INSTANCES_MAX, 1));
-    let extension = ServiceExtension {
-        hostname_file,
-        is_queue_rate_auto,
-        intro_instances,
-        tor_line_ports,
-        checks,
-    };
+    let extension = ServiceExtension { hostname_file, intro_instances, tor_line_ports, checks };
     checker.extension.set_service(name, extension);
     ports
 }

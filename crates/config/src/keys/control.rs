@@ -73,12 +73,9 @@ table! {
 
         ///
         /// `[service.pow] queue_rate`, unless the command has `PoWQueueRate`.
-        default_pow_queue_rate: NumberOrAuto = unset("as in a service", "\"auto\""), Restart,
-            |config| if config.extension.control.defaults.is_queue_rate_auto {
-                Shown::from("auto")
-            } else {
-                Shown::from(config.extension.control.defaults.pow_queue_rate)
-            };
+        default_pow_queue_rate: NumberOrAuto = text("auto"), Restart, |config| {
+            config.extension.control.defaults.pow_queue_rate.map_or("auto".into(), Shown::from)
+        };
 
         ///
         /// `streams_per_circuit_max`, unless the command has a `MaxStreams` above 0.

@@ -10,8 +10,7 @@
 use crate::declaration::table;
 use crate::full::FullService;
 use crate::kinds::{Number, NumberOrAuto, Switch};
-use crate::limits::POW_QUEUE_RATE_DEFAULT;
-use crate::schema::{number, switch, unset};
+use crate::schema::{switch, text, unset};
 use crate::shown::Shown;
 
 table! {
@@ -25,12 +24,8 @@ table! {
         /// machine together, 1 to 1000000. The effort rises when more come. `"auto"` follows what
         /// guards and cores complete, from 250 up to 1000 for each guard set, or in single onion
         /// mode for each instance, with at most 250 that have not paid.
-        queue_rate: NumberOrAuto = number(POW_QUEUE_RATE_DEFAULT as u64), Reload,
-            |service| if service.extension.is_queue_rate_auto {
-                Shown::from("auto")
-            } else {
-                Shown::from(service.settings.pow.queue_rate)
-            };
+        queue_rate: NumberOrAuto = text("auto"), Reload,
+            |service| service.settings.pow.queue_rate.map_or("auto".into(), Shown::from);
 
         /// Introductions that leave the queue at once after a quiet time, at least the rate.
         queue_burst: Number = unset("ten seconds' worth", "2500"), Reload,

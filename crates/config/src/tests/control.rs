@@ -69,7 +69,7 @@ fn a_group_has_a_name_or_a_number_or_is_that_of_the_process() {
 #[test]
 fn the_printed_configuration_has_the_same_control_keys() {
     let config = good(&with(
-        "group = 7\nallow_hostnames = [\"a\", \"b\"]\ndefault_pow_queue_rate = \"auto\"\n\
+        "group = 7\nallow_hostnames = [\"a\", \"b\"]\ndefault_pow_queue_rate = 77\n\
          default_streams_per_circuit_max = 1\ndefault_streams_per_circuit_per_second = 2\n\
          default_bytes_per_circuit_per_second = 3\ndefault_over_limit = \"close\"",
     ));

@@ -18,14 +18,10 @@ fn it_is_off_by_default_and_the_burst_follows_the_rate() {
 }
 
 #[test]
-fn the_automatic_rate_is_carried_printed_and_refused_by_a_released_entry_point() {
-    let text = with("queue_rate = \"auto\"");
-    let file = std::path::Path::new("/etc/rustbalance.toml");
-    let full = crate::FullConfig::from_text(&text, file).expect("the value is right");
-    assert!(full.extension.service(&full.services[0].settings.name).is_queue_rate_auto);
-    assert!(crate::explain::explain(&full).contains("queue_rate = \"auto\""));
-    let refused = crate::Config::from_text(&text, file).expect_err("`Config` has no such value");
-    assert_eq!(refused.problems()[0].key, "service[0].pow.queue_rate");
+fn the_rate_is_automatic_unless_it_is_a_number() {
+    let rate = |lines: &str| good(&with(lines)).services[0].settings.pow.queue_rate;
+    assert_eq!(["", "queue_rate = \"auto\""].map(rate), [None, None]);
+    assert_eq!(rate("queue_rate = 250"), Some(250));
     problem(&with("queue_rate = \"fast\""), 6, "service[0].pow.queue_rate");
 }
 

@@ -84,7 +84,7 @@ fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
 /// Returns the `[service.pow]` table for the request.
 fn pow_table(request: &OnionRequest, defaults: &AddOnionDefaults) -> toml::Table {
     let rate = request.pow_queue_rate.or(defaults.pow_queue_rate);
-    let is_auto = rate.is_none() && defaults.is_queue_rate_auto;
+    let is_auto = rate.is_none();
     let (rate, burst) = queue_rate_and_burst(rate, request.pow_queue_burst);
     toml::Table::from_iter([
         ("enabled".to_owned(), true.into()),
@@ -144,7 +144,6 @@ mod tests {
     fn a_default_holds_where_the_command_says_nothing() {
         let mut defaults = AddOnionDefaults::default();
         defaults.has_pow = true;
-        defaults.is_queue_rate_auto = true;
         defaults.streams_max = Some(7);
         defaults.streams_per_second = Some(8);
         defaults.bytes_per_second = Some(9);

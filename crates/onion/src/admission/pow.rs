@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_runtime as runtime;
@@ -58,8 +58,8 @@ use super::client::{DecryptedClient, IntroductionError, PointCheck, catch_panic,
 use crate::config::PowSettings;
 use crate::instance_table::LocalInstance;
 use crate::limits::{
-    POW_CORE_QUEUE_MAX, POW_EFFORT_MAX, POW_QUEUE_TURNS_MAX, POW_RENEWAL_CLOSING_SECONDS,
-    POW_RETRY_MS,
+    POW_CORE_QUEUE_MAX, POW_EFFORT_MAX, POW_QUEUE_RATE_DEFAULT, POW_QUEUE_TURNS_MAX,
+    POW_RENEWAL_CLOSING_SECONDS, POW_RETRY_MS,
 };
 use crate::puzzle::v1;
 use crate::puzzle::v1::ClaimedProof;
@@ -90,9 +90,6 @@ pub struct PowDefence {
     /// The seeds for which solutions are accepted.
     seeds: RwLock<Vec<Arc<LiveSeed>>>,
     queue: SharedEffortQueue<QueuedClient>,
-    /// Whether the queue's rate adapts to the rate of completed rendezvous. Written and read by the
-    /// control core.
-    is_rate_auto: AtomicBool,
     /// Wakes a task that hands queued clients to the cores.
     client_queued: Notify,
     /// The effort that this process needs, computed from the load of its queue.
@@ -132,10 +129,10 @@ impl PowDefence {
     /// Creates the defence, without a seed. Returns `None` if `settings` disable proof of work.
     pub(crate) fn new(settings: PowSettings) -> Option<PowDefence> {
         let PowSettings { enabled, queue_rate, queue_burst } = settings;
+        let queue_rate = queue_rate.unwrap_or(POW_QUEUE_RATE_DEFAULT);
         enabled.then(|| PowDefence {
             seeds: RwLock::default(),
             queue: SharedEffortQueue::new(queue_rate, queue_burst, clock::now()),
-            is_rate_auto: AtomicBool::new(false),
             client_queued: Notify::new(),
             own_effort: AtomicU32::new(0),
             tightenings: Mutex::default(),
@@ -273,12 +270,6 @@ impl PowDefence {
     pub fn is_renewing_points(&self, now: Instant) -> bool {
         let closing = Duration::from_secs(POW_RENEWAL_CLOSING_SECONDS);
         self.renewal_seen_at.lock().is_some_and(|at| now < at + closing)
-    }
-
-    /// Switches between the configured queue rate and a rate that adapts to completed rendezvous.
-    #[doc(hidden)]
-    pub fn set_rate_auto(&self, is_auto: bool) {
-        self.is_rate_auto.store(is_auto, Relaxed);
     }
 
     /// Returns the current queue rate, in clients per second.

@@ -8,11 +8,12 @@
 
 use super::RENDEZVOUS_WAIT_MS_MAX;
 
-/// Introductions a second that leave the queue by default (C tor: `HiddenServicePoWQueueRate`).
+/// The rate at which `queue_rate = "auto"` begins, in introductions a second: the default of C
+/// tor's `HiddenServicePoWQueueRate`.
 pub const POW_QUEUE_RATE_DEFAULT: u32 = 250;
 
-/// The default burst is the rate times this many seconds: 2,500 introductions at the default rate,
-/// as in C tor.
+/// The default burst is the rate times this many seconds: 2,500 introductions with `"auto"`, as in
+/// C tor.
 pub const POW_QUEUE_BURST_SECONDS: u32 = 10;
 
 /// The bounds of the rate with `queue_rate = "auto"`. A flood that names unreachable rendezvous

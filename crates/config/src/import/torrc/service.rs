@@ -124,7 +124,14 @@ impl TorrcService {
         if settings.get(POW) == 1 {
             text.push_str("\n[service.pow]\nenabled = true\n");
             let (rate, burst) = settings.pow_queue();
-            text.push_str(&format!("queue_rate = {rate}\nqueue_burst = {burst}\n"));
+            // Without these options, the defaults begin at tor's rate and have its burst.
+            let has_rate = settings.0.contains_key(POW_RATE);
+            if has_rate {
+                text.push_str(&format!("queue_rate = {rate}\n"));
+            }
+            if has_rate || settings.0.contains_key(POW_BURST) {
+                text.push_str(&format!("queue_burst = {burst}\n"));
+            }
         }
         ports.write(settings.get(EXPORT_CIRCUIT_ID) == 1, &mut text);
         let quoted_directory = shell_word(&directory.to_string_lossy());

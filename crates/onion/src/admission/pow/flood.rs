@@ -163,11 +163,9 @@ impl FloodControl {
         let path_count =
             if settings.single_onion.is_some() { serving } else { serving.min(guard_set_count()) };
         pow.queue.with(|queue| {
-            let rate = if pow.is_rate_auto.load(Relaxed) {
+            let rate = settings.pow.queue_rate.unwrap_or_else(|| {
                 rate::next_auto_rate(queue.untightened_rate(), path_count as u32, completions)
-            } else {
-                settings.pow.queue_rate
-            };
+            });
             queue.set_rate(rate, now);
         });
     }

@@ -59,7 +59,7 @@ struct PowProcess<'a> {
 impl<'a> PowProcess<'a> {
     /// One that has no seed yet, and keeps its nonces below `state`.
     fn new(period: &'a PeriodKeys, state: &Path) -> PowProcess<'a> {
-        let pow = PowSettings { enabled: true, queue_rate: 10, queue_burst: 10 };
+        let pow = PowSettings { enabled: true, queue_rate: Some(10), queue_burst: 10 };
         let settings = ServiceSettings { pow, ..ServiceSettings::for_tests("main") };
         let service = Service::new(settings, 1, Vec::new(), Arc::default());
         service.local_instances()[0].set_alive(true);

@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_tightening_never_loosens_is_no_harm_and_ends_by_itself() {
-        let settings = PowSettings { enabled: true, queue_rate: 100, queue_burst: 1000 };
+        let settings = PowSettings { enabled: true, queue_rate: Some(100), queue_burst: 1000 };
         let pow = PowDefence::new(settings).expect("proof of work is enabled");
         let now = clock::now();
         let after = |seconds| now + Duration::from_secs(seconds);

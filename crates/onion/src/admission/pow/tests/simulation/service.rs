@@ -68,9 +68,9 @@ pub(super) struct SimulatedService {
 
 impl SimulatedService {
     pub(super) fn new(now: Instant, seed: u64) -> SimulatedService {
-        let PowSettings { queue_rate, queue_burst, .. } = PowSettings::default();
+        let queue_burst = PowSettings::default().queue_burst;
         let mut service = SimulatedService {
-            queue: SharedEffortQueue::new(queue_rate, queue_burst, now),
+            queue: SharedEffortQueue::new(crate::limits::POW_QUEUE_RATE_DEFAULT, queue_burst, now),
             effort: EffortControl::new(0, now),
             suggested: 0,
             updated_at: now,
