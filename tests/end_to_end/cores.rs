@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 use rustbalance_lab::client::{Client, fresh_user};
 use rustbalance_lab::{measure, wait_until};
 use rustbalance_types::clock;
-use support::spread::{counts, start_with_guards_apart, user_of_each_instance};
+use support::spread::{counts, user_of_each_instance};
 
 use crate::service::{Service, Spec, echo};
 
@@ -166,7 +166,7 @@ fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_ser
     let (lab, client) = crate::lab();
     let turbo_lines = "circuits = \"native\"".to_owned();
     let spec = Spec { instances: 4, turbo_lines, ..Spec::default() };
-    let service = start_with_guards_apart(lab, &spec);
+    let service = Service::start(lab, &spec);
     for _ in 0..30 {
         client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
     }

@@ -7,7 +7,6 @@ use std::io::{Read as _, Write as _};
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Lab, measure, wait_until};
 use serde_json::Value;
-use support::spread::start_with_guards_apart;
 
 use crate::service::{Service, Spec, echo, sum_of_instances};
 
@@ -31,7 +30,7 @@ fn two_hundred_fresh_circuits_none_fails_and_both_instances_serve() {
     let (lab, client) = crate::lab();
     let root = tempfile::tempdir().expect("a temporary directory can be made");
     let (tcp, _, hashes) = nginx(lab, root.path(), &[1024]);
-    let service = start_with_guards_apart(lab, &Spec { backends: vec![tcp], ..Spec::default() });
+    let service = Service::start(lab, &Spec { backends: vec![tcp], ..Spec::default() });
     let failed: Vec<String> = std::thread::scope(|scope| {
         let fetch = |_| {
             let (onion, hash) = (&service.onion, &hashes[0]);

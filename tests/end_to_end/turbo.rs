@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use rustbalance_lab::Client;
 use rustbalance_lab::client::fresh_user;
 use serde_json::Value;
+use support::spread::counts;
 
 use crate::daemon::{directory, process};
 use crate::instances::{data_threads, order, serves_with, turbo};
@@ -18,6 +19,24 @@ fn instances_come_and_go_while_clients_are_served_and_open_streams_go_on() {
     let service = Service::start(lab, &Spec { instances: 1, port_lines: port, ..Spec::default() });
     assert_eq!(data_threads(&service).len(), 1);
     loses_no_request(&service, || come_and_go(&service, client));
+}
+
+/// Both links were opened on the only core. Clients come one by one, so that core has time for all.
+#[test]
+fn a_second_instance_gets_the_clients_of_one_guard_although_both_links_stay_on_the_first_core() {
+    let (lab, client) = crate::lab();
+    let service = Service::start(lab, &Spec { instances: 1, ..Spec::default() });
+    // After these clients, one of the two guards lacks a link once in 32,768 times.
+    let visit = || drop(client.fetch_fresh(&service.onion, 80, "/").expect("it is served"));
+    (0..16).for_each(|_| visit());
+    order(&service, &["set", "2"]);
+    serves_with(&service, 2);
+    // Without a guard of its own, the second core gets only the clients that find the first busy.
+    let is_shared = (0..60).any(|_| {
+        visit();
+        counts(&service, "rendezvous_total")[1] >= 10
+    });
+    assert!(is_shared, "{:#}", service.status());
 }
 
 /// Instances come, go, and come again, and streams that were opened meanwhile go on.

@@ -1,33 +1,16 @@
-//! Gets clients onto every instance. At rest only the cores that own a guard's link serve clients.
+//! Gets clients onto every instance. At rest only the home cores of the guards serve clients.
 
-use std::fs::DirBuilder;
 use std::net::TcpListener;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::time::Duration;
 
 use rustbalance_lab::client::{Client, fresh_user};
 use rustbalance_lab::{Lab, wait_until};
 
 use crate::introducer::{Introducer, Meeting};
-use crate::service::{Service, Spec};
+use crate::service::Service;
 
 /// Clients before the load begins: one of two guards gets none of them once in 32,768 times.
 const CLIENTS_AT_REST: usize = 16;
-
-/// Starts a service whose two guards' links are on different cores, as on the public network.
-///
-/// In the lab every relay is a fallback directory. So a link of the bootstrap may turn out to lead
-/// to a guard, on the core of the other guard's link. This service needs no such link: it gets the
-/// directory cache of another one.
-pub fn start_with_guards_apart(lab: &Lab, spec: &Spec) -> Service {
-    let earlier = Service::start(lab, spec).take_dir();
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let arti = dir.path().join("state/arti");
-    DirBuilder::new().recursive(true).mode(0o700).create(&arti).expect("it is writable");
-    std::fs::rename(earlier.path().join("state/arti/cache"), arti.join("cache"))
-        .expect("the earlier service has a cache");
-    Service::start_in(lab, spec, dir)
-}
 
 /// Returns a count of each instance.
 pub fn counts(service: &Service, name: &str) -> Vec<u64> {

@@ -24,6 +24,7 @@ pub mod first_hop;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod group;
+pub mod guard_homes;
 pub mod half_open;
 pub mod handover;
 mod late_destroy;

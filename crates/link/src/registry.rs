@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::SystemTime;
 
-use rand::seq::IteratorRandom as _;
 use rustbalance_circuit::LinkPressure;
 use rustbalance_runtime::{CoreId, current_core, time};
 use rustbalance_types::sync::{Mutex, RwLock};
@@ -140,6 +139,11 @@ impl LinkRegistry {
     /// Returns the open links, oldest first.
     pub(crate) fn links(&self) -> Vec<Arc<LinkRecord>> {
         self.records.read().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Returns the number and the data core of each link to a guard.
+    pub(crate) fn guard_cores(&self) -> Vec<(u64, u16)> {
+        self.guard_cores.read().clone()
     }
 
     /// Returns the bytes received and sent on all links so far, including closed links.
@@ -294,20 +298,6 @@ pub(crate) fn is_proxy(peer: SocketAddr) -> bool {
 /// Returns the data core that owns the newest link to this relay.
 pub fn link_core(relay: &RelayIdentity) -> Option<u16> {
     links_to(relay).first()?.data_core()
-}
-
-/// Returns the data core that owns a randomly chosen link to a guard, among the cores that
-/// `is_allowed` accepts.
-pub fn random_guard_core(is_allowed: impl Fn(u16) -> bool) -> Option<u16> {
-    let group = current_group()?;
-    let cores = group.registry.guard_cores.read();
-    cores.iter().map(|(_, core)| *core).filter(|core| is_allowed(*core)).choose(&mut rand::rng())
-}
-
-/// Returns the data core of each link to a guard.
-pub fn guard_link_cores() -> Vec<u16> {
-    let Some(group) = current_group() else { return Vec::new() };
-    group.registry.guard_cores.read().iter().map(|(_, core)| *core).collect()
 }
 
 /// Returns the part of the links to guards that data core `number` owns, from 0 to 1.

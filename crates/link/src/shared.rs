@@ -58,6 +58,8 @@ pub(crate) type LostGuardLink = OnceLock<Option<DialHold>>;
 pub struct SharedLink {
     /// The core that runs the task.
     owner: CoreId,
+    /// The same as in the link's record.
+    number: Option<u64>,
     /// The socket and its protocol state; `None` once the task has ended. Normally the `owner` core
     /// takes this lock. Other cores take it to attach an engine.
     ///
@@ -121,6 +123,7 @@ impl SharedLink {
         let pressure = link_entry.as_ref().map(|entry| Arc::clone(entry.pressure()));
         let link = Arc::new(SharedLink {
             owner: data_core.map_or(CoreId::CONTROL, CoreId::data),
+            number: link_entry.as_ref().map(|entry| entry.number),
             connection: Mutex::new(Some(Box::new(connection))),
             messages: SegQueue::new(),
             budget: SendBudget::default(),
@@ -153,6 +156,11 @@ impl SharedLink {
     /// Returns the core that reads and writes the link's socket.
     pub fn owner(&self) -> CoreId {
         self.owner
+    }
+
+    /// Returns the core that serves the link's clients; see [`crate::guard_homes`].
+    pub fn home(&self) -> CoreId {
+        self.number.and_then(crate::guard_homes::home_of_link).map_or(self.owner, CoreId::data)
     }
 
     /// Returns the record that all engines on the link share.

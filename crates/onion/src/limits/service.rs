@@ -113,7 +113,7 @@ pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 /// `RENDEZVOUS_SLOT_MS`.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
-/// A client's *home* is the core that owns the connection to the guard of the client's circuit. A
+/// A client's *home* is the core that serves the clients of its circuit's guard. A
 /// core has a limit of circuits being built, and a limit of open circuits. The home is preferred to
 /// other cores only while it uses less than `limit / HOME_SHARE_DIVISOR` of each.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;

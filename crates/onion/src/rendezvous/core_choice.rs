@@ -1,9 +1,10 @@
 //! Chooses the instance, and so the core, that serves a client. `dispatch` calls it for each
 //! client.
 //!
-//! A client's *home* is the instance on the core that owns the link which the client's circuit will
-//! use. There the cells stay on one core, and no second core has to wake up. A core is *free* while
-//! it has CPU time and room to spare. The first of these serves the client:
+//! A client's *home* is the instance on the [home core](rustbalance_link::guard_homes) of the link
+//! which the client's circuit will use. There the cells usually stay on one core, and no second
+//! core has to wake up. A core is *free* while it has CPU time and room to spare. The first of
+//! these serves the client:
 //!
 //! 1. the home, if it is free and has a stem ready;
 //! 2. any free core with a stem ready, which saves the client a whole build;

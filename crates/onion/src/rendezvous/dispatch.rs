@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use rand::seq::IteratorRandom as _;
 use rustbalance_link::group::{draw_weighted_stack, stack_count};
-use rustbalance_link::registry::{guard_link_share, random_guard_core};
+use rustbalance_link::guard_homes::guard_homes;
+use rustbalance_link::registry::guard_link_share;
 use rustbalance_runtime::Full;
 use rustbalance_runtime::core::is_busy;
 use rustbalance_types::clock;
@@ -171,9 +173,9 @@ impl Dispatcher {
     }
 
     /// Queues a client for a core of this node, and returns the number of the chosen instance.
-    /// `source` is as in [`Self::place`]. Prefers the core that owns the link to the circuit's
-    /// first hop: a random guard, or in single onion mode the rendezvous point. An instance that
-    /// drains or lacks guards is chosen only if no other can take the request.
+    /// `source` is as in [`Self::place`]. Prefers the home core of a random guard, or in single
+    /// onion mode the core of the link to the rendezvous point. An instance that drains or lacks
+    /// guards is chosen only if no other can take the request.
     ///
     /// # Errors
     /// [`NoInstance`] together with the request, if no core can take it.
@@ -217,13 +219,14 @@ impl Dispatcher {
         let has_guards = !self.is_single_onion;
         let stacks = if has_guards { stack_count() } else { 1 };
         let weighted_stack = if stacks > 1 { draw_weighted_stack() } else { None };
-        let link_core = if has_guards {
-            random_guard_core(|core| weighted_stack.is_none_or(|stack| core % stacks == stack))
+        let home_core = if has_guards {
+            let is_of_stack =
+                |core: &u16| weighted_stack.is_none_or(|stack| core % stacks == stack);
+            guard_homes().into_iter().filter(is_of_stack).choose(&mut rand::rng())
         } else {
             request.point.link_core()
         };
-        // The preferred instance: the one on the core that owns the link.
-        let home = link_core.and_then(|core| core_choice::on_core(locals, core));
+        let home = home_core.and_then(|core| core_choice::on_core(locals, core));
         // Unlike our native circuit engine, arti chooses a circuit's guard itself. With arti, the
         // core of the link is therefore unknown.
         let home = home.filter(|home| self.is_single_onion || home.circuits.are_native());

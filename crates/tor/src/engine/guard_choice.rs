@@ -7,11 +7,11 @@
 //! [`limits::GUARD_CACHE_MS`], or until a guard has no link. Only the first stem through each
 //! cached guard reports that guard's status to arti.
 //!
-//! Among the guards with the best rank, a stem for a client prefers a *local* guard: one whose link
-//! runs on the same core. The client's cells then stay on that core. Each client still gets a
-//! random guard: a new client is handed to the core of a randomly drawn guard, unless that core is
-//! busy (ADR 0028). Guards of unequal [weight](crate::classes) are drawn without that preference,
-//! so their shares do not depend on the cores that the clients get.
+//! Among the guards with the best rank, a stem for a client prefers a *local* guard: one whose
+//! [home](rustbalance_link::guard_homes) is the same core. Each client still gets a random guard: a
+//! new client is handed to the home of a randomly drawn guard, unless that core is busy (ADR 0028).
+//! Guards of unequal [weight](crate::classes) are drawn without that preference, so their shares do
+//! not depend on the cores that the clients get.
 //!
 //! Terms: `docs/concepts.md`.
 
@@ -58,24 +58,24 @@ impl GuardChoice {
         weight: impl Fn(&Ed25519Identity) -> u32,
     ) -> Result<ChosenGuard, NativeError> {
         let now = time::cached_now();
-        let mut link_cores = self.link_cores(paths);
+        let mut homes = self.homes(paths);
         // A guard without an open link will be dialled. The stem that dials it needs an unused
         // monitor, to report the result to arti. So refill the cache in that case too.
-        if self.cached_until.is_none_or(|until| until <= now) || link_cores.contains(&None) {
+        if self.cached_until.is_none_or(|until| until <= now) || homes.contains(&None) {
             let count = netdir.params().guard_use_parallelism.get_u32() as usize;
             self.refill_cache(&paths.guards, count)?;
             let guards = self.cached.iter().map(|(guard, _)| *guard);
             paths.guards.health.note_drawn_from(guards.clone().collect());
             paths.classes.note_guards(guards.collect(), count);
             self.cached_until = Some(now + Duration::from_millis(limits::GUARD_CACHE_MS));
-            link_cores = self.link_cores(paths);
+            homes = self.homes(paths);
         }
         let is_allowed = |guard| avoided.as_ref().is_none_or(|avoided| !avoided.contains(guard));
         let ranks: Vec<_> =
             self.cached.iter().map(|(guard, _)| is_allowed(guard).then(|| rank(guard))).collect();
         let preferred = current_core().filter(|_| kind == StemKind::Rendezvous);
         let weights = Vec::from_iter(self.cached.iter().map(|(guard, _)| weight(guard)));
-        let index = draw(&ranks, &weights, &link_cores, preferred, is_serving);
+        let index = draw(&ranks, &weights, &homes, preferred, is_serving);
         // If every cached guard is `avoided`, ask arti for another primary guard.
         let Some(index) = index else { return primary_guard(&paths.guards, avoided) };
         let (guard, monitor) = &mut self.cached[index];
@@ -104,11 +104,11 @@ impl GuardChoice {
         Ok(())
     }
 
-    /// Returns, for each cached guard, the core that runs its link; `None` if no link is open.
-    fn link_cores(&self, paths: &StackPaths) -> Vec<Option<CoreId>> {
+    /// Returns, for each cached guard, its home core; `None` if no link is open.
+    fn homes(&self, paths: &StackPaths) -> Vec<Option<CoreId>> {
         let links =
             self.cached.iter().map(|(guard, _)| SharedLink::find(paths.stack, &(*guard).into()));
-        links.map(|link| Some(link?.owner())).collect()
+        links.map(|link| Some(link?.home())).collect()
     }
 }
 
@@ -137,23 +137,23 @@ fn primary_guard(
 fn draw<Rank: Ord>(
     ranks: &[Option<Rank>],
     weights: &[u32],
-    link_cores: &[Option<CoreId>],
+    homes: &[Option<CoreId>],
     preferred: Option<CoreId>,
     serves_clients: impl Fn(u16) -> bool,
 ) -> Option<usize> {
     let preferred = preferred.filter(|_| weights.iter().all(|weight| *weight == weights[0]));
-    let candidates = Vec::from_iter(candidates(ranks, link_cores, preferred, serves_clients));
+    let candidates = Vec::from_iter(candidates(ranks, homes, preferred, serves_clients));
     candidates.choose_weighted(&mut rand::rng(), |index| weights[*index]).ok().copied()
 }
 
-/// Returns the guards to choose from, as indices into `ranks` and `link_cores`. These have each
-/// guard's rank, or `None` if it may not be chosen, and the core of its link.
+/// Returns the guards to choose from, as indices into `ranks` and `homes`. These have each
+/// guard's rank, or `None` if it may not be chosen, and its home core.
 ///
 /// Only the guards with the lowest rank are returned. Of those, only the ones on the `preferred`
-/// core are returned, if it has any and every guard's link is on a core that serves clients.
+/// core are returned, if it has any and every guard's home serves clients.
 fn candidates<Rank: Ord>(
     ranks: &[Option<Rank>],
-    link_cores: &[Option<CoreId>],
+    homes: &[Option<CoreId>],
     preferred: Option<CoreId>,
     serves_clients: impl Fn(u16) -> bool,
 ) -> impl Iterator<Item = usize> {
@@ -161,10 +161,10 @@ fn candidates<Rank: Ord>(
     let best =
         (0..ranks.len()).filter(move |index| lowest.is_some() && ranks[*index].as_ref() == lowest);
     let has_clients =
-        |owner: &Option<CoreId>| owner.and_then(CoreId::data_index).is_some_and(&serves_clients);
-    let prefers_local = link_cores.iter().all(has_clients)
-        && best.clone().any(|index| link_cores[index] == preferred);
-    best.filter(move |index| !prefers_local || link_cores[*index] == preferred)
+        |home: &Option<CoreId>| home.and_then(CoreId::data_index).is_some_and(&serves_clients);
+    let prefers_local =
+        homes.iter().all(has_clients) && best.clone().any(|index| homes[index] == preferred);
+    best.filter(move |index| !prefers_local || homes[*index] == preferred)
 }
 
 #[cfg(test)]
@@ -173,24 +173,22 @@ mod tests {
 
     #[test]
     fn a_small_guard_gets_a_fifth_of_the_stems_on_its_own_core_too_unless_the_other_fails() {
-        let link_cores = [0, 1].map(|core| Some(CoreId::data(core)));
+        let homes = [0, 1].map(|core| Some(CoreId::data(core)));
         let of_small = |ranks: [_; 2], core| {
-            let drawn = (0..10_000).map(|_| draw(&ranks, &[4, 16], &link_cores, core, |_| true));
+            let drawn = (0..10_000).map(|_| draw(&ranks, &[4, 16], &homes, core, |_| true));
             drawn.filter(|guard| *guard == Some(0)).count()
         };
-        for core in link_cores {
+        for core in homes {
             let count = of_small([Some(0); 2], core);
             assert!((1750..=2250).contains(&count), "{count} on {core:?}");
         }
-        assert_eq!(of_small([Some(0), Some(1)], link_cores[1]), 10_000);
+        assert_eq!(of_small([Some(0), Some(1)], homes[1]), 10_000);
     }
 
     #[test]
     fn a_core_leaves_its_own_guard_for_one_that_does_better() {
-        let link_cores = [0, 1].map(|core| Some(CoreId::data(core)));
-        let of = |ranks: [_; 2]| {
-            Vec::from_iter(candidates(&ranks, &link_cores, link_cores[0], |_| true))
-        };
+        let homes = [0, 1].map(|core| Some(CoreId::data(core)));
+        let of = |ranks: [_; 2]| Vec::from_iter(candidates(&ranks, &homes, homes[0], |_| true));
         assert_eq!(of([Some(1), Some(0)]), [1]);
         assert_eq!(of([None, Some(5)]), [1]);
         assert_eq!(of([Some(1), Some(1)]), [0]);
@@ -200,18 +198,18 @@ mod tests {
     #[test]
     fn a_core_keeps_to_its_own_guards_only_while_every_guard_gets_clients() {
         let [first, second, third, resting] = [0, 1, 2, 3].map(|core| Some(CoreId::data(core)));
-        let of = |link_cores: [_; 2], core| {
-            Vec::from_iter(candidates(&[Some(0); 2], &link_cores, core, |core| core < 3))
+        let of = |homes: [_; 2], core| {
+            Vec::from_iter(candidates(&[Some(0); 2], &homes, core, |core| core < 3))
         };
         assert_eq!([first, second].map(|core| of([first, second], core)), [[0], [1]]);
-        for (link_cores, core) in [
+        for (homes, core) in [
             ([first, first], first),
             ([first, second], third),
             ([first, second], None),
             ([first, None], first),
             ([first, resting], first),
         ] {
-            assert_eq!(of(link_cores, core), [0, 1], "{link_cores:?} on {core:?}");
+            assert_eq!(of(homes, core), [0, 1], "{homes:?} on {core:?}");
         }
     }
 }

@@ -2,7 +2,7 @@
 //! Stems are built in advance, so that a client waits only for the last hop.
 //!
 //! The pool's target size is the recent peak rate of new clients, multiplied by the time of two
-//! builds. Without clients, only the cores of the links to guards keep stems. A client that finds
+//! builds. Without clients, only the home cores of the guards keep stems. A client that finds
 //! no stem in the pool starts a build, and takes the first stem that becomes ready. If that stem
 //! comes from another build, the stem of the client's own build later goes to another client.
 //!
@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 use futures::channel::oneshot;
 use rand::RngExt as _;
 use rustbalance_link::group::stack_count;
-use rustbalance_link::registry::guard_link_cores;
+use rustbalance_link::guard_homes::guard_homes;
 use rustbalance_runtime::core::{is_busy, is_serving};
 use rustbalance_runtime::{self as runtime, CoreId, current_core, time};
 use rustbalance_types::sync::Mutex;
@@ -424,12 +424,12 @@ impl StemPool {
         }
     }
 
-    /// Sets the number of idle stems by the cores of the links; returns whether it has grown.
+    /// Sets the number of idle stems by the guards' home cores; returns whether it has grown.
     fn follow_links(&self) -> bool {
         let Some(core) = current_core().and_then(CoreId::data_index) else { return false };
-        let mut link_cores = guard_link_cores();
-        link_cores.retain(|core| is_serving(*core) && !is_busy(*core));
-        let idle_stems = sizing::idle_stems(core, &link_cores, stack_count());
+        let mut homes = guard_homes();
+        homes.retain(|core| is_serving(*core) && !is_busy(*core));
+        let idle_stems = sizing::idle_stems(core, &homes, stack_count());
         std::mem::replace(&mut self.state.lock().demand.idle_stems, idle_stems) < idle_stems
     }
 

@@ -31,16 +31,16 @@ pub(crate) struct StemDemand {
     pub(crate) idle_stems: usize,
 }
 
-/// Returns how many stems `core` keeps ready without clients. `link_cores` has the core of each
-/// link to a guard, of all `stacks`, since a client goes to the core of its link first.
-pub(crate) fn idle_stems(core: u16, link_cores: &[u16], stacks: u16) -> usize {
-    if !link_cores.iter().any(|other| other % stacks == core % stacks) {
+/// Returns how many stems `core` keeps ready without clients. `homes` has the home core of each
+/// link to a guard, of all `stacks`, since a client goes to its guard's home first.
+pub(crate) fn idle_stems(core: u16, homes: &[u16], stacks: u16) -> usize {
+    if !homes.iter().any(|other| other % stacks == core % stacks) {
         // These stems dial the guards, or use links on cores that take no clients.
         return limits::STEMS_SPARE;
     }
     // A lone link leaves room for the second guard's.
-    let for_each_link = (limits::STEMS_IDLE_MAX / link_cores.len().max(2)).max(1);
-    for_each_link * link_cores.iter().filter(|other| **other == core).count()
+    let for_each_link = (limits::STEMS_IDLE_MAX / homes.len().max(2)).max(1);
+    for_each_link * homes.iter().filter(|other| **other == core).count()
 }
 
 impl StemBuilds {
