@@ -498,3 +498,12 @@ lab_end() {
     stop_group "$LAB_PID" 30
     LAB_PID=""
 }
+
+# Prints the number of cores, of which each may have several threads, and at most the number of CPUs
+# that this process may use.
+physical_cores() {
+    local cores cpus
+    cpus=$(nproc)
+    cores=$(lscpu --parse=SOCKET,CORE | grep --invert-match '^#' | sort --unique | wc --lines) || cores=$cpus
+    printf '%d\n' $((cores < cpus ? cores : cpus))
+}

@@ -43,6 +43,20 @@ fn read(directory: &Directory, out: &str) -> String {
     said.trim().to_owned()
 }
 
+#[test]
+fn the_threads_of_a_core_count_once() {
+    let directory = Directory::new("cores");
+    let count = |cpus: u16, lscpu: &str| {
+        let commands =
+            format!("nproc() {{ echo {cpus}; }}; lscpu() {{ {lscpu}; }}; physical_cores");
+        bash(directory.path(), &commands).1
+    };
+    let two_sockets = "printf '%s\\n' '# Socket,Core' {0,1},{0..15} {0,1},{0..15}";
+    assert_eq!(count(64, two_sockets), "32\n");
+    assert_eq!(count(4, two_sockets), "4\n", "the process may use only some CPUs");
+    assert_eq!(count(64, "false"), "64\n");
+}
+
 /// Run all tests of the small program, so many at a time.
 fn one_hangs(threads: &str) {
     let directory = Directory::new(&format!("hanging-{threads}"));

@@ -128,7 +128,7 @@ fn all_cores_serve_a_service_whose_points_are_on_one_instance() {
     let [(holder, _)] = wait_for_holders(&service, "main", 1)[..] else { unreachable!("one") };
     assert_ne!(holder, 0, "the name `main` chooses an instance that `turbo off` removes");
     let summary = service.service_status()["summary"].to_string();
-    assert!(summary.contains("Aggregating 1/1 Instances"), "{summary}");
+    assert!(summary.contains("Aggregating 3/3 Instances"), "{summary}");
     let serving = || {
         let status = service.service_status();
         let instances = status["instances"].as_array().into_iter().flatten();

@@ -176,8 +176,13 @@ fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_ser
     let owns_link = |core: &usize| {
         links.iter().any(|link| link["core"] == *core && link["circuits"].as_u64() > Some(0))
     };
-    let at_links: Vec<u64> = (0..4).filter(owns_link).map(|core| served[core]).collect();
-    let have_stayed = matches!(at_links[..], [a @ (1..), b @ (1..)] if a + b >= 24);
+    // If both links share a core, the second guard's home is the next core.
+    let mut homes = Vec::from_iter((0..4).filter(owns_link));
+    if let [shared] = homes[..] {
+        homes.push((shared + 1) % 4);
+    }
+    let at_homes = Vec::from_iter(homes.iter().map(|core| served[*core]));
+    let have_stayed = matches!(at_homes[..], [a @ (1..), b @ (1..)] if a + b >= 24);
     assert!(have_stayed, "{served:?}: {status:#}");
     user_of_each_instance(lab, client, &service);
 }

@@ -12,9 +12,10 @@ use rustbalance_onion::descriptor::point_text;
 use rustbalance_types::clock;
 use serde_json::Value;
 
+use crate::instances::aggregates;
 use crate::introducer::{Introducer, Meeting};
 use crate::losses::loses_no_request;
-use crate::service::{Service, Spec, held, state_dir};
+use crate::service::{Service, Spec, held, state_dir, sum_of_instances};
 
 /// `rustbalance hydra swap ...`, asked of this service.
 fn swap(service: &Service, instance: &str) -> Output {
@@ -68,6 +69,42 @@ fn a_standby_takes_the_place_of_an_instance_at_an_order_and_in_a_flood() {
     let refused = swap(&service, &with_role(&service, "standby").first().expect("one").to_string());
     assert_eq!(refused.status.code(), Some(1), "a standby is not published: {refused:?}");
     assert_eq!(swap(&service, "9").status.code(), Some(64));
+}
+
+#[test]
+fn eight_instances_publish_one_descriptor_whatever_becomes_of_the_standbys() {
+    let (lab, client) = crate::lab();
+    let spec = Spec { instances: 8, ..Spec::default() };
+    let service = Service::start(lab, &spec);
+    let reload = |standby: usize| {
+        let turbo_lines = format!("[hydra]\nstandby = {standby}");
+        service.configure(lab, &Spec { turbo_lines, ..spec.clone() });
+        service.signal(nix::sys::signal::Signal::SIGHUP);
+    };
+    let settles = |standby: usize| {
+        wait_until("five instances are published, and all but the standbys count", 120, || {
+            let status = service.service_status();
+            let has_points = sum_of_instances(&status, "intro_points") == 15 + 3 * standby as u64;
+            (has_points && aggregates(&status, 8 - standby)).then_some(())
+        })
+        .unwrap_or_else(|error| panic!("{error}: {:#}", service.service_status()));
+        assert_eq!(service.service_status()["descriptors"][0]["variants"], 1);
+        assert_eq!(with_role(&service, "standby").len(), standby);
+        with_role(&service, "named")
+    };
+    let first = settles(0);
+    reload(1);
+    assert_eq!((settles(1), first.len()), (first.clone(), 5));
+    let taken = &first | &with_role(&service, "standby");
+    let without_points = (0..8).find(|id| !taken.contains(id)).expect("two have no points");
+    let refused = swap(&service, &without_points.to_string());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("is not published"), "{refused:?}");
+    let swapped = swap(&service, &first.first().expect("one of five").to_string());
+    assert!(swapped.status.success(), "{swapped:?}");
+    reload(0);
+    let last = settles(0);
+    assert_eq!((last.len(), (&last & &first).len()), (5, 4));
+    client.fetch_fresh(&service.onion, 80, "/").expect("the service is reached");
 }
 
 /// An attacker reads the standby's introduction points in the process's memory, and comes to one.

@@ -10,6 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::wait_until;
 
 use crate::clients::run;
+use crate::instances::serves_with;
 use crate::introducer::{Introducer, Meeting};
 use crate::service::{Service, Spec, state_dir, sum_of_instances};
 use crate::upgrading::{LoggedClient, process, replace, serving};
@@ -111,6 +112,28 @@ fn a_descriptor_stays_good_after_a_reload_and_an_upgrade() {
     });
     assert_eq!(stored_points(&service), first);
     signal(&service, Signal::SIGKILL);
+}
+
+/// The old process has points on every instance, as an earlier release has by default.
+#[test]
+fn an_upgrade_of_a_big_machine_leaves_one_descriptor_and_the_old_ones_stay_good() {
+    let (lab, _) = crate::lab();
+    // Three instances with six points each would take six descriptors.
+    let lines = |more| format!("intro_points_per_instance = 6\n{more}");
+    let old = Spec { service_lines: lines("intro_instances = 3"), ..spec(3) };
+    let mut service = Service::start(lab, &old);
+    let published = |service: &Service, field: &str| {
+        service.service_status()["descriptors"][0][field].as_u64().unwrap_or(0)
+    };
+    let first = wait_for_stored(&service, 18);
+    keeps_its_descriptor(&mut service, |service| {
+        service.configure(lab, &Spec { service_lines: lines(""), ..spec(3) });
+        replace(lab, service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    });
+    serves_with(&service, 3);
+    assert_eq!((count(&service, "intro_points"), published(&service, "variants")), (12, 1));
+    assert_eq!(stored_points(&service), first, "no point has closed, and none is new");
+    kill(process(serving(&service).expect("it answers")), Signal::SIGKILL).expect("it runs");
 }
 
 /// The introducer never fetches a second descriptor, so its messages also show that the point is

@@ -62,7 +62,8 @@ fn connect(client: &Client, onion: &str) -> Vec<String> {
 #[test]
 fn twelve_instances_of_three_points_are_all_found_and_all_reached() {
     let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let service = Service::start(&lab, &Spec { instances: 12, ..Spec::default() });
+    let service_lines = "intro_instances = 12".to_owned();
+    let service = Service::start(&lab, &Spec { instances: 12, service_lines, ..Spec::default() });
     let found = verified(&service);
     let hsdirs = found["verification"]["hsdirs"].as_array().expect("a list");
     let periods: BTreeSet<u64> = hsdirs.iter().filter_map(|one| one["period"].as_u64()).collect();

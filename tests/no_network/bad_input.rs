@@ -434,6 +434,7 @@ fn more_instances_than_cores_are_only_warned_of() {
     let check = without_connections(|| place.rustbalance(&check));
     assert_eq!(check.code, 0, "{}", check.err);
     assert_says(&check.err, &["rustbalance.toml", "warning", "turbo.instances", "256 instances"]);
+    assert!(!check.err.contains("introduction points"), "{}", check.err);
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod cpus;
 mod csr;
 mod directory;
 mod disks;
+mod holders;
 mod hostname;
 mod library;
 mod maintenance;

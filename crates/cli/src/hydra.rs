@@ -51,7 +51,7 @@ fn format_service(service: &ServiceStatus) -> String {
     let is_off = hydra.mode == HydraMode::Off;
     let state = if is_off { "flood detection is off" } else { flood_label(hydra).word };
     let swaps = format_swaps(hydra.swaps_total, hydra.last_swap_at.as_deref());
-    // Only an instance of this process has a role.
+    // Only an instance of this process that keeps introduction points has a role.
     let local = service.instances.iter().filter(|instance| instance.role.is_some());
     let table = TextTable::new(local)
         .column("instance", |instance| instance.id)
@@ -118,7 +118,7 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<ExitCode, AskError> {
 
 /// Returns the service's instance with this number, if the instance runs in this process.
 fn local_instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatus> {
-    service.instances.iter().find(|instance| instance.id == number && instance.role.is_some())
+    service.instances.iter().find(|instance| instance.id == number && instance.core.is_some())
 }
 
 /// How far the replacement of an instance has come. The variants are ordered so that the minimum

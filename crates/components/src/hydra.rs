@@ -41,7 +41,7 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 pub struct Hydra {
     /// The rules from `[hydra]`.
     rules: Mutex<Rules>,
-    /// The in-process instances. Hydra sets whether new instances begin as standbys.
+    /// The in-process instances. Hydra sets how many of them stand by.
     instances: Arc<Instances>,
     /// The data cores, whose CPU time the detectors read.
     cores: Arc<Cores>,
@@ -95,8 +95,23 @@ impl Hydra {
 
     /// Use these `[hydra]` rules from now on.
     pub fn configure(&self, rules: Rules) {
-        self.instances.set_stand_by(rules.mode != HydraMode::Off && rules.standby > 0);
-        *self.rules.lock() = rules;
+        let mut current = self.rules.lock();
+        self.instances.set_standbys(if rules.mode == HydraMode::Off { 0 } else { rules.standby });
+        *current = rules;
+    }
+
+    /// Updates a service's holders, its detectors and its roles. Returns the service's state.
+    fn poll(&self, service: &Arc<ServiceShared>) -> HydraState {
+        let rules = {
+            // Under the lock, the holders are chosen for the number of standbys of these rules.
+            let rules = self.rules.lock();
+            service.service.choose_holders();
+            *rules
+        };
+        self.with_watch(service, |watch| {
+            watch.poll(service, &self.cores, &rules, clock::now());
+            watch.state
+        })
     }
 
     /// Call `action` with a service's state, which is made on first use.
@@ -114,8 +129,7 @@ impl Hydra {
     /// the state of services that have ended.
     pub fn assign_first_roles(&self, service: &Arc<ServiceShared>) {
         self.services.lock().retain(|_, (service, _)| service.strong_count() > 0);
-        let rules = *self.rules.lock();
-        self.with_watch(service, |watch| watch.poll(service, &self.cores, &rules, clock::now()));
+        self.poll(service);
     }
 
     /// Watch a service's instances, for as long as the future is polled.
@@ -125,12 +139,7 @@ impl Hydra {
             crate::fault::leak(&service.service);
             #[cfg(feature = "fault-injection")]
             crate::fault::silence(&service.service);
-            let rules = *self.rules.lock();
-            let state = self.with_watch(service, |watch| {
-                watch.poll(service, &self.cores, &rules, clock::now());
-                watch.state
-            });
-            let wait = match state {
+            let wait = match self.poll(service) {
                 HydraState::Swapping => limits::HYDRA_SWAP_POLL_MS,
                 _ => limits::HYDRA_POLL_MS,
             };
@@ -147,22 +156,30 @@ impl Hydra {
     ) -> Result<SwapAnswer, SwapRefused> {
         let Ok(_change_guard) = self.change_lock.begin() else { return Err(SwapRefused::Ending) };
         let mut services = registry.served();
-        // A request without a service's name applies to all services, with one exception. A service
-        // that limits its number of point holders (`intro_instances`) is skipped if it cannot swap
-        // this instance.
-        services.retain(|service| match &request.service {
-            Some(name) => service.name() == name,
-            None => service.intro_instances.is_none() || can_swap(service, request.instance),
-        });
+        services
+            .retain(|service| request.service.as_ref().is_none_or(|name| service.name() == name));
+        // Services have different holders, so those that cannot swap this instance are skipped. If
+        // none can, they stay for the reason of the refusal.
+        if services.iter().any(|service| can_swap(service, request.instance)) {
+            services.retain(|service| can_swap(service, request.instance));
+        }
         if services.is_empty() {
             return Err(SwapRefused::Unknown);
         }
         let rules = *self.rules.lock();
         let now = clock::now();
         let number = usize::from(request.instance);
+        let exists = |service: &ServiceShared| {
+            let locals = service.service.local_instances();
+            locals.iter().any(|local| local.number() == number && !local.is_draining())
+        };
         let refused = |service: &ServiceShared, why: Refused| match why {
-            Refused::Unknown => SwapRefused::Unknown,
-            _ => SwapRefused::NotNow { service: service.name().to_owned(), why: why.text() },
+            Refused::Unknown if !exists(service) => SwapRefused::Unknown,
+            why => {
+                // The policy knows only the holders.
+                let why = if why == Refused::Unknown { Refused::NotPublished } else { why };
+                SwapRefused::NotNow { service: service.name().to_owned(), why: why.text() }
+            }
         };
         // Check every service before any of them changes.
         for service in &services {
@@ -254,10 +271,11 @@ impl Hydra {
     }
 }
 
-/// Whether `instance` keeps introduction points for a service, and is not the only one that does.
+/// Whether a service publishes `instance`, and has other holders too.
 fn can_swap(service: &ServiceShared, instance: u16) -> bool {
     let holders = service.service.point_holders();
-    holders.len() > 1 && holders.iter().any(|local| local.entry.number == instance)
+    let mut published = holders.iter().filter(|local| local.role() == Role::Named);
+    holders.len() > 1 && published.any(|local| local.entry.number == instance)
 }
 
 impl ServiceWatch {
@@ -316,10 +334,13 @@ impl ServiceWatch {
             self.detectors.iter_mut().for_each(|(_, detector)| detector.reset());
         }
         self.is_renewing = is_renewing;
-        match rules.mode {
-            HydraMode::Auto if is_renewing => Rules { mode: HydraMode::Manual, ..*rules },
-            _ => *rules,
-        }
+        let mode = match rules.mode {
+            HydraMode::Auto if is_renewing => HydraMode::Manual,
+            mode => mode,
+        };
+        // The floor is for each instance, and a holder may receive the introductions of several.
+        let rate_floor = rules.rate_floor.saturating_mul(service.service.load_factor());
+        Rules { mode, rate_floor, ..*rules }
     }
 
     /// Feed each instance's counters to its detector, and log when a flood begins or ends.

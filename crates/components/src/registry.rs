@@ -25,7 +25,7 @@ use rustbalance_onion::publish::revision::{RevisionError, Revisions};
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::{Engine, PublisherStatus};
 use rustbalance_onion::{
-    ExternalConfig, ExternalInstance, FileMask, Instances, Service, ServiceSettings,
+    ExternalConfig, ExternalInstance, FileMask, Instances, IntroInstances, Service, ServiceSettings,
 };
 use rustbalance_policy::hydra::peers::PeerState;
 use rustbalance_policy::serving::ServingState;
@@ -101,8 +101,8 @@ pub struct ServiceShared {
     /// Set when a controller removes the service. It then refuses new streams, and its open streams
     /// have no time limit.
     pub finishes_streams: Arc<AtomicBool>,
-    /// At most this many instances keep introduction points for the service; `None` for no limit.
-    pub intro_instances: Option<u16>,
+    /// The key `intro_instances`, if it is set.
+    intro_instances: Option<u16>,
     /// A warning for the status, if single onion mode may have revealed this address's location.
     pub warning: Option<&'static str>,
     /// Whether `served.json` has this generation. Written when a failed write is repeated.
@@ -171,8 +171,15 @@ impl ServiceShared {
             if is_added { Vec::new() } else { externals(&settings, &common.daemons.borrow()) };
         let overload = Arc::clone(&common.overload);
         let intro_instances = resolved.intro_instances;
-        let service =
-            common.instances.create_service(settings, externals, overload, intro_instances);
+        let holders = match intro_instances {
+            // A process may have hundreds of added services, so they get no further standbys.
+            Some(count) if is_added => Some(IntroInstances::Exactly(count)),
+            Some(count) => Some(IntroInstances::WithStandbys(count)),
+            // A single onion service does not hide from relays.
+            None if common.is_single_onion => None,
+            None => Some(IntroInstances::OneDescriptor),
+        };
+        let service = common.instances.create_service(settings, externals, overload, holders);
         if let Some(pow) = &service.pow {
             let now = rustbalance_types::clock::now();
             let older = older.and_then(|older| older.service.pow.as_ref());

@@ -335,8 +335,7 @@ impl Turbo {
                 number: entry.number,
                 core: entry.core,
                 stage,
-                has_points: (locals.iter())
-                    .all(|local| !local.is_point_holder() || !local.points().is_empty()),
+                has_points: locals.iter().any(|local| !local.points().is_empty()),
                 drives_a_link: cores_with_links.contains(&entry.core),
                 is_unpublished: served
                     .iter()

@@ -180,16 +180,6 @@ impl Config {
                     service.settings.name
                 ));
             }
-            let points = u16::from(service.settings.intro_points_max);
-            let instances = instances.saturating_add(daemons);
-            if instances > points {
-                warnings.push(format!(
-                    "service \"{}\": {instances} instances share {points} introduction points, so \
-                     some instances have none and serve only clients that others hand over; raise \
-                     intro_points_max or lower turbo.instances",
-                    service.settings.name
-                ));
-            }
         }
         warnings
     }

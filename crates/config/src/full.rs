@@ -84,7 +84,7 @@ pub(crate) struct WantedBandwidth {
 pub struct ServiceExtension {
     /// The file to which the onion address is written.
     pub hostname_file: Option<PathBuf>,
-    /// The maximum number of instances that keep introduction points; `None` for all.
+    /// The number of instances that keep introduction points, if the key is set.
     pub intro_instances: Option<u16>,
     /// The first virtual port of each port range with `proxy_protocol = "tor"`. Such a range sends
     /// its backends C tor's variant of the PROXY protocol line. Its `PortConfig` cannot express

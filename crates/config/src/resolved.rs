@@ -23,7 +23,7 @@ pub struct ResolvedService {
     pub circuit_limits: CircuitLimits,
     /// The file to which the onion address is written.
     pub hostname_file: Option<PathBuf>,
-    /// The maximum number of instances that keep introduction points; `None` for all.
+    /// The number of instances that keep introduction points, if the key is set.
     pub intro_instances: Option<u16>,
     /// What the configuration says about the protections that the state directory remembers.
     pub declared: Declared,

@@ -496,8 +496,7 @@ fn instances_that_do_not_fit_the_machine_are_warned_of() {
     assert!(found.len() == 1 && found[0].contains("5 instances on 4 cores"), "{found:?}");
     let found = with("instances = 3\ncores = [0, 1]").machine_warnings(4);
     assert!(found.len() == 1 && found[0].contains("3 instances on 2 cores"), "{found:?}");
-    let found = with("").machine_warnings(24);
-    assert!(found.len() == 1 && found[0].contains("24 instances share 16"), "{found:?}");
+    assert!(with("").machine_warnings(24).is_empty());
     assert_eq!(with("cores = [0, 1, 2]").turbo.instance_count(64), 3);
     assert_eq!(with("").turbo.instance_count(10_000), 256);
     let off = with("enabled = false\ninstances = 3");

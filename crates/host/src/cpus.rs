@@ -123,8 +123,7 @@ pub(crate) fn plan_for_topology(
     }
     if core_count > data_cpus.len() {
         warnings.push(format!(
-            "{core_count} instances on {} data cores: some share a core, which adds introduction \
-             points but no speed",
+            "{core_count} instances on {} data cores: some share a core, which adds no speed",
             data_cpus.len()
         ));
     }

@@ -28,7 +28,7 @@ mod local_instance;
 mod selection;
 
 use std::num::NonZeroU8;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Instant, SystemTime};
 
@@ -47,7 +47,8 @@ use self::daily_relays::DailyRelays;
 pub use self::entry::{InstanceEntry, Stage};
 use self::external_instance::{ExternalConfig, ExternalInstance};
 pub use self::external_updates::OwnPoints;
-use self::holders::HolderLimit;
+use self::holders::Holders;
+pub use self::holders::IntroInstances;
 pub use self::local_instance::LocalInstance;
 use crate::config::ServiceSettings;
 use crate::descriptor::spread::InstancePoints;
@@ -67,8 +68,8 @@ pub struct InstanceTable {
     /// The lowest number that an external instance may have.
     first_external: usize,
     points_per_instance: usize,
-    /// Limits how many local instances have introduction points; `None` if all have them.
-    holder_limit: Option<HolderLimit>,
+    /// Decides which local instances have introduction points.
+    holders: Holders,
     /// The maximum number of points in one descriptor.
     points_max: usize,
     /// How much of their share the instances on this machine get, in percent.
@@ -110,20 +111,23 @@ pub struct InstanceTable {
 
 impl InstanceTable {
     /// Creates a table without local instances. `externals` are numbered from `first_external` on.
-    /// At most `holders_max` local instances get introduction points; `None` means all.
+    /// Without `intro_instances`, all local instances get introduction points. `standbys` follows
+    /// the number of standbys that Hydra wants.
     pub(crate) fn new(
         settings: &ServiceSettings,
         first_external: usize,
         externals: Vec<ExternalConfig>,
-        holders_max: Option<u16>,
+        intro_instances: Option<IntroInstances>,
+        standbys: Arc<AtomicU16>,
     ) -> InstanceTable {
+        let holders = Holders::new(settings, &externals, intro_instances, standbys);
         let external = |(number, config)| Arc::new(ExternalInstance::new(number, config));
         InstanceTable {
             locals: RwLock::default(),
             externals: RwLock::new((first_external..).zip(externals).map(external).collect()),
             first_external,
             points_per_instance: usize::from(settings.intro_points_per_instance),
-            holder_limit: holders_max.map(|max| HolderLimit::new(&settings.name, max)),
+            holders,
             points_max: usize::from(settings.intro_points_max),
             local_percent: AtomicU8::new(100),
             is_selected_here: AtomicBool::new(true),
@@ -159,19 +163,16 @@ impl InstanceTable {
         self.local_instances().iter().find(|local| Arc::ptr_eq(&local.entry, entry)).cloned()
     }
 
-    /// Make `entries` the local instances; new instances get `role`. The caller holds the lock of
-    /// [`crate::Instances`].
-    pub(crate) fn set_local_instances(&self, entries: &[Arc<InstanceEntry>], role: Role) {
+    /// Make `entries` the local instances. The caller holds the lock of [`crate::Instances`].
+    pub(crate) fn set_local_instances(&self, entries: &[Arc<InstanceEntry>]) {
         let before = self.local_instances();
         let local = |entry: &Arc<InstanceEntry>| {
             let kept = before.iter().find(|local| Arc::ptr_eq(&local.entry, entry));
-            // With a limit on the holders, a new instance has no role until it is chosen below.
-            let role = self.holder_limit.is_none().then_some(role);
-            kept.cloned().unwrap_or_else(|| LocalInstance::new(entry, role))
+            kept.cloned().unwrap_or_else(|| LocalInstance::new(entry))
         };
         let current: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
         *self.locals.write() = Arc::clone(&current);
-        self.choose_holders(role);
+        self.choose_holders();
         let is_gone =
             |local: &&Arc<LocalInstance>| !current.iter().any(|other| Arc::ptr_eq(other, local));
         for gone in before.iter().filter(is_gone) {
@@ -200,9 +201,14 @@ impl InstanceTable {
         let lists_this_node = !self.cluster_terms().is_left_out;
         let mut instance_points = Vec::new();
         if lists_this_node {
-            for local in self.local_instances().iter() {
+            let locals = self.local_instances();
+            // The holders divide the shares of the instances without points among them.
+            let holders = locals.iter().filter(|local| local.has_share()).count().max(1) as u32;
+            let instances = holders + self.serving_without_points() as u32;
+            let holder_share = u32::from(local_percent) * instances / holders;
+            for local in locals.iter() {
                 let instance = local.number();
-                let share = if local.has_share() { u32::from(local_percent) } else { 0 };
+                let share = if local.has_share() { holder_share } else { 0 };
                 instance_points.push(InstancePoints { instance, points: local.points(), share });
             }
         }
@@ -430,23 +436,5 @@ impl InstanceTable {
         let instance_points = self.instance_points();
         let points = instance_points.iter().flat_map(|instance| instance.points.iter());
         self.relays.note(points.filter_map(relay_of).collect(), now)
-    }
-
-    /// Returns the local instances that are chosen to have introduction points, whether these are
-    /// published or on standby.
-    #[doc(hidden)]
-    pub fn point_holders(&self) -> Vec<Arc<LocalInstance>> {
-        let mut locals = self.local_instances().to_vec();
-        locals.retain(|local| local.is_point_holder());
-        locals
-    }
-
-    /// Chooses more instances to have introduction points, if fewer have them than the setting
-    /// `intro_instances` asks for. The chosen instances get `role`. The caller holds the lock of
-    /// [`crate::Instances`].
-    pub(crate) fn choose_holders(&self, role: Role) {
-        if let Some(limit) = self.holder_limit {
-            limit.choose(&self.local_instances(), role);
-        }
     }
 }

@@ -52,10 +52,12 @@ impl Instance {
     /// introduction arrived before that are still served. Dropping the returned future closes the
     /// points as well, but client circuits continue in tasks of their own.
     pub async fn run(self, serve: impl ServeStream, leaving: impl Future<Output = ()>) {
-        let introductions = match self.service.pow {
-            Some(_) => Backlog::with_limit(limits::POW_BACKLOG_MAX, &self.local.counters),
-            None => Backlog::new(&self.local.counters),
+        let waiting_max = match self.service.pow {
+            Some(_) => limits::POW_BACKLOG_MAX,
+            None => limits::INTRODUCTIONS_WAITING_MAX,
         };
+        let load_factor = self.service.table.shared_load_factor();
+        let introductions = Backlog::with_limit(waiting_max, load_factor, &self.local.counters);
         // Record that the instance has no open points. After a restart of the core, the table may
         // still say that it has.
         self.local.set_keeps_points(false);

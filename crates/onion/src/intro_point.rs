@@ -6,6 +6,7 @@
 
 pub mod authentication;
 pub(crate) mod backlog;
+pub(crate) mod load_factor;
 pub mod replay;
 pub(crate) mod store;
 pub(crate) mod wear;
@@ -84,24 +85,39 @@ impl std::fmt::Debug for PointKeys {
 }
 
 impl PointKeys {
+    /// Generates keys with C tor's limit of introductions.
     pub(crate) fn generate() -> Arc<PointKeys> {
+        PointKeys::for_load(1)
+    }
+
+    /// Generates keys that serve `load_factor` times as many introductions as C tor's.
+    pub(crate) fn for_load(load_factor: u32) -> Arc<PointKeys> {
         let bounds = limits::INTRODUCTIONS_PER_POINT_MIN..=limits::INTRODUCTIONS_PER_POINT_MAX;
-        PointKeys::with_limit(rand::rng().random_range(bounds))
+        PointKeys::with_limits(rand::rng().random_range(bounds) * load_factor, load_factor)
     }
 
     /// Generates keys that wear out after `introductions_max` introductions.
+    #[cfg(test)]
     pub(crate) fn with_limit(introductions_max: u32) -> Arc<PointKeys> {
-        let mut seed = SecretBytes::zeroed();
-        rand::rng().fill_bytes(seed.expose_mut());
-        PointKeys::from_seed(seed, introductions_max)
+        PointKeys::with_limits(introductions_max, 1)
     }
 
-    pub(crate) fn from_seed(seed: SecretBytes<32>, introductions_max: u32) -> Arc<PointKeys> {
+    fn with_limits(introductions_max: u32, load_factor: u32) -> Arc<PointKeys> {
+        let mut seed = SecretBytes::zeroed();
+        rand::rng().fill_bytes(seed.expose_mut());
+        PointKeys::from_seed(seed, introductions_max, load_factor)
+    }
+
+    pub(crate) fn from_seed(
+        seed: SecretBytes<32>,
+        introductions_max: u32,
+        load_factor: u32,
+    ) -> Arc<PointKeys> {
         let ntor = curve25519::StaticSecret::from(derive(&seed, "ntor"));
         Arc::new(PointKeys {
             session_id: ed25519::Keypair::from_bytes(&derive(&seed, "session")),
             ntor: HsSvcNtorKeypair::from_secret_key(ntor.into()),
-            replay_cache: SeenMessages::new(derive(&seed, "replay")),
+            replay_cache: SeenMessages::new(derive(&seed, "replay"), load_factor),
             seed,
             introductions: AtomicU32::new(0),
             introductions_max,

@@ -72,7 +72,7 @@ pub use self::file_mask::FileMask;
 pub use self::instance_table::external_instance::{
     ExternalConfig, ExternalInstance, ExternalReport,
 };
-pub use self::instance_table::{InstanceEntry, OwnPoints, Stage};
+pub use self::instance_table::{InstanceEntry, IntroInstances, OwnPoints, Stage};
 pub use self::instance_task::Instance;
 pub use self::intro_point::store::erase_unused_points;
 pub use self::open_circuits::CircuitUsage;

@@ -296,9 +296,8 @@ impl PointManager {
         let SlotPoint { claim, _reservation, relay } = spent;
         let place = claim.place();
         let keeps_relay = claim.is_superseded() && place.slot == Some(slot);
-        let successor = keeps_relay.then(|| {
-            self.store.add(KnownPoint::new(PointKeys::generate(), claim.relay.clone(), place))
-        });
+        let successor = keeps_relay
+            .then(|| self.store.add(KnownPoint::new(self.new_keys(), claim.relay.clone(), place)));
         release(claim);
         Some(SlotPoint { claim: successor?, _reservation, relay })
     }
@@ -377,8 +376,12 @@ impl PointManager {
         let reserved = self.relays.reserve(&netdir)?;
         let ends = clock::now() + lifetime();
         let place = PointPlace { instance: self.local.entry.number, slot: Some(slot), ends };
-        let point = KnownPoint::new(PointKeys::generate(), reserved.ids.clone(), place);
+        let point = KnownPoint::new(self.new_keys(), reserved.ids.clone(), place);
         Some(SlotPoint { claim: self.store.add(point), _reservation: reserved, relay: None })
+    }
+
+    fn new_keys(&self) -> Arc<PointKeys> {
+        PointKeys::for_load(self.table.load_factor())
     }
 
     /// Takes a slot's point out of the descriptor, unless it lingers and clients can still use it.

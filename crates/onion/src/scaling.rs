@@ -27,7 +27,7 @@
 //!
 //! Terms: `docs/concepts.md`.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Weak};
 
 use rustbalance_types::overload::Overload;
@@ -38,7 +38,7 @@ use tokio::sync::watch;
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::instance_table::external_instance::ExternalConfig;
-use crate::instance_table::{InstanceEntry, InstanceTable, Stage};
+use crate::instance_table::{InstanceEntry, InstanceTable, IntroInstances, Stage};
 use crate::limits;
 use crate::service::Service;
 
@@ -65,9 +65,8 @@ pub struct Instances {
     first_external: u16,
     /// The number of data cores.
     cores: u16,
-    /// Whether new instances begin as standbys: their points are established, but no descriptor
-    /// lists them until the instance is selected for publishing.
-    starts_as_standby: AtomicBool,
+    /// The number of standbys that Hydra wants of each service. The tables read it.
+    standbys: Arc<AtomicU16>,
     /// The table of each service. Locked while instances change.
     tables: Mutex<Vec<Weak<InstanceTable>>>,
     /// The checks against guard discovery, which the services share.
@@ -85,15 +84,11 @@ impl Instances {
         Instances { list, first_external, cores, ..Instances::default() }
     }
 
-    /// Sets whether new instances, and the instances of new services, begin as standbys. No
-    /// descriptor lists a standby's points until it is selected for publishing.
-    pub fn set_stand_by(&self, stand_by: bool) {
-        self.starts_as_standby.store(stand_by, Ordering::Relaxed);
-    }
-
-    /// Returns the role of a new instance. `Role::Named` means that descriptors list its points.
-    fn initial_role(&self) -> Role {
-        if self.starts_as_standby.load(Ordering::Relaxed) { Role::Standby } else { Role::Named }
+    /// Sets the number of standbys, which each service's next choice of holders follows. With any,
+    /// a new holder begins as a standby: no descriptor lists its points until it is selected.
+    #[doc(hidden)]
+    pub fn set_standbys(&self, count: u16) {
+        self.standbys.store(count, Ordering::Relaxed);
     }
 
     /// Returns all instances, sorted by number.
@@ -106,22 +101,25 @@ impl Instances {
         self.list.subscribe()
     }
 
-    /// Create a service that runs on every instance, including instances that are added later. At
-    /// most `holders_max` instances keep introduction points for it; `None` means all of them.
-    /// `externals` are the service's instances outside this process.
+    /// Create a service that runs on every instance, including instances that are added later.
+    /// Without `intro_instances`, all of them keep introduction points for it. `externals` are
+    /// the service's instances outside this process.
     #[doc(hidden)]
     pub fn create_service(
         &self,
         settings: ServiceSettings,
         externals: Vec<ExternalConfig>,
         overload: Arc<Overload>,
-        holders_max: Option<u16>,
+        intro_instances: Option<IntroInstances>,
     ) -> Arc<Service> {
         let mut tables = self.tables.lock();
         tables.retain(|table| table.strong_count() > 0);
         let first_external = usize::from(self.first_external);
-        let table = Arc::new(InstanceTable::new(&settings, first_external, externals, holders_max));
-        table.set_local_instances(&self.all(), self.initial_role());
+        let standbys = Arc::clone(&self.standbys);
+        let table =
+            InstanceTable::new(&settings, first_external, externals, intro_instances, standbys);
+        let table = Arc::new(table);
+        table.set_local_instances(&self.all());
         tables.push(Arc::downgrade(&table));
         Arc::new(Service::with_table(settings, table, overload, Arc::clone(&self.defence)))
     }
@@ -165,8 +163,7 @@ impl Instances {
     /// after the last [drain](Self::drain), so that it chooses no instance that is about to drain.
     #[doc(hidden)]
     pub fn replace_holders(&self) {
-        live_tables(&self.tables.lock())
-            .for_each(|table| table.choose_holders(self.initial_role()));
+        live_tables(&self.tables.lock()).for_each(|table| table.choose_holders());
     }
 
     /// Make a draining instance close its points. Call it once no descriptor lists them.
@@ -214,8 +211,7 @@ impl Instances {
     /// Replace the list. The services' tables are updated first, before the data cores see the
     /// change.
     fn replace_list(&self, tables: &[Weak<InstanceTable>], entries: Vec<Arc<InstanceEntry>>) {
-        live_tables(tables)
-            .for_each(|table| table.set_local_instances(&entries, self.initial_role()));
+        live_tables(tables).for_each(|table| table.set_local_instances(&entries));
         self.list.send_replace(entries);
     }
 }

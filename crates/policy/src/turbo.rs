@@ -21,7 +21,7 @@ pub struct InstanceSnapshot {
     pub core: u16,
     /// Whether the instance still serves, or how far its removal has got.
     pub stage: Stage,
-    /// Whether the instance has introduction points for every service that should have some on it.
+    /// Whether the instance has introduction points for any service.
     pub has_points: bool,
     /// Whether the instance's core runs a link (TLS connection) to a relay. The core's thread then
     /// has to stay even if the instance is removed.

@@ -13,9 +13,11 @@ fn script(machine: &Machine, command: &str, input: &str) -> (Option<i32>, String
     (answer.code, answer.text)
 }
 
-/// Have `nproc` count so many cores.
+/// Have `nproc` and `lscpu` count so many cores, each with two threads.
 fn cores(machine: &Machine, number: u16) {
-    machine.does(&format!("printf '#!/bin/sh\necho {number}\n' >/usr/bin/nproc"));
+    let cpus = 2 * number;
+    machine.does(&format!("printf '#!/bin/sh\necho {cpus}\n' >/usr/bin/nproc"));
+    machine.does(&format!("printf '#!/bin/sh\nseq {number}; seq {number}\n' >/usr/bin/lscpu"));
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub(super) fn publisher(node: &Node, state: &State) -> Option<String> {
 }
 
 /// Returns the number of instances that this node reports for a service: those `with_points`, or,
-/// if it offers no point, those that should have points.
+/// if it offers no point, those that should serve.
 pub(super) fn reported_instances(service: &ServiceShared, with_points: u16) -> u16 {
     if with_points > 0 {
         return with_points;
@@ -52,7 +52,8 @@ pub(super) fn reported_instances(service: &ServiceShared, with_points: u16) -> u
     let wanted = locals
         .iter()
         .filter(|local| local.role() == Role::Named && local.entry.stage() == Stage::Serves);
-    u16::try_from(wanted.count()).unwrap_or(u16::MAX)
+    let without_points = service.service.instances_without_points().len();
+    u16::try_from(wanted.count() + without_points).unwrap_or(u16::MAX)
 }
 
 /// How many instances of a service run on members that are selected for the descriptors, but do not

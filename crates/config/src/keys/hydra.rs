@@ -40,7 +40,8 @@ table! {
         rate_factor: Number = number(HYDRA_RATE_FACTOR_DEFAULT as u64), Reload,
             |config| config.hydra.rate_factor;
 
-        /// Introductions a second that always count as normal, 1 to 100000.
+        /// Introductions a second that always count as normal for an instance, 1 to 100000. If
+        /// `intro_instances` is not set, the instances with points share the floors of all.
         rate_floor: Number = number(HYDRA_RATE_FLOOR_DEFAULT as u64), Reload,
             |config| config.hydra.rate_floor;
 

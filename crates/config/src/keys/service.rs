@@ -64,14 +64,17 @@ table! {
         hostname_file: Text = unset("no file is written", "\"hostname\""), Reload,
             |service| service.extension.hostname_file.as_deref();
 
-        /// Introduction points that each instance keeps, 1 to 20, at most `intro_points_max`. 3 is
-        /// what C tor has: one may fail, and one more, before clients notice.
+        /// Introduction points of each instance that keeps any, 1 to 20, at most
+        /// `intro_points_max`. 3 is what C tor has: one may fail, and one more, before clients
+        /// notice.
         intro_points_per_instance: Number = number(INTRO_POINTS_PER_INSTANCE_DEFAULT as u64),
             Reload, |service| service.settings.intro_points_per_instance;
 
-        /// Instances that keep introduction points, Hydra's standbys included. The others serve
-        /// clients too. Fewer points suit a process with many services.
-        intro_instances: Number = unset("all", "1"), Reload,
+        /// Instances that keep introduction points, Hydra's standbys included, and at least one
+        /// more than those. The others serve clients too. Fewer points suit a process with many
+        /// services. In single onion mode the default is all instances.
+        intro_instances: Number = unset("as many as fill one descriptor, and the standbys", "1"),
+            Reload,
             |service| service.extension.intro_instances;
 
         /// Introduction points in a published descriptor, all instances together, 1 to 20. C tor

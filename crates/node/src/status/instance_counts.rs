@@ -1,7 +1,8 @@
 //! Counts a service's instances for the status's summary, "Aggregating 3/4 Instances".
 //!
 //! A draining instance is in both counts until clients get descriptors without it. A standby
-//! instance or a replaced instance is in neither count.
+//! instance or a replaced instance is in neither count. An instance that is not meant to have
+//! points counts as published while it runs, and descriptors lead to this machine.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +12,9 @@ use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
 
 pub(super) struct InstanceCounts {
-    /// The instances that have introduction points in every published descriptor.
+    /// The instances that clients reach through every published descriptor.
     pub(super) published: usize,
-    /// The instances that are meant to have such points.
+    /// The instances that are meant to be reached.
     pub(super) wanted: usize,
 }
 
@@ -29,6 +30,9 @@ impl InstanceCounts {
         let serving = selected().filter(|local| local.entry.stage() == Stage::Serves).count();
         let draining = selected().filter(|local| local.entry.stage() == Stage::Drains).count();
         let mut wanted = serving + draining;
+        if is_selected(service, Role::Named) {
+            wanted += service.instances_without_points().len();
+        }
         for external in service.external_instances().iter() {
             if service.is_external_selected(external) && !external.leaves() {
                 wanted += weight(external);
@@ -69,7 +73,11 @@ fn listed_in(service: &Service, descriptor: &DescriptorStatus) -> usize {
         }
     };
     let numbers: BTreeSet<usize> = descriptor.named().collect();
-    numbers.into_iter().map(count).sum()
+    let leads_here = locals
+        .iter()
+        .any(|local| numbers.contains(&local.number()) && is_selected(service, local.role()));
+    let without_points = if leads_here { service.serving_without_points() } else { 0 };
+    numbers.into_iter().map(count).sum::<usize>() + without_points
 }
 
 /// Counts the instances that another node's descriptors list. That node uses the points that the
@@ -83,11 +91,11 @@ fn listed_by_other_node(service: &Service) -> usize {
             with_share += instances;
         }
     };
-    for local in service.local_instances().iter() {
-        let serves = local.entry.stage() == Stage::Serves && !local.points().is_empty();
-        if serves && is_selected(service, local.role()) {
-            add(1, service.local_percent());
-        }
+    let mut holders = service.point_holders();
+    holders.retain(|local| !local.is_draining() && !local.points().is_empty());
+    holders.retain(|local| is_selected(service, local.role()));
+    if !holders.is_empty() {
+        add(holders.len() + service.serving_without_points(), service.local_percent());
     }
     for external in service.external_instances().iter() {
         if service.is_external_selected(external) && !external.points().is_empty() {

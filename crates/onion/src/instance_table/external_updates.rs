@@ -20,7 +20,7 @@ use crate::status::{Engine, ExternalState};
 /// The introduction points of this machine's instances, as reported to other nodes.
 #[derive(Clone, Debug, Default)]
 pub struct OwnPoints {
-    /// How many instances have points.
+    /// How many instances have points, or serve the clients that come through them.
     pub instances: u16,
     /// The percentage of their share that these instances get.
     pub percent: u8,
@@ -69,7 +69,7 @@ impl InstanceTable {
 
     /// Returns the points of this machine's instances, for the publisher on another machine.
     pub fn own_points(&self) -> OwnPoints {
-        let locals = self.local_instances();
+        let locals = self.point_holders();
         let has_points = |local: &&Arc<LocalInstance>| !local.points().is_empty();
         let any_has_share = locals.iter().filter(has_points).any(|local| local.has_share());
         // Report the instances that have a share. If none of them has points, report the standby
@@ -81,6 +81,8 @@ impl InstanceTable {
                 !local.is_draining() && local.given_up().is_none()
             }
         };
+        let is_found = locals.iter().filter(is_reported).any(|local| has_points(&local));
+        let without_points = if is_found { self.serving_without_points() } else { 0 };
         let locals = locals.iter().filter(is_reported).map(|local| local.points());
         let externals = self.external_instances();
         let daemons = externals.iter().filter(|daemon| daemon.config.engine == Engine::Ctor);
@@ -100,7 +102,7 @@ impl InstanceTable {
             self.note_published_points(lists.iter().flat_map(|points| points.iter()));
         }
         OwnPoints {
-            instances: u16::try_from(lists.len()).unwrap_or(u16::MAX),
+            instances: u16::try_from(lists.len() + without_points).unwrap_or(u16::MAX),
             percent: self.local_percent(),
             congestion_control: daemons.iter().all(|daemon| {
                 let report = daemon.last_report();

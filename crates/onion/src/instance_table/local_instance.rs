@@ -35,9 +35,9 @@ pub struct LocalInstance {
     lacks_guards: AtomicBool,
     /// Whether the instance still has open introduction points. Written by its core.
     keeps_points: AtomicBool,
-    /// Whether the instance is chosen to have introduction points at all. Set once, by
-    /// [`crate::Instances`].
-    pub(super) is_point_holder: AtomicBool,
+    /// Whether the instance is chosen to have introduction points at all. Written with the choice
+    /// of holders.
+    is_point_holder: AtomicBool,
     /// Whether introductions are dropped unread. Written by the control core.
     pub(crate) drops_introductions: AtomicBool,
     /// The reason, if this instance has given up its share of the points to the other instances.
@@ -50,9 +50,8 @@ pub struct LocalInstance {
 }
 
 impl LocalInstance {
-    /// Creates the state of an instance that does not run yet. If `role` is `None`, the instance is
-    /// not chosen to have introduction points, and starts as `Role::Closed`.
-    pub(super) fn new(entry: &Arc<InstanceEntry>, role: Option<Role>) -> Arc<LocalInstance> {
+    /// Creates the state of an instance that does not run yet, and is no holder.
+    pub(super) fn new(entry: &Arc<InstanceEntry>) -> Arc<LocalInstance> {
         Arc::new(LocalInstance {
             entry: Arc::clone(entry),
             counters: Arc::new(InstanceCounters::default()),
@@ -61,10 +60,10 @@ impl LocalInstance {
             alive: AtomicBool::new(false),
             lacks_guards: AtomicBool::new(false),
             keeps_points: AtomicBool::new(false),
-            is_point_holder: AtomicBool::new(role.is_some()),
+            is_point_holder: AtomicBool::new(false),
             drops_introductions: AtomicBool::new(false),
             given_up: Mutex::default(),
-            role: watch::channel(role.unwrap_or(Role::Closed)).0,
+            role: watch::channel(Role::Closed).0,
             circuits: OpenCircuits::default(),
         })
     }
@@ -80,11 +79,17 @@ impl LocalInstance {
         self.entry.stage() >= Stage::Drains
     }
 
-    /// Whether the instance is chosen to have introduction points. The setting `intro_instances`
-    /// limits the number of such instances.
+    /// Whether the instance is chosen to have introduction points.
     #[doc(hidden)]
     pub fn is_point_holder(&self) -> bool {
         self.is_point_holder.load(Ordering::Relaxed)
+    }
+
+    /// Makes the instance a holder with this role or, with `None`, no holder.
+    pub(super) fn set_holder(&self, role: Option<Role>) {
+        self.is_point_holder.store(role.is_some(), Ordering::Relaxed);
+        self.role.send_replace(role.unwrap_or(Role::Closed));
+        self.forget_points();
     }
 
     /// Whether the instance gets its share of the points in a descriptor. It must be selected for

@@ -20,6 +20,7 @@ use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::Introduction;
+use super::load_factor::LoadFactor;
 use crate::limits;
 
 /// One instance's queue. The circuits of the instance's points add to it, and the instance's task
@@ -30,27 +31,33 @@ pub(crate) struct Backlog {
     waiting: Mutex<VecDeque<Introduction>>,
     /// The length of `waiting`, for the cores that look for the longest backlog.
     length: AtomicUsize,
+    /// The limit is the product of these two.
     waiting_max: usize,
+    load_factor: LoadFactor,
     added: Notify,
     counters: Arc<InstanceCounters>,
 }
 
 impl Backlog {
     pub(crate) fn new(counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
-        Backlog::with_limit(limits::INTRODUCTIONS_WAITING_MAX, counters)
+        Backlog::with_limit(limits::INTRODUCTIONS_WAITING_MAX, LoadFactor::default(), counters)
     }
 
-    pub(crate) fn with_limit(waiting_max: usize, counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
+    pub(crate) fn with_limit(
+        waiting_max: usize,
+        load_factor: LoadFactor,
+        counters: &Arc<InstanceCounters>,
+    ) -> Arc<Backlog> {
         // Reset the gauge: after a restart of the core, it still counts the previous backlog.
         counters.set_introductions_waiting(0);
         let counters = Arc::clone(counters);
-        Arc::new(Backlog { waiting_max, counters, ..Backlog::default() })
+        Arc::new(Backlog { waiting_max, load_factor, counters, ..Backlog::default() })
     }
 
     /// Adds an introduction that has just arrived. Never waits for room.
     pub(crate) fn add(&self, introduction: Introduction) {
         let mut waiting = self.waiting.lock();
-        if waiting.len() >= self.waiting_max {
+        if waiting.len() >= self.waiting_max * self.load_factor.get() as usize {
             waiting.pop_front();
             self.counters.note_queue_full();
         }
@@ -189,6 +196,23 @@ mod tests {
         (0..most + 2).for_each(|ms| timed.add(ms));
         assert_eq!(timed.counts(), (most, 2));
         assert_eq!(timed.take(most + 2), Some(2));
+    }
+
+    #[test]
+    fn a_holders_backlog_has_the_room_of_the_instances_without_points_too() {
+        let instances = crate::Instances::new(5, 10);
+        let settings = crate::ServiceSettings::new("main");
+        let limit = Some(crate::IntroInstances::OneDescriptor);
+        let service = instances.create_service(settings, Vec::new(), Arc::default(), limit);
+        let backlog = Backlog::with_limit(10, service.shared_load_factor(), &Arc::default());
+        let timed = Timed { backlog, ..Timed::new() };
+        (0..30).for_each(|ms| timed.add(ms));
+        assert_eq!(timed.counts(), (10, 20));
+        for core in 5..10 {
+            instances.add(core).expect("the core exists");
+        }
+        (0..30).for_each(|ms| timed.add(ms));
+        assert_eq!(timed.counts(), (20, 40));
     }
 
     #[test]

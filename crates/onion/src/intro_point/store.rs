@@ -199,6 +199,13 @@ impl PointStoreHandle {
         points.map(|point| point.place().instance).collect()
     }
 
+    /// Returns the instance number of each inheritable point that does not linger.
+    pub(crate) fn instances_with_slots(&self) -> Vec<u16> {
+        let points = self.all().into_iter().filter(|point| point.is_inheritable());
+        let places = points.map(|point| point.place()).filter(|place| place.slot.is_some());
+        places.map(|place| place.instance).collect()
+    }
+
     /// Whether a published point has its circuit in this process.
     pub(crate) fn has_open_point(&self) -> bool {
         self.all().iter().any(|point| point.keys.is_published() && point.is_open())

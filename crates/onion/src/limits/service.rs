@@ -3,9 +3,9 @@
 //! Terms: `docs/concepts.md`.
 
 use super::{
-    CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX,
-    INTRO_POINTS_PER_INSTANCE_DEFAULT, PERIODS_LIVE_MAX, PUBLISH_ROUND_INTERVAL_SECONDS,
-    REFUSED_WAIT_MS_MAX,
+    CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, DOCUMENTS_PER_PERIOD_MAX,
+    INTRO_POINTS_MAX, INTRO_POINTS_PER_INSTANCE_DEFAULT, PERIODS_LIVE_MAX,
+    PUBLISH_ROUND_INTERVAL_SECONDS, REFUSED_WAIT_MS_MAX,
 };
 
 /// Introduction points in a descriptor by default: 16 fit below 30 kB, above which the vanguards
@@ -22,6 +22,10 @@ pub const DESCRIPTOR_BYTES_GOOD_MAX: usize = 30_000;
 pub const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
 /// The upper end of the range that begins at [`INTRODUCTIONS_PER_POINT_MIN`].
 pub const INTRODUCTIONS_PER_POINT_MAX: u32 = 32_768;
+
+/// The largest factor by which the limits of a holder and of its points grow. With points on every
+/// instance, clients spread over six descriptors at most, and the holders fill over half of one.
+pub(crate) const LOAD_FACTOR_MAX: u32 = 2 * DOCUMENTS_PER_PERIOD_MAX as u32;
 
 /// Once a point has served this percentage of its limit of introductions, its introduction rate is
 /// measured, to predict when it will reach the limit.
@@ -44,8 +48,14 @@ pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 
 /// The most INTRODUCE2 messages in one point's replay cache: 2 MB with the hash table. This is
 /// twice the point's limit of introductions, because a replaced point keeps serving while it
-/// lingers. The point closes when the cache is full, since it could not detect a replay then.
-pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
+/// lingers, and a reserve. With a full cache the point could not detect a replay, and accepts
+/// nothing. Both limits are multiplied by the load factor of the point's holder.
+pub const INTRODUCTIONS_SEEN_MAX: usize =
+    2 * INTRODUCTIONS_PER_POINT_MAX as usize / (SEEN_RESERVE_DIVISOR - 1) * SEEN_RESERVE_DIVISOR;
+
+/// A lingering point is closed once only this part of its replay cache is free. It serves the
+/// clients that come until then, whereas a full point would leave them without an answer.
+pub(crate) const SEEN_RESERVE_DIVISOR: usize = 9;
 
 /// A rendezvous waits for its message's tag to reach the replay log. Once a point's oldest
 /// unwritten tag has waited for this long, the disk counts as stalled, and the point's clients no

@@ -36,11 +36,11 @@ impl<C> LingeringPoints<C> {
     }
 
     /// Whether clients can still use the point: its circuit is open, its time has not run out, and
-    /// its replay cache has room.
+    /// its replay cache has room beyond its reserve.
     fn is_usable(&self, point: &Lingering<C>, now: Instant) -> bool {
         !(self.is_closed)(&point.circuit)
             && now < point.until
-            && !point.keys.replay_cache.is_full()
+            && !point.keys.replay_cache.is_nearly_full()
             && !point.keys.has_ended(now)
     }
 
@@ -140,17 +140,19 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_closed_or_can_tell_no_replay_is_of_no_use() {
+    fn one_that_is_closed_or_can_soon_tell_no_replay_is_of_no_use() {
         let (points, now) = (none(), clock::now());
         let (closed, of_closed) = replace(&points, now);
         let (full, of_full) = replace(&points, now);
         let (other, of_other) = replace(&points, now);
         closed.set(true);
-        for number in 0..limits::INTRODUCTIONS_SEEN_MAX as u64 {
+        let reserve = limits::INTRODUCTIONS_SEEN_MAX / limits::SEEN_RESERVE_DIVISOR;
+        for number in 0..(limits::INTRODUCTIONS_SEEN_MAX - reserve) as u64 {
             let mut body = [0; 40];
             body[8..16].copy_from_slice(&number.to_le_bytes());
             assert!(of_full.replay_cache.accepts(&body));
         }
+        assert!(of_full.replay_cache.accepts(&[0xff; 40]), "it serves until it has closed");
         let answers = |keys: &PointKeys| points.has_usable(&keys.session_id(), now);
         assert_eq!(
             [&of_closed, &of_full, &of_other].map(|keys| answers(keys)),

@@ -42,6 +42,7 @@ impl Service {
             let files = PointFiles::new(directory, self.settings.single_onion.is_some());
             self.point_store().open(files, keys, self.clients.digest());
         }
+        self.choose_holders_again(&self.point_store().instances_with_slots());
         // Clients know the inherited points, so their instances must stay in the descriptors
         // (`Role::Named`). Such an instance must not start as an unpublished standby.
         for number in self.point_store().published_instances() {

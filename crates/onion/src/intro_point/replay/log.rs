@@ -16,13 +16,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustbalance_vault::point_record::ENCRYPTED_BYTES;
 
-use crate::limits::INTRODUCTIONS_SEEN_MAX;
+use crate::limits::{INTRODUCTIONS_SEEN_MAX, LOAD_FACTOR_MAX};
 
 const TAG_BYTES: usize = 16;
 
-/// A longer log counts as damaged. The bound is twice a full replay cache, because two processes
-/// may have appended each tag.
-const LOG_BYTES_MAX: u64 = (2 * INTRODUCTIONS_SEEN_MAX * TAG_BYTES) as u64;
+/// A longer log counts as damaged. The bound is twice the largest replay cache, because two
+/// processes may have appended each tag.
+const LOG_BYTES_MAX: u64 = (2 * INTRODUCTIONS_SEEN_MAX * TAG_BYTES) as u64 * LOAD_FACTOR_MAX as u64;
 
 // No tag spans two pages, so a reader never sees a partial tag.
 const _: () = assert!(ENCRYPTED_BYTES.is_multiple_of(TAG_BYTES));

@@ -70,11 +70,13 @@ struct TagCache {
     log: Mutex<Option<ReplayLog>>,
     /// Whether no further message is accepted.
     is_full: watch::Sender<bool>,
+    /// The cache holds this many times [`limits::INTRODUCTIONS_SEEN_MAX`] tags; 0 counts as 1.
+    load_factor: u32,
 }
 
 #[derive(Default)]
 struct SeenTags {
-    /// The tags of all served messages: at most about [`limits::INTRODUCTIONS_SEEN_MAX`].
+    /// The tags of all served messages: at most about as many as the cache holds.
     tags: HashSet<MessageTag>,
     /// Whether the point has a log, for which new tags are queued.
     has_log: bool,
@@ -93,8 +95,12 @@ struct UnwrittenTag {
 }
 
 impl SeenMessages {
-    pub(crate) fn new(salt: [u8; 32]) -> SeenMessages {
-        SeenMessages { salt, cache: Arc::default() }
+    pub(crate) fn new(salt: [u8; 32], load_factor: u32) -> SeenMessages {
+        SeenMessages { salt, cache: Arc::new(TagCache { load_factor, ..TagCache::default() }) }
+    }
+
+    pub(crate) fn load_factor(&self) -> u32 {
+        self.cache.load_factor
     }
 
     /// Whether this message was accepted before. Checked before the costly decryption.
@@ -152,6 +158,12 @@ impl SeenMessages {
     /// Whether no further message can be recorded. The point then accepts nothing more.
     pub(crate) fn is_full(&self) -> bool {
         *self.cache.is_full.borrow()
+    }
+
+    /// Whether the cache is full, or has begun to use its reserve.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        let capacity = self.cache.capacity();
+        self.is_full() || self.count() >= capacity - capacity / limits::SEEN_RESERVE_DIVISOR
     }
 
     /// Wait until [`Self::is_full`].
@@ -284,8 +296,12 @@ impl TagCache {
         self.close_if_full(&seen);
     }
 
+    fn capacity(&self) -> usize {
+        limits::INTRODUCTIONS_SEEN_MAX * self.load_factor.max(1) as usize
+    }
+
     fn close_if_full(&self, seen: &SeenTags) {
-        if seen.tags.len() >= limits::INTRODUCTIONS_SEEN_MAX {
+        if seen.tags.len() >= self.capacity() {
             self.is_full.send_replace(true);
         }
     }
