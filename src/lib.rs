@@ -131,9 +131,9 @@ pub mod status {
     pub use rustbalance_admin::status::{
         AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CapacityLimit,
         CapacityStatus, ChosenBy, CircuitsStatus, ClientsStatus, ClusterDescriptor, ClusterStatus,
-        ClusterStatusExtension, ConsensusStatus, CoreStatus, DaemonStatus, DescriptorStatus,
-        DiskStatus, Engine, FullStatus, HydraMode, HydraState, HydraStatus, InstanceRole,
-        InstanceState, InstanceStatus, KeyOnDisk, KeysKind, KeysState, LinkStatus,
+        ClusterStatusExtension, ConsensusStatus, CoreStatus, CutsStatus, DaemonStatus,
+        DescriptorStatus, DiskStatus, Engine, FullStatus, HydraMode, HydraState, HydraStatus,
+        InstanceRole, InstanceState, InstanceStatus, KeyOnDisk, KeysKind, KeysState, LinkStatus,
         LinkStatusExtension, ListenStatus, LookUpsStatus, MemoryStatus, NetworkStatus, NodeRole,
         NodeState, NodeStatus, NodeStatusExtension, NodesHydraStatus, PortServingStatus, PowStatus,
         ProcessStatus, Protection, RecentStatus, RouletteLevel, RouletteState, RouletteStatus,

@@ -43,6 +43,8 @@ mod embed;
 #[cfg(feature = "pow")]
 #[path = "end_to_end/embed_cluster.rs"]
 mod embed_cluster;
+#[path = "end_to_end/endings.rs"]
+mod endings;
 #[path = "end_to_end/engines.rs"]
 mod engines;
 #[path = "end_to_end/exhaustion.rs"]

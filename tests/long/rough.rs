@@ -4,6 +4,7 @@
 mod age;
 mod bandwidth;
 mod dead_node;
+mod far_backend;
 mod frozen_disk;
 mod full_link;
 mod hung_guard;

@@ -26,7 +26,7 @@ pub use rustbalance_policy::roulette::events::{
     SelectionEvent, SelectionEventKind, SelectionReason,
 };
 pub use rustbalance_proxy::status::{
-    AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CircuitsStatus,
+    AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CircuitsStatus, CutsStatus,
     ListenStatus,
 };
 use rustbalance_types::histogram::Durations;

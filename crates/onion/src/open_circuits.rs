@@ -241,7 +241,7 @@ impl OpenCircuit {
     }
 
     /// Returns the bytes of all streams so far, in both directions.
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let flows = self.flows.lock();
         let listed: u64 = flows.iter().map(|flow| flow.payload_bytes()).sum();
         listed + self.ended_bytes.load(Ordering::Relaxed)

@@ -1,4 +1,5 @@
-//! Measures how backends answer: their times, their bytes, and streams that get no answer.
+//! Measures how backends answer: their times, their bytes, and streams that get no answer or
+//! are cut.
 //!
 //! ```text
 //!   Connected --client sends--> Asked --backend sends--> Answered
@@ -21,8 +22,9 @@ use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::histogram::Histogram;
 use rustbalance_types::sync::Mutex;
 
+use crate::ending::Cut;
 use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS, CHECK_OVERDUE_MS_MAX};
-use crate::status::{AnswersStatus, BackendStatusExtension};
+use crate::status::{AnswersStatus, BackendStatusExtension, CutsStatus};
 
 /// Counts the answers of all backends of one service, and of the built-in page. The counts remain
 /// when a reload removes a backend.
@@ -30,6 +32,9 @@ use crate::status::{AnswersStatus, BackendStatusExtension};
 pub(crate) struct ServiceAnswers {
     answered_total: AtomicU64,
     unanswered_total: AtomicU64,
+    interrupted_total: AtomicU64,
+    /// The number of streams for each [`Cut`].
+    cut_totals: [AtomicU64; 5],
     /// When a stream last got its first byte, in [`now_ms`]; 0 before the first.
     answered_at_ms: AtomicU64,
 }
@@ -74,6 +79,8 @@ pub(crate) struct StreamWatch {
     bytes_in: u64,
     /// Bytes to the client that were not added to the backend's total yet.
     bytes_out: u64,
+    /// What is counted when the watch is dropped.
+    cut: Option<Cut>,
 }
 
 /// Milliseconds since the first call; never 0.
@@ -93,11 +100,24 @@ impl ServiceAnswers {
         self.answered_at_ms.store(now_ms(), Relaxed);
     }
 
+    pub(crate) fn note_cut(&self, cut: Cut) {
+        self.cut_totals[cut as usize].fetch_add(1, Relaxed);
+    }
+
     pub(crate) fn status(&self) -> AnswersStatus {
+        let total = |cut: Cut| self.cut_totals[cut as usize].load(Relaxed);
         let answered_at_ms = self.answered_at_ms.load(Relaxed);
         AnswersStatus {
             answered_total: self.answered_total.load(Relaxed),
             unanswered_total: self.unanswered_total.load(Relaxed),
+            interrupted_total: self.interrupted_total.load(Relaxed),
+            cut: CutsStatus {
+                client_total: total(Cut::Client),
+                backend_total: total(Cut::Backend),
+                timeout_total: total(Cut::Timeout),
+                limit_total: total(Cut::Limit),
+                dropped_total: total(Cut::Dropped),
+            },
             last_at: (answered_at_ms != 0).then(|| timestamp(answered_at_ms)),
         }
     }
@@ -149,6 +169,7 @@ impl StreamWatch {
             waits_since: time::cached_now(),
             bytes_in: 0,
             bytes_out: 0,
+            cut: Some(Cut::Dropped),
         }
     }
 
@@ -168,6 +189,11 @@ impl StreamWatch {
             self.note_answered();
         }
         add_bytes(&mut self.bytes_out, bytes, &self.backend.bytes_out_total);
+    }
+
+    /// Records how the stream has ended. Without this call, it counts as [`Cut::Dropped`].
+    pub(crate) fn note_end(&mut self, cut: Option<Cut>) {
+        self.cut = cut;
     }
 
     fn note_asked(&mut self) {
@@ -197,7 +223,13 @@ impl Drop for StreamWatch {
         let backend = &self.backend;
         backend.bytes_in_total.fetch_add(self.bytes_in, Relaxed);
         backend.bytes_out_total.fetch_add(self.bytes_out, Relaxed);
+        if let Some(cut) = self.cut {
+            backend.service.note_cut(cut);
+        }
         if self.phase != AnswerPhase::Asked {
+            if matches!(self.cut, Some(Cut::Backend | Cut::Limit)) {
+                backend.service.interrupted_total.fetch_add(1, Relaxed);
+            }
             return;
         }
         backend.unanswered_total.fetch_add(1, Relaxed);

@@ -12,58 +12,33 @@
 //! A stream borrows buffers and pipes only while they contain bytes, so an idle stream holds
 //! neither.
 //!
-//! **Closing.** Each direction ends independently (`shutdown(SHUT_WR)` is passed on). After one
-//! direction has ended, the other may be idle for at most the half-close timeout. A socket error, a
-//! timeout or an exceeded limit ends both directions, and undelivered bytes are lost. The sink of
-//! each direction that was still open is then reset, so that a truncated answer or upload does not
-//! look complete.
-//!
-//! **A client that closes** after its last byte, and then refuses the answer, has left. The backend
-//! is no longer read, and its connection closes when it has the whole request.
-//!
-//! **Idle timeout.** A stream is idle while neither socket accepts or delivers bytes. A whole
-//! answer may be in the kernel's send buffer while the client reads slowly, and a reset would
-//! discard it. So when the timeout expires, that buffer is checked ([`KernelSocket::unsent`]). At
-//! the first expiry, the timeout restarts if the buffer holds any bytes. At each further expiry, it
-//! restarts only if the buffer has shrunk.
+//! **Closing.** Each direction ends independently (`shutdown(SHUT_WR)` is passed on). A failed
+//! read, a timeout or an exceeded limit ends both directions. `ending` decides what each side sees
+//! at the end, and has the timeouts.
 
 use std::io;
 use std::os::fd::AsFd as _;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use rustbalance_runtime::kernel_socket::KernelSocket;
-use socket2::SockRef;
 
 use crate::buffers::Buffer;
 use crate::circuit::Circuit;
-use crate::delivery::wait_for_delivery;
+use crate::delivery::{end_on_close, wait_for_delivery};
+use crate::ending::{Backlog, Ending, Side, StreamOutcome};
 use crate::gate::GateRefusal;
-use crate::idle::{IdleTimeouts, IdleTimer};
+use crate::idle::IdleTimeouts;
 use crate::limits;
 use crate::meter::Meter;
 use crate::pipes::LentPipe;
-use crate::stream::StreamOutcome;
 
-/// The socket of a direction on which an error occurred.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Side {
-    Source,
-    Sink,
-    /// The sink, whose peer had ended its own direction in good order (`EPIPE`).
-    ClosedSink,
-}
-
-impl Side {
-    fn of_send_error(error: io::Error) -> Side {
-        if error.kind() == io::ErrorKind::BrokenPipe { Side::ClosedSink } else { Side::Sink }
-    }
-}
+/// A socket, and what is known of its peer.
+type Peer<'a> = (&'a KernelSocket, &'a mut Side);
 
 /// One direction of a stream.
 #[derive(Default)]
 struct ForwardDirection {
-    /// Whether the source has sent its last byte, or the sink (the backend) accepts no more bytes.
+    /// Whether the source has ended or failed.
     is_closed: bool,
     /// Bytes that were received and not sent yet; never empty.
     held: Option<Buffer>,
@@ -79,61 +54,46 @@ struct ForwardDirection {
 
 impl ForwardDirection {
     /// Forward bytes, and add the number read from `source` to `received_bytes`. Ready when the
-    /// source has ended and the sink was shut down. If the other direction has ended already, the
-    /// shutdown is skipped, because the connection closes right after.
+    /// source has ended or failed, and when the sink has just refused bytes.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        source: &KernelSocket,
-        sink: &KernelSocket,
+        (source, source_side): Peer<'_>,
+        (sink, sink_side): Peer<'_>,
         received_bytes: &mut usize,
-        has_other_ended: bool,
-    ) -> Poll<Result<(), Side>> {
+    ) -> Poll<()> {
         for _ in 0..limits::RELAY_TURNS_MAX {
             if self.is_closed {
-                return Poll::Ready(Ok(()));
+                return Poll::Ready(());
             }
-            if let Some(held) = &mut self.held {
-                let sent =
-                    ready!(sink.poll_send(cx, held.unwritten())).map_err(Side::of_send_error)?;
-                let has_more = held.advance(sent);
-                if !has_more {
-                    self.held = None;
+            match ready!(self.poll_send(cx, sink)) {
+                Ok(true) => continue,
+                Ok(false) => {}
+                Err(error) => {
+                    sink_side.note_write_error(&error);
+                    *self = ForwardDirection::default();
+                    return Poll::Ready(());
                 }
-                self.has_sent = true;
-                continue;
-            }
-            if let Some(lent) = &mut self.pipe
-                && let Some(pipe) = lent.pipe()
-                && lent.filled_bytes > 0
-            {
-                let spliced = ready!(sink.poll_splice_out(cx, pipe, lent.filled_bytes));
-                let sent = spliced.map_err(Side::of_send_error)?;
-                lent.filled_bytes = lent.filled_bytes.saturating_sub(sent);
-                let is_low_volume = self.full_in_a_row < limits::SPLICE_AFTER_FULL_BUFFERS;
-                if lent.filled_bytes == 0 && is_low_volume {
-                    // The volume has dropped: release the pipe for other streams.
-                    self.pipe = None;
-                }
-                self.has_sent = true;
-                continue;
             }
             let is_high_volume = self.full_in_a_row >= limits::SPLICE_AFTER_FULL_BUFFERS;
             let received = if is_high_volume && !self.never_splice {
-                ready!(self.poll_splice_in(cx, source))?
+                ready!(self.poll_splice_in(cx, source))
             } else {
-                Some(ready!(self.poll_receive(cx, source))?)
+                ready!(self.poll_receive(cx, source)).map(Some)
             };
+            self.is_closed = matches!(received, Ok(Some(0)) | Err(_));
             match received {
-                Some(0) => {
-                    if !has_other_ended {
-                        // An error is ignored here, and noticed when the sink is read.
-                        let _ = sink.shutdown_write();
-                    }
-                    self.is_closed = true;
+                Ok(Some(0)) => source_side.note_end_of_file(),
+                Ok(length) => *received_bytes += length.unwrap_or(0),
+                Err(_) => source_side.note_read_error(),
+            }
+            if self.is_closed && sink_side.may_end(source_side) {
+                end_on_close(sink.as_fd());
+                // If the sink has ended too, the close that follows does the same.
+                if !sink_side.has_ended() {
+                    // An error is ignored here, and noticed when the sink is read.
+                    let _ = sink.shutdown_write();
                 }
-                Some(length) => *received_bytes += length,
-                None => {}
             }
         }
         // More bytes are ready: yield to the other streams of this core first.
@@ -141,16 +101,40 @@ impl ForwardDirection {
         Poll::Pending
     }
 
+    /// Send some of the bytes that wait, and return whether there were any.
+    fn poll_send(&mut self, cx: &mut Context<'_>, sink: &KernelSocket) -> Poll<io::Result<bool>> {
+        if let Some(held) = &mut self.held {
+            let sent = ready!(sink.poll_send(cx, held.unwritten()))?;
+            if !held.advance(sent) {
+                self.held = None;
+            }
+        } else if let Some(lent) = &mut self.pipe
+            && let Some(pipe) = lent.pipe()
+            && lent.filled_bytes > 0
+        {
+            let sent = ready!(sink.poll_splice_out(cx, pipe, lent.filled_bytes))?;
+            lent.filled_bytes = lent.filled_bytes.saturating_sub(sent);
+            let is_low_volume = self.full_in_a_row < limits::SPLICE_AFTER_FULL_BUFFERS;
+            if lent.filled_bytes == 0 && is_low_volume {
+                // The volume has dropped: release the pipe for other streams.
+                self.pipe = None;
+            }
+        } else {
+            return Poll::Ready(Ok(false));
+        }
+        self.has_sent = true;
+        Poll::Ready(Ok(true))
+    }
+
     /// Receive bytes into a buffer, and keep it in `held`. Returns their number; 0 at end of file.
     fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
         source: &KernelSocket,
-    ) -> Poll<Result<usize, Side>> {
+    ) -> Poll<io::Result<usize>> {
         let mut buffer = Buffer::take();
         let capacity = buffer.room().len();
-        let received = ready!(source.poll_receive(cx, buffer.room()));
-        let length = received.map_err(|_| Side::Source)?;
+        let length = ready!(source.poll_receive(cx, buffer.room()))?;
         self.full_in_a_row =
             if length == capacity { self.full_in_a_row.saturating_add(1) } else { 0 };
         if length > 0 {
@@ -165,7 +149,7 @@ impl ForwardDirection {
         &mut self,
         cx: &mut Context<'_>,
         source: &KernelSocket,
-    ) -> Poll<Result<Option<usize>, Side>> {
+    ) -> Poll<io::Result<Option<usize>>> {
         if self.pipe.is_none() {
             self.pipe = LentPipe::take();
         }
@@ -191,7 +175,7 @@ impl ForwardDirection {
                 self.never_splice = true;
                 Poll::Ready(Ok(None))
             }
-            Err(_) => Poll::Ready(Err(Side::Source)),
+            Err(error) => Poll::Ready(Err(error)),
         }
     }
 }
@@ -205,23 +189,11 @@ struct Forward {
     /// From the backend to the client.
     outward: ForwardDirection,
     meter: Meter,
-    timeouts: IdleTimeouts,
-    /// Whether one direction has ended.
-    is_half_closed: bool,
-    /// Whether the client has closed after its last byte, and accepts no more.
-    has_client_left: bool,
-    /// Runs the idle timeout, or the half-close timeout once one direction has ended. `None` while
-    /// no timeout applies.
-    idle: Option<IdleTimer>,
-    /// Unsent bytes of the client's and the backend's socket when the timeout last expired; `None`
-    /// if bytes were forwarded since.
-    unsent: Option<[usize; 2]>,
-    /// Whether to close the circuit, because it has exceeded a limit.
-    closes_circuit: bool,
+    ending: Ending,
 }
 
 /// Carry bytes both ways until both sides are done. The backend gets `preface` (a PROXY header)
-/// first.
+/// first. Closing `client` must reset it by default.
 pub(crate) async fn forward(
     client: KernelSocket,
     circuit: &Circuit,
@@ -229,125 +201,102 @@ pub(crate) async fn forward(
     preface: Option<Buffer>,
     meter: Meter,
     timeouts: IdleTimeouts,
-) -> StreamOutcome {
+) {
     let mut forward = Forward {
+        ending: Ending::new(Some(backend.as_fd()), timeouts),
         client,
         backend,
         inward: ForwardDirection { held: preface, ..ForwardDirection::default() },
         outward: ForwardDirection::default(),
         meter,
-        timeouts,
-        is_half_closed: false,
-        has_client_left: false,
-        idle: timeouts.idle.map(IdleTimer::new),
-        unsent: None,
-        closes_circuit: false,
     };
-    let outcome = std::future::poll_fn(|cx| forward.poll(cx)).await;
-    // Reset the sockets, so that a truncated answer or upload does not look complete.
-    if outcome != StreamOutcome::Done {
-        if !forward.outward.is_closed {
-            reset(&forward.client);
-        }
-        let is_cut = if forward.inward.is_closed && outcome == StreamOutcome::ClientGone {
-            !wait_for_delivery(forward.backend.as_fd(), timeouts.half_close).await
-        } else {
-            !forward.inward.is_closed
-        };
-        if is_cut {
-            reset(&forward.backend);
-        }
-    }
-    if forward.closes_circuit {
+    let ended = std::future::poll_fn(|cx| forward.poll(cx)).await;
+    if matches!(ended, Err(GateRefusal { closes_circuit: true })) {
         circuit.close();
     }
-    outcome
+    let outcome = ended.unwrap_or(StreamOutcome::OverLimit);
+    // A close that resets the connection would destroy the rest of an early or a broken answer.
+    let is_done_early = outcome == StreamOutcome::Done && !forward.inward.is_closed;
+    if is_done_early || outcome == StreamOutcome::BackendDied {
+        let _ = wait_for_delivery(forward.client.as_fd(), timeouts.half_close).await;
+    }
+    drop(forward.client);
+    let cut = forward.ending.finish(outcome, Some(forward.backend.as_fd())).await;
+    forward.meter.watch.note_end(cut);
 }
 
 impl Forward {
-    /// Forward bytes in both directions; ready when the stream has ended.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StreamOutcome> {
+    /// Forward bytes in both directions; ready when the stream has ended, or exceeds a limit.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, GateRefusal>> {
+        self.carry(cx)?;
+        let Ending { client, backend, .. } = &self.ending;
+        let is_inward_done = self.inward.is_closed || backend.refuses();
+        let has_answer_stopped = self.ending.is_discarding_over() && !self.outward.is_closed;
+        if client.has_failed() || (is_inward_done && has_answer_stopped) {
+            return Poll::Ready(Ok(StreamOutcome::ClientGone));
+        }
+        if self.outward.is_closed && backend.has_failed() {
+            return Poll::Ready(Ok(StreamOutcome::BackendDied));
+        }
+        if self.outward.is_closed && is_inward_done {
+            return Poll::Ready(Ok(StreamOutcome::Done));
+        }
+        let is_half_closed = !client.is_open() || !backend.is_open();
+        let has_client_left = client.refuses();
+        let backlog = || Backlog {
+            upload_bytes: self.backend.unsent(),
+            answer_bytes: if has_client_left { 0 } else { self.client.unsent() },
+        };
+        self.ending.poll_timeout(cx, is_half_closed, backlog).map(Ok)
+    }
+
+    /// Forward the bytes that are ready, and count them.
+    fn carry(&mut self, cx: &mut Context<'_>) -> Result<(), GateRefusal> {
         let mut from_client = 0;
         let mut to_client = 0;
-        let has_ended = self.outward.is_closed;
-        let inward = self.inward.poll(cx, &self.client, &self.backend, &mut from_client, has_ended);
-        // Even if the backend has closed its socket, its answer is read to the end.
-        let has_ended = self.inward.is_closed;
-        let outward = if self.has_client_left {
-            Poll::Pending
-        } else {
-            self.outward.poll(cx, &self.backend, &self.client, &mut to_client, has_ended)
-        };
-        let metered_in = if from_client > 0 { self.meter.add_in(from_client) } else { Ok(()) };
-        let metered_out = if to_client > 0 { self.meter.add_out(to_client) } else { Ok(()) };
-        if let Err(GateRefusal { closes_circuit }) = metered_in.and(metered_out) {
-            self.closes_circuit = closes_circuit;
-            return Poll::Ready(StreamOutcome::OverLimit);
+        let Ending { client, backend, .. } = &mut self.ending;
+        // The directions record in `ending` why they are ready.
+        if !backend.refuses() {
+            let source = (&self.client, &mut *client);
+            let _ = self.inward.poll(cx, source, (&self.backend, backend), &mut from_client);
         }
-        match (inward, outward) {
-            (Poll::Ready(Err(Side::Source)), _) | (_, Poll::Ready(Err(Side::Sink))) => {
-                return Poll::Ready(StreamOutcome::ClientGone);
-            }
-            (_, Poll::Ready(Err(Side::Source))) => {
-                return Poll::Ready(StreamOutcome::BackendDied);
-            }
-            (Poll::Ready(_), Poll::Ready(Ok(()))) => return Poll::Ready(StreamOutcome::Done),
-            // The backend accepts no more bytes, but may still answer.
-            (Poll::Ready(Err(Side::Sink | Side::ClosedSink)), _) => {
-                self.inward = ForwardDirection { is_closed: true, ..ForwardDirection::default() };
-            }
-            _ => {}
-        }
-        if outward == Poll::Ready(Err(Side::ClosedSink)) {
-            self.has_client_left = true;
-            self.outward = ForwardDirection::default();
-        }
-        if self.has_client_left && self.inward.is_closed {
-            return Poll::Ready(StreamOutcome::ClientGone);
+        // Even if the backend accepts no more bytes, its answer is read to the end.
+        if !client.refuses() {
+            let source = (&self.backend, backend);
+            let _ = self.outward.poll(cx, source, (&self.client, client), &mut to_client);
         }
         let has_sent_in = std::mem::take(&mut self.inward.has_sent);
         let has_sent_out = std::mem::take(&mut self.outward.has_sent);
-        self.poll_timer(cx, from_client + to_client > 0 || has_sent_in || has_sent_out)
+        if from_client + to_client > 0 || has_sent_in || has_sent_out {
+            self.ending.note_uploaded(from_client);
+        }
+        let metered_in = if from_client > 0 { self.meter.add_in(from_client) } else { Ok(()) };
+        let metered_out = if to_client > 0 { self.meter.add_out(to_client) } else { Ok(()) };
+        metered_in.and(metered_out)?;
+        if self.ending.client.refuses() { self.discard_answer(cx) } else { Ok(()) }
     }
 
-    /// Ready when the stream has been idle for too long.
-    fn poll_timer(&mut self, cx: &mut Context<'_>, has_transferred: bool) -> Poll<StreamOutcome> {
-        let is_half_closed =
-            self.inward.is_closed || self.outward.is_closed || self.has_client_left;
-        if is_half_closed && !self.is_half_closed {
-            // The half-close timeout starts here.
-            self.is_half_closed = true;
-            self.idle = Some(IdleTimer::new(self.timeouts.half_close));
-            self.unsent = None;
-        }
-        let Some(idle) = &mut self.idle else { return Poll::Pending };
-        if has_transferred {
-            idle.restart();
-            self.unsent = None;
-        }
-        loop {
-            ready!(idle.poll(cx));
-            let now = [&self.client, &self.backend].map(KernelSocket::unsent);
-            if !may_have_shrunk(self.unsent, now) {
-                return Poll::Ready(StreamOutcome::Idle);
+    /// Read and drop as much of the answer as `ending` allows, after the client has left.
+    fn discard_answer(&mut self, cx: &mut Context<'_>) -> Result<(), GateRefusal> {
+        let mut buffer = Buffer::take();
+        for _ in 0..limits::RELAY_TURNS_MAX {
+            if self.outward.is_closed || self.ending.is_discarding_over() {
+                return Ok(());
             }
-            self.unsent = Some(now);
-            idle.restart();
+            let Poll::Ready(received) = self.backend.poll_receive(cx, buffer.room()) else {
+                return Ok(());
+            };
+            self.outward.is_closed = !matches!(received, Ok(1..));
+            match received {
+                Ok(0) => self.ending.backend.note_end_of_file(),
+                Ok(length) => {
+                    self.ending.note_discarded(length);
+                    self.meter.add_discarded(length)?;
+                }
+                Err(_) => self.ending.backend.note_read_error(),
+            }
         }
-    }
-}
-
-/// Makes the connection end with a reset when it is dropped.
-pub(crate) fn reset(socket: &KernelSocket) {
-    // A unix socket has no reset: its peer sees end of file.
-    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
-}
-
-/// Whether either socket has fewer unsent bytes than at the last check. At the first check
-/// (`before` is `None`), whether either has any unsent bytes.
-fn may_have_shrunk(before: Option<[usize; 2]>, now: [usize; 2]) -> bool {
-    match before {
-        Some(before) => before.iter().zip(now).any(|(before, now)| now < *before),
-        None => now.iter().any(|bytes| *bytes > 0),
+        cx.waker().wake_by_ref();
+        Ok(())
     }
 }

@@ -16,11 +16,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
 #[cfg(feature = "axum")]
 pub use self::axum::{OnionListener, OnionOrigin, OnionPeer};
+use rustbalance_runtime::duplex::Duplex;
 use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::RwLock;
 
@@ -30,14 +31,19 @@ use crate::limits;
 ///
 /// It implements tokio's [`AsyncRead`] and [`AsyncWrite`] and works on any thread and runtime.
 /// Dropping it ends the stream. Tor has no half-close: a shutdown ends both directions.
+///
+/// A read returns the end of file only if the client has ended the stream, and all its bytes were
+/// read. After any other end it fails with `ConnectionReset`.
 #[derive(Debug)]
 pub struct HandlerStream {
     /// The handler's end of the pipe.
-    pipe: DuplexStream,
+    pipe: Duplex,
     circuit: CircuitId,
     /// The port that the client asked for.
     virtual_port: u16,
     service: Arc<str>,
+    /// Whether dropping the stream is an orderly end. It is not while the stream waits in an inbox.
+    ends_on_drop: bool,
 }
 
 /// The name of the service whose streams a handler gets. A reload may change it.
@@ -57,6 +63,20 @@ impl HandlerStream {
     /// The name of the service that the client has connected to.
     pub fn service(&self) -> &str {
         &self.service
+    }
+
+    /// End the stream as a failed one, so that the client does not take a part of the answer for
+    /// the whole. A panic that drops the stream does the same.
+    pub fn abort(mut self) {
+        self.ends_on_drop = false;
+    }
+}
+
+impl Drop for HandlerStream {
+    fn drop(&mut self) {
+        if self.ends_on_drop && !std::thread::panicking() {
+            self.pipe.end_on_drop();
+        }
     }
 }
 
@@ -98,7 +118,9 @@ pub struct Inbox(mpsc::Receiver<HandlerStream>);
 impl Inbox {
     /// Wait for the next stream; `None` once the service has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<HandlerStream> {
-        self.0.recv().await
+        let mut stream = self.0.recv().await?;
+        stream.ends_on_drop = true;
+        Some(stream)
     }
 }
 
@@ -114,10 +136,16 @@ impl Handler {
     ///
     /// # Errors
     /// `WouldBlock` when the inbox is full, `ConnectionRefused` when it was dropped.
-    pub(crate) fn connect(&self, circuit: CircuitId, port: u16) -> io::Result<DuplexStream> {
-        let (proxy_end, handler_end) = tokio::io::duplex(limits::HANDLER_PIPE_BYTES);
+    pub(crate) fn connect(&self, circuit: CircuitId, port: u16) -> io::Result<Duplex> {
+        let (proxy_end, handler_end) = Duplex::pair(limits::HANDLER_PIPE_BYTES);
         let service = Arc::clone(&self.service.read());
-        let stream = HandlerStream { pipe: handler_end, circuit, virtual_port: port, service };
+        let stream = HandlerStream {
+            pipe: handler_end,
+            circuit,
+            virtual_port: port,
+            service,
+            ends_on_drop: false,
+        };
         match self.inbox.try_send(stream) {
             Ok(()) => Ok(proxy_end),
             Err(mpsc::error::TrySendError::Full(_)) => Err(io::ErrorKind::WouldBlock.into()),

@@ -9,8 +9,8 @@ use rustbalance_runtime as runtime;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{ClientStream, EndReason};
 
+use crate::ending::StreamOutcome;
 use crate::limits;
-use crate::stream::StreamOutcome;
 
 /// Read a request and answer it.
 pub(crate) async fn serve(

@@ -24,6 +24,10 @@ impl IdleTimer {
         IdleTimer { timeout, last_transfer, timer: runtime::sleep_until(last_transfer + timeout) }
     }
 
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Restarts the idle time, because bytes were transferred.
     pub(crate) fn restart(&mut self) {
         self.last_transfer = time::cached_now();

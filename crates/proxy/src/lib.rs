@@ -48,6 +48,7 @@ mod circuit;
 mod compat;
 pub mod config;
 mod delivery;
+mod ending;
 mod endpoint;
 mod forward;
 #[cfg(any(test, fuzzing))]
@@ -88,6 +89,8 @@ use self::backend::{Backend, BackendSlot, ConnectError};
 use self::config::{
     BackendAddress, CircuitLimits, OverLimit, PortConfig, PortTarget, ResolvedPort, Verdict,
 };
+use self::ending::Cut;
+pub use self::ending::StreamOutcome;
 use self::gate::{GateRefusal, Gates, StreamPermit};
 use self::idle::IdleTimeouts;
 pub use self::listener::handoff;
@@ -98,7 +101,6 @@ use self::reach::{Reach, SocketKind};
 use self::status::{
     AnswersStatus, BackendCommand, BackendStatus, BackendStatusExtension, CircuitsStatus,
 };
-pub use self::stream::StreamOutcome;
 use crate::buffers::Buffer;
 
 /// The proxy of one service: its ports, their backends, and the limits of its circuits.
@@ -300,8 +302,10 @@ impl ServiceProxy {
             let Ok(client) = incoming.accept().await else { return Err(StreamOutcome::ClientGone) };
             let _open = counters.open_stream();
             let outcome = hello::serve(client, counters, instance).await;
-            if outcome == StreamOutcome::Done {
-                self.answers.note_answered();
+            match outcome {
+                StreamOutcome::Done => self.answers.note_answered(),
+                StreamOutcome::Idle => self.answers.note_cut(Cut::Timeout),
+                _ => {}
             }
             return Err(outcome);
         }

@@ -139,10 +139,20 @@ pub const GATES_MAX: usize = 65_536;
 /// The default time for which a stream may be idle after one side has ended it.
 pub const HALF_CLOSE_SECONDS_DEFAULT: u64 = 60;
 
-/// After a client has left, at most this many more bytes of its backend are read and dropped, and
-/// one for each further byte of the request that the backend takes. So a backend that answers while
-/// it reads gets the whole request.
+/// After a client has left, at most this many bytes of its backend are read and dropped, and one
+/// more for each byte of the upload. So a backend that answers while it reads gets all of it.
 pub(crate) const DISCARDED_BYTES_MAX: usize = 64 * 1024;
+
+/// For this many half-close timeouts, a backend may seem to take nothing of an upload: an hour by
+/// default. TCP opens its window in steps of 64 KiB or more, however steadily the backend reads.
+pub(crate) const DELIVERY_TIMEOUTS_MAX: u32 = 60;
+
+/// An upload of at most this size is *short*: an ordinary request, which a backend reads at once.
+pub(crate) const SHORT_UPLOAD_BYTES_MAX: usize = 8 * 1024;
+
+/// The half-close timeout after the client of a short upload has left. A backend that ignores the
+/// end of file learns by its next write after this that nobody waits for its answer.
+pub(crate) const SHORT_UPLOAD_WAIT_MS: u64 = 1000;
 
 /// The first pause between two checks whether a backend has the whole request of a client that has
 /// left. The pause doubles each time.

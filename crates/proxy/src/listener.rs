@@ -22,7 +22,7 @@ pub mod handoff;
 mod place;
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -49,7 +49,7 @@ use self::place::{bind_tcp, check_creatable, check_tcp_free, check_unix_path, li
 use crate::circuit::Circuit;
 pub use crate::circuit::CloseCircuit;
 use crate::config::{BackendAddress, ListenConfig};
-use crate::forward::reset;
+use crate::delivery::reset_on_close;
 use crate::passed::PassedSockets;
 use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFields};
 use crate::reach::SocketKind;
@@ -349,6 +349,7 @@ impl ClientListener {
 
     /// Serve a connection to its end, on the calling core.
     pub(crate) async fn serve(self: Arc<ClientListener>, fd: OwnedFd, guard: StreamGuard) {
+        reset_on_close(fd.as_fd());
         let Ok(socket) = KernelSocket::adopt(fd) else { return };
         let header = match self.read_proxy_header(&socket).await {
             Ok(header) => header,
@@ -356,12 +357,12 @@ impl ClientListener {
                 self.headers_refused_total.fetch_add(1, Ordering::Relaxed);
                 let address = &self.config.address;
                 tracing::debug!(listen = %address, "no PROXY header: {error}");
-                return reset(&socket);
+                return;
             }
         };
         let Some(proxy) = (self.find_proxy)(&self.config.service) else {
             self.counters.note_stream_refused();
-            return reset(&socket);
+            return;
         };
         let serial = header.circuit.map(|circuit| circuit.serial);
         let serial = serial.unwrap_or_else(|| self.next_serial.fetch_add(1, Ordering::Relaxed));

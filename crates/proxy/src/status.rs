@@ -149,8 +149,43 @@ pub struct AnswersStatus {
     pub answered_total: u64,
     /// Streams that ended after the client had sent bytes, and before it had got one.
     pub unanswered_total: u64,
+    /// The other streams that their backend or a limit has cut.
+    pub interrupted_total: u64,
+    /// Streams that did not end in good order, by cause.
+    pub cut: CutsStatus,
     /// When a stream last got its first byte (RFC 3339, UTC).
     pub last_at: Option<String>,
+}
+
+/// Counts the streams that did not end in good order. A client that ends its stream before the
+/// answer is complete has not cut it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CutsStatus {
+    /// The client's circuit closed, or its connection was reset, before it had ended the stream.
+    pub client_total: u64,
+    /// The backend reset its connection, or ended it while bytes for it were waiting.
+    pub backend_total: u64,
+    /// The stream was idle for too long.
+    pub timeout_total: u64,
+    /// The circuit exceeded its rate of bytes.
+    pub limit_total: u64,
+    /// RustBalance gave the stream up, such as for lack of memory.
+    pub dropped_total: u64,
+}
+
+impl CutsStatus {
+    /// Returns each cause's name with its count.
+    pub fn by_cause(&self) -> [(&'static str, u64); 5] {
+        [
+            ("client", self.client_total),
+            ("backend", self.backend_total),
+            ("timeout", self.timeout_total),
+            ("limit", self.limit_total),
+            ("dropped", self.dropped_total),
+        ]
+    }
 }
 
 /// One listener: a socket on which other programs, such as C tor, bring clients.

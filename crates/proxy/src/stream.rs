@@ -7,7 +7,7 @@
 //!            outward: client.write <- buffer <- backend.read
 //!
 //!   phases of a direction:  Open --source ends--> Closing --sink is shut down--> Closed
-//!   outward only:           Open --backend fails--> Broken --bytes are flushed--> Closed
+//!                           Open --source fails--> Broken --bytes are flushed--> Closed
 //! ```
 //!
 //! A direction reads only when it holds no buffer. So a slow sink costs one buffer and stops its
@@ -24,60 +24,29 @@
 //! backend's further bytes are delivered for as long as the client accepts them. Tor has no
 //! half-close (an END ends both directions), so a Tor client accepts no more bytes.
 //!
-//! **A client has left** once a read from it or a write to it fails. Its earlier bytes may still be
-//! unread then, and are delivered. The relay drops a little more of the backend's answer
-//! ([`limits::DISCARDED_BYTES_MAX`]), which counts against the circuit's limits, and then stops
-//! reading. The connection closes when the backend has the whole request. After the END, a backend
-//! that neither takes bytes nor closes within `half_close_timeout` is disconnected.
-//!
 //! When the backend ends first, all bytes are flushed to the client and the stream ends, even if
-//! the backend would still read.
+//! the backend would still read. When a side fails, the bytes that it had sent are delivered first.
 //!
-//! **A backend that resets** (`ECONNRESET`): the bytes that it had sent are delivered, and the
-//! stream is aborted.
-//!
-//! **A stream that is idle for too long**, or exceeds a limit, is aborted, and its backend gets a
-//! reset. So a truncated answer or upload does not look complete to a peer that reads until the
-//! connection ends. (On arti's circuits every END has the same reason, so there a client can detect
-//! a truncated download only by its length.)
+//! `ending` decides what each side sees at the end, and has the timeouts.
 
 use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use rustbalance_runtime::{self as runtime, Sleep, net, ring};
-use rustbalance_types::clock;
+use rustbalance_runtime::receive_buffer::ReceiveBuffer;
+use rustbalance_runtime::unsent::undelivered_bytes;
+use rustbalance_runtime::{net, ring};
 use rustbalance_types::stream::{ClientStream, EndReason};
 use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 
 use crate::buffers::Buffer;
-use crate::delivery::wait_for_delivery;
+use crate::delivery::end_on_close;
+use crate::ending::{Backlog, Ending, Side, StreamOutcome};
 use crate::gate::GateRefusal;
-use crate::idle::{IdleTimeouts, IdleTimer};
+use crate::idle::IdleTimeouts;
 use crate::limits;
 use crate::meter::Meter;
-
-/// How a stream ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StreamOutcome {
-    /// The stream was refused before it opened.
-    Refused(EndReason),
-    /// Both sides are done.
-    Done,
-    /// The client reset the stream or left during a long answer, or its circuit closed.
-    ClientGone,
-    /// The backend broke the connection.
-    BackendDied,
-    /// The stream was idle for too long.
-    Idle,
-    /// The client ended the stream, and the backend then neither sent nor closed in time.
-    Left,
-    /// The stream's circuit exceeded its limit of bytes per second.
-    OverLimit,
-    /// The stream is open, and continues in a task of its own. No function returns this variant; it
-    /// remains because it was released.
-    Forwarded,
-}
 
 /// The reading half of a connection to a backend.
 pub(crate) trait BackendRead: TokioRead + Unpin {
@@ -94,11 +63,18 @@ impl BackendRead for net::ReadHalf {
     }
 }
 
-/// Which side failed.
-enum FailedSide {
-    Backend,
-    /// Neither side: the circuit has exceeded a limit.
-    Limit(GateRefusal),
+/// The writing half of a connection to a backend.
+pub(crate) trait BackendWrite: TokioWrite + Unpin {
+    /// Returns the kernel's socket, if the connection has one.
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}
+
+impl BackendWrite for net::WriteHalf {
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        net::WriteHalf::socket(self)
+    }
 }
 
 /// The state of one direction.
@@ -107,7 +83,7 @@ enum Phase {
     Open,
     /// The source has ended; the sink is being shut down.
     Closing,
-    /// The source failed; the bytes that it had sent are being flushed.
+    /// The sink gets no orderly end; the bytes that the source had sent are being flushed.
     Broken,
     /// Nothing more to do.
     Closed,
@@ -118,20 +94,12 @@ struct Direction {
     phase: Phase,
     /// Bytes that were read and not written yet; never empty.
     held: Option<Buffer>,
-    /// Whether the sink accepts no more bytes. The source's further bytes are dropped.
-    discards: bool,
 }
 
 impl Direction {
-    /// A direction that has carried nothing yet.
-    fn new() -> Direction {
-        Direction { phase: Phase::Open, held: None, discards: false }
-    }
-
-    /// Record that the sink accepts no more bytes. Drops the held bytes, and returns their number.
-    fn start_discarding(&mut self) -> usize {
-        self.discards = true;
-        self.held.take().map_or(0, |held| held.unwritten().len())
+    /// Record that `source` sends no more bytes for `sink`.
+    fn note_source_done(&mut self, source: &Side, sink: &Side) {
+        self.phase = if sink.may_end(source) { Phase::Closing } else { Phase::Broken };
     }
 
     /// Record that `length` of the held bytes were written.
@@ -154,80 +122,40 @@ struct Relay<C, R, W> {
     outward: Direction,
     /// Whether the client's writer holds bytes that were not flushed.
     unflushed: bool,
-    /// Whether a read from the client has failed: it reset the stream, or its circuit is gone.
-    has_client_failed: bool,
-    /// How many more of the backend's bytes may be dropped after the client has left.
-    discard_bytes_left: usize,
-    timeouts: IdleTimeouts,
-    /// The half-close timer. It is `None` until the client has ended the stream or accepts no more
-    /// bytes. It restarts whenever the backend transfers bytes.
-    half_close_timer: Option<Sleep>,
-    /// The idle timer; `None` without an idle timeout.
-    idle: Option<IdleTimer>,
-}
-
-/// Resets a backend's connection if its stream is cut, also by dropping the stream's task. An
-/// orderly end would make a part of an upload look like the whole.
-struct BackendEnd {
-    write: net::WriteHalf,
-    is_cut: bool,
-}
-
-impl Drop for BackendEnd {
-    fn drop(&mut self) {
-        if self.is_cut {
-            self.write.reset_on_close();
-        }
-    }
+    ending: Ending,
+    receive_buffer: ReceiveBuffer,
 }
 
 /// Carry bytes both ways until both sides are done. The backend gets `preface` (a PROXY header)
 /// first.
-pub(crate) async fn relay(
+pub(crate) fn relay(
     client: impl ClientStream,
     connection: net::Stream,
     preface: Option<Buffer>,
     meter: Meter,
     timeouts: IdleTimeouts,
-) -> StreamOutcome {
-    let (read, write) = connection.into_split();
-    let mut end = BackendEnd { write, is_cut: true };
-    let (outcome, (_read, _)) = run(client, (read, &mut end.write), preface, meter, timeouts).await;
-    end.is_cut = match (outcome, end.write.socket()) {
-        (StreamOutcome::ClientGone, Some(socket)) => {
-            !wait_for_delivery(socket, timeouts.half_close).await
-        }
-        _ => matches!(outcome, StreamOutcome::Idle | StreamOutcome::OverLimit),
-    };
-    outcome
+) -> impl Future<Output = StreamOutcome> {
+    run(client, connection.into_split(), preface, meter, timeouts)
 }
 
-/// The body of [`relay`]. Returns the halves of the backend's connection; dropping them closes it.
-pub(crate) async fn run<C, R, W>(
-    client: C,
-    (backend_read, backend_write): (R, W),
+/// [`relay`], for any halves of a connection.
+pub(crate) async fn run(
+    client: impl ClientStream,
+    (backend_read, backend_write): (impl BackendRead, impl BackendWrite),
     preface: Option<Buffer>,
     meter: Meter,
     timeouts: IdleTimeouts,
-) -> (StreamOutcome, (R, W))
-where
-    C: ClientStream,
-    R: BackendRead,
-    W: TokioWrite + Unpin,
-{
+) -> StreamOutcome {
     let mut relay = Relay {
+        ending: Ending::new(backend_write.socket(), timeouts),
         client,
         backend_read,
         backend_write,
         meter,
-        inward: Direction { held: preface, ..Direction::new() },
-        outward: Direction::new(),
+        inward: Direction { phase: Phase::Open, held: preface },
+        outward: Direction { phase: Phase::Open, held: None },
         unflushed: false,
-        has_client_failed: false,
-        discard_bytes_left: limits::DISCARDED_BYTES_MAX,
-        timeouts,
-        half_close_timer: None,
-        idle: timeouts.idle.map(IdleTimer::new),
+        receive_buffer: ReceiveBuffer::default(),
     };
     let ended = std::future::poll_fn(|cx| relay.poll(cx)).await;
     // A limit that these bytes exceed applies to the circuit's next bytes. Cutting this stream
@@ -235,136 +163,92 @@ where
     if ended.is_ok() {
         let _ = relay.count_read_ahead();
     }
-    let Relay { client, backend_read, backend_write, .. } = relay;
-    let outcome = match ended {
-        Ok(outcome @ (StreamOutcome::Idle | StreamOutcome::Left)) => {
-            client.abort(EndReason::Timeout);
-            outcome
-        }
-        Ok(outcome) => outcome,
-        Err(FailedSide::Backend) => {
-            client.abort(EndReason::ConnReset);
-            StreamOutcome::BackendDied
-        }
-        Err(FailedSide::Limit(GateRefusal { closes_circuit })) => {
-            if closes_circuit {
-                client.close_circuit();
-            } else {
-                client.abort(EndReason::ResourceLimit);
-            }
-            StreamOutcome::OverLimit
-        }
-    };
-    (outcome, (backend_read, backend_write))
+    match ended {
+        Ok(StreamOutcome::Idle | StreamOutcome::Left) => relay.client.abort(EndReason::Timeout),
+        Ok(StreamOutcome::BackendDied) => relay.client.abort(EndReason::ConnReset),
+        Ok(_) => drop(relay.client),
+        Err(GateRefusal { closes_circuit: true }) => relay.client.close_circuit(),
+        Err(_) => relay.client.abort(EndReason::ResourceLimit),
+    }
+    let outcome = ended.unwrap_or(StreamOutcome::OverLimit);
+    let backend = relay.backend_write.socket();
+    let cut = relay.ending.finish(outcome, backend).await;
+    relay.meter.watch.note_end(cut);
+    outcome
 }
 
-impl<C, R, W> Relay<C, R, W>
-where
-    C: ClientStream,
-    R: BackendRead,
-    W: TokioWrite + Unpin,
-{
-    /// Relay bytes in both directions; ready when the stream has ended.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, FailedSide>> {
+impl<C: ClientStream, R: BackendRead, W: BackendWrite> Relay<C, R, W> {
+    /// Relay bytes in both directions; ready when the stream has ended, or exceeds a limit.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, GateRefusal>> {
         let is_inward_done = self.poll_inward(cx)?.is_ready();
         let is_outward_done = self.poll_outward(cx)?.is_ready();
-        let has_answer_stopped = self.is_discarding_over() && !is_outward_done;
-        if is_inward_done && (self.has_client_failed || has_answer_stopped) {
+        let Ending { client, backend, .. } = &self.ending;
+        let has_answer_stopped = self.ending.is_discarding_over() && !is_outward_done;
+        if is_inward_done && (client.has_failed() || has_answer_stopped) {
             return Poll::Ready(Ok(StreamOutcome::ClientGone));
         }
+        if is_outward_done && backend.has_failed() && !client.refuses() {
+            return Poll::Ready(Ok(StreamOutcome::BackendDied));
+        }
         // When the backend has ended, we have sent END and the stream is done. The exception is a
-        // client whose own END came first (`discards`): the backend must still get the bytes that
-        // preceded that END.
-        if is_outward_done && (is_inward_done || !self.outward.discards) {
+        // client whose own END came first: the backend must still get the bytes before that END.
+        let is_half_closed = !client.is_open();
+        if is_outward_done && (is_inward_done || !is_half_closed) {
+            if !is_inward_done && has_unsent(&self.inward, &mut self.backend_write, cx) {
+                self.ending.backend.note_missed_bytes();
+            }
             return Poll::Ready(Ok(StreamOutcome::Done));
         }
-        if let Some(timer) = &mut self.half_close_timer {
-            ready!(Pin::new(timer).poll(cx));
-            return Poll::Ready(Ok(match self.inward.phase {
-                // The backend has not accepted all of the client's bytes.
-                Phase::Open | Phase::Closing => StreamOutcome::Idle,
-                // The client accepts no more bytes, so it misses no part of the answer.
-                _ if self.outward.discards => StreamOutcome::Done,
-                _ => StreamOutcome::Left,
-            }));
-        }
-        match &mut self.idle {
-            Some(idle) => idle.poll(cx).map(|()| Ok(StreamOutcome::Idle)),
-            None => Poll::Pending,
-        }
-    }
-
-    /// Whether the client has left, and no more of the backend's bytes may be dropped.
-    fn is_discarding_over(&self) -> bool {
-        self.outward.discards && self.discard_bytes_left == 0
+        let has_waiting_bytes = self.inward.held.is_some() || (is_half_closed && !is_inward_done);
+        let backlog = || {
+            let in_kernel = self.backend_write.socket().map_or(0, undelivered_bytes);
+            Backlog { upload_bytes: in_kernel + usize::from(has_waiting_bytes), answer_bytes: 0 }
+        };
+        self.ending.poll_timeout(cx, is_half_closed, backlog).map(Ok)
     }
 
     /// Count bytes of the backend that are dropped because the client has left.
-    fn count_discarded(&mut self, bytes: usize) -> Result<(), FailedSide> {
+    fn count_discarded(&mut self, bytes: usize) -> Result<(), GateRefusal> {
         if bytes == 0 {
             return Ok(());
         }
-        self.discard_bytes_left = self.discard_bytes_left.saturating_sub(bytes);
+        self.ending.note_discarded(bytes);
         self.client.note_discarded(bytes);
-        self.meter.add_discarded(bytes).map_err(FailedSide::Limit)
+        self.meter.add_discarded(bytes)
     }
 
     /// At the stream's end, count the bytes that the ring has received for a client that has left.
-    fn count_read_ahead(&mut self) -> Result<(), FailedSide> {
-        let socket = self.backend_read.on_ring().filter(|_| self.outward.discards);
+    fn count_read_ahead(&mut self) -> Result<(), GateRefusal> {
+        let socket = self.backend_read.on_ring().filter(|_| self.ending.client.refuses());
         self.count_discarded(socket.map_or(0, ring::Socket::unread_bytes))
     }
 
-    /// Record that the backend has taken `bytes` of the client's.
-    fn note_backend_took(&mut self, bytes: usize) {
-        if self.outward.discards {
-            self.discard_bytes_left += bytes;
-        }
-        self.restart_half_close_timer();
-    }
-
-    fn reset_idle_timer(&mut self) {
-        if let Some(idle) = &mut self.idle {
-            idle.restart();
-        }
-    }
-
-    /// Restart the half-close timer, because the backend has transferred bytes.
-    fn restart_half_close_timer(&mut self) {
-        if let Some(timer) = &mut self.half_close_timer {
-            timer.reset(clock::now() + self.timeouts.half_close);
-        }
-    }
-
     /// Carry bytes from the client to the backend.
-    fn poll_inward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+    fn poll_inward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), GateRefusal>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
-            match self.inward.phase {
-                Phase::Closed | Phase::Broken => return Poll::Ready(Ok(())),
-                Phase::Closing => {
-                    // Start the timer first: the shutdown may take long if the backend does not
-                    // read.
-                    if self.half_close_timer.is_none() {
-                        self.half_close_timer = Some(runtime::sleep(self.timeouts.half_close));
+            let backend = Pin::new(&mut self.backend_write);
+            match (self.inward.phase, &self.inward.held) {
+                (Phase::Closed, _) => return Poll::Ready(Ok(())),
+                (Phase::Closing | Phase::Broken, _) => {
+                    // A failed shutdown of a connection whose bytes were all sent loses nothing.
+                    if let Err(error) = ready!(backend.poll_flush(cx)) {
+                        self.note_backend_refuses(&error);
+                    } else if self.inward.phase == Phase::Closing {
+                        let _ = ready!(Pin::new(&mut self.backend_write).poll_shutdown(cx));
+                        self.backend_write.socket().into_iter().for_each(end_on_close);
                     }
-                    // An error is ignored here, and noticed when the backend is read.
-                    let _ = ready!(Pin::new(&mut self.backend_write).poll_shutdown(cx));
                     self.inward.phase = Phase::Closed;
                 }
-                Phase::Open => match &self.inward.held {
-                    Some(held) => {
-                        let write = Pin::new(&mut self.backend_write);
-                        match ready!(write.poll_write(cx, held.unwritten())) {
-                            // The backend has stopped reading. Its answer is still relayed.
-                            Ok(0) | Err(_) => _ = self.inward.start_discarding(),
-                            Ok(written) => {
-                                self.inward.advance(written);
-                                self.note_backend_took(written);
-                            }
+                (Phase::Open, Some(held)) => {
+                    match nonzero(ready!(backend.poll_write(cx, held.unwritten()))) {
+                        Ok(written) => {
+                            self.inward.advance(written);
+                            self.ending.note_uploaded(written);
                         }
+                        Err(error) => self.note_backend_refuses(&error),
                     }
-                    None => ready!(self.poll_read_client(cx))?,
-                },
+                }
+                (Phase::Open, None) => ready!(self.poll_read_client(cx))?,
             }
         }
         // More bytes are ready: yield to the other streams of this core first.
@@ -372,68 +256,71 @@ where
         Poll::Pending
     }
 
+    /// Handle a failed write to the backend. Its answer is still relayed.
+    fn note_backend_refuses(&mut self, error: &io::Error) {
+        self.ending.backend.note_write_error(error);
+        self.inward.held = None;
+    }
+
     /// Pass the buffer with the client's unread bytes to the backend's socket without a copy, if
     /// both sides support that. Returns whether a buffer was passed.
-    fn hand_over_unread(&mut self) -> Result<bool, FailedSide> {
+    fn hand_over_unread(&mut self) -> Result<bool, GateRefusal> {
         let socket = self.backend_read.on_ring().filter(|socket| socket.has_room());
-        let Some(socket) = socket.filter(|_| !self.inward.discards) else { return Ok(false) };
+        let Some(socket) = socket else { return Ok(false) };
         let Some(unread) = self.client.take_unread() else { return Ok(false) };
         let whole = 0..unread.len();
-        self.meter.add_in(whole.len()).map_err(FailedSide::Limit)?;
+        self.meter.add_in(whole.len())?;
         socket.send_parts(unread, std::slice::from_ref(&whole));
-        self.reset_idle_timer();
-        self.note_backend_took(whole.len());
+        self.ending.note_uploaded(whole.len());
         Ok(true)
     }
 
-    fn poll_read_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+    fn poll_read_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), GateRefusal>> {
         if self.hand_over_unread()? {
             return Poll::Ready(Ok(()));
         }
         let mut buffer = Buffer::take();
         match ready!(Pin::new(&mut self.client).poll_read(cx, buffer.room())) {
-            Ok(0) => self.inward.phase = Phase::Closing,
-            Ok(length) => {
-                self.meter.add_in(length).map_err(FailedSide::Limit)?;
-                self.reset_idle_timer();
-                if !self.inward.discards {
-                    self.inward.held = Some(buffer.filled(length));
+            Ok(0) => {
+                self.ending.client.note_end_of_file();
+                // An empty write tells a client that has left from one that waits for the answer.
+                if let Poll::Ready(Err(error)) = Pin::new(&mut self.client).poll_write(cx, &[]) {
+                    self.note_client_left(&error)?;
                 }
             }
-            // The circuit is gone, or the client reset the stream.
-            Err(_) => {
-                self.has_client_failed = true;
-                self.inward.phase = Phase::Closing;
-                self.note_client_left()?;
+            Ok(length) => {
+                self.meter.add_in(length)?;
+                self.ending.note_progress();
+                if !self.ending.backend.refuses() {
+                    self.inward.held = Some(buffer.filled(length));
+                }
+                return Poll::Ready(Ok(()));
+            }
+            Err(error) => {
+                self.ending.client.note_read_error();
+                self.note_client_left(&error)?;
             }
         }
+        self.inward.note_source_done(&self.ending.client, &self.ending.backend);
         Poll::Ready(Ok(()))
     }
 
     /// Carry bytes from the backend to the client.
-    fn poll_outward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+    fn poll_outward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), GateRefusal>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
             match self.outward.phase {
                 Phase::Closed => return Poll::Ready(Ok(())),
-                // An END from us could look like the end of a whole answer.
-                Phase::Closing if self.has_client_failed => self.outward.phase = Phase::Closed,
-                Phase::Closing => {
+                Phase::Closing if !self.ending.client.refuses() => {
                     let closed = ready!(Pin::new(&mut self.client).poll_close(cx));
                     self.outward.phase = Phase::Closed;
-                    if closed.is_err() {
-                        self.note_client_left()?;
-                    }
+                    closed.or_else(|error| self.note_client_left(&error))?;
                 }
-                Phase::Broken => {
+                Phase::Closing | Phase::Broken => {
                     ready!(self.poll_flush_client(cx))?;
                     self.outward.phase = Phase::Closed;
-                    // A client that has already ended the stream needs no abort.
-                    if self.half_close_timer.is_none() {
-                        return Poll::Ready(Err(FailedSide::Backend));
-                    }
                 }
-                // The inward direction or the half-close timer wakes the task.
-                Phase::Open if self.is_discarding_over() => return Poll::Pending,
+                // The inward direction or the timeout wakes the task.
+                Phase::Open if self.ending.is_discarding_over() => return Poll::Pending,
                 Phase::Open => {
                     if let Some(written) = self.write_client(cx) {
                         self.handle_client_write(ready!(written))?;
@@ -448,18 +335,32 @@ where
         Poll::Pending
     }
 
-    fn poll_read_backend(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+    fn poll_read_backend(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), GateRefusal>> {
         let mut buffer = Buffer::take();
         let mut room = ReadBuf::new(buffer.room());
-        let read: io::Result<()> =
-            ready!(Pin::new(&mut self.backend_read).poll_read(cx, &mut room));
-        let length = room.filled().len();
-        match read {
-            Ok(()) if length == 0 => self.outward.phase = Phase::Closing,
-            Ok(()) if self.outward.discards => self.count_discarded(length)?,
-            Ok(()) => self.outward.held = Some(buffer.filled(length)),
-            Err(_) => self.outward.phase = Phase::Broken,
+        let read = ready!(Pin::new(&mut self.backend_read).poll_read(cx, &mut room));
+        match read.map(|()| room.filled().len()) {
+            Ok(0) => {
+                // The ring reports a failed send only to the next call, and it may have been a
+                // reset that has failed it.
+                if let Some(socket) = self.backend_read.on_ring()
+                    && let Poll::Ready(Err(error)) = socket.poll_sent(cx)
+                {
+                    self.note_backend_refuses(&error);
+                    cx.waker().wake_by_ref();
+                }
+                self.ending.backend.note_end_of_file();
+            }
+            Ok(length) if self.ending.client.refuses() => {
+                return Poll::Ready(self.count_discarded(length));
+            }
+            Ok(length) => {
+                self.outward.held = Some(buffer.filled(length));
+                return Poll::Ready(Ok(()));
+            }
+            Err(_) => self.ending.backend.note_read_error(),
         }
+        self.outward.note_source_done(&self.ending.backend, &self.ending.client);
         Poll::Ready(Ok(()))
     }
 
@@ -469,7 +370,7 @@ where
         if let Some(held) = &self.outward.held {
             return Some(Pin::new(client).poll_write(cx, held.unwritten()));
         }
-        let socket = self.backend_read.on_ring().filter(|_| !self.outward.discards)?;
+        let socket = self.backend_read.on_ring().filter(|_| !self.ending.client.refuses())?;
         // Take the bytes straight from the socket's receive buffer: by reference if possible,
         // otherwise as a copy.
         let shared = socket.share_received(|bytes| client.poll_write_shared(cx, bytes));
@@ -477,39 +378,49 @@ where
     }
 
     /// Handle the result of a write to the client.
-    fn handle_client_write(&mut self, written: io::Result<usize>) -> Result<(), FailedSide> {
-        match written {
-            Ok(0) | Err(_) => self.note_client_left()?,
-            Ok(written) => {
-                self.meter.add_out(written).map_err(FailedSide::Limit)?;
-                self.reset_idle_timer();
-                self.outward.advance(written);
-                self.unflushed = true;
-                self.restart_half_close_timer();
-            }
+    fn handle_client_write(&mut self, written: io::Result<usize>) -> Result<(), GateRefusal> {
+        let written = match nonzero(written) {
+            Ok(written) => written,
+            Err(error) => return self.note_client_left(&error),
+        };
+        self.meter.add_out(written)?;
+        self.ending.note_progress();
+        self.outward.advance(written);
+        self.unflushed = true;
+        if let Some(socket) = self.backend_read.on_ring() {
+            self.receive_buffer.note_taken(socket.as_fd(), written);
         }
         Ok(())
     }
 
     /// Flush the client's writer, so that a partly filled cell is sent.
-    fn poll_flush_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+    fn poll_flush_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), GateRefusal>> {
         if self.unflushed {
             let flushed = ready!(Pin::new(&mut self.client).poll_flush(cx));
             self.unflushed = false;
-            if flushed.is_err() {
-                self.note_client_left()?;
-            }
+            flushed.or_else(|error| self.note_client_left(&error))?;
         }
         Poll::Ready(Ok(()))
     }
 
     /// Handle a failed read or write: the client has ended the stream, or its circuit is gone.
-    fn note_client_left(&mut self) -> Result<(), FailedSide> {
+    fn note_client_left(&mut self, error: &io::Error) -> Result<(), GateRefusal> {
         self.unflushed = false;
-        if self.half_close_timer.is_none() {
-            self.half_close_timer = Some(runtime::sleep(self.timeouts.half_close));
-        }
-        let dropped = self.outward.start_discarding();
+        self.ending.client.note_write_error(error);
+        let dropped = self.outward.held.take().map_or(0, |held| held.unwritten().len());
         self.count_discarded(dropped)
+    }
+}
+
+/// Whether bytes of the `inward` direction have not reached the kernel yet.
+fn has_unsent(inward: &Direction, backend: &mut impl BackendWrite, cx: &mut Context<'_>) -> bool {
+    inward.held.is_some() || Pin::new(backend).poll_flush(cx).is_pending()
+}
+
+/// Turns a write that took no bytes into an error.
+fn nonzero(written: io::Result<usize>) -> io::Result<usize> {
+    match written {
+        Ok(0) => Err(io::ErrorKind::WriteZero.into()),
+        written => written,
     }
 }

@@ -6,6 +6,7 @@ mod checks;
 mod circuits;
 mod cut;
 mod departure;
+mod endings;
 mod faults;
 mod handler;
 mod listener;

@@ -82,12 +82,15 @@ pub(crate) const BACKEND_UNSENT_BYTES_MAX: u32 = 2 * SOCKET_OUTGOING_BYTES_MAX a
 /// The same for a TCP socket that bytes are spliced to: half of it has room for a whole pipe.
 pub const SPLICED_UNSENT_BYTES_MAX: u32 = 512 * 1024;
 
-/// A backend is *near* if its handshake took at most this long. The kernel then does not grow the
-/// socket's receive buffer.
-pub(crate) const BACKEND_NEAR_MS: u64 = 2;
+/// A download's receive buffer has room for the bytes that its client takes in this many round trips
+/// to the backend. The kernel offers about half of a buffer, so one that is too small can double.
+pub(crate) const RECEIVE_BUFFER_ROUND_TRIPS: f64 = 4.0;
+
+/// The least time over which the rate of a download is measured for that.
+pub(crate) const RECEIVE_BUFFER_REVIEW_MS: u64 = 50;
 
 /// The least size of that buffer, which is Linux's default. With half of it in flight, a stream
-/// from a near backend can carry 32 MB/s, several times what a circuit does.
+/// from a backend 2 ms away can carry 32 MB/s, several times what a circuit does.
 pub(crate) const BACKEND_RECEIVE_BUFFER_BYTES_MIN: usize = 128 * 1024;
 
 /// The most file descriptors that one estimate of the sockets' memory reads.

@@ -17,10 +17,11 @@ use std::time::Duration;
 
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::stream::{OnionRead, OnionStream, OnionWrite};
-use socket2::{SockAddr, SockRef};
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use socket2::SockAddr;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{tcp, unix};
 
+use crate::duplex::Duplex;
 use crate::kernel_socket::{KernelSocket, may_self_connect};
 use crate::limits::{BACKEND_UNSENT_BYTES_MAX, LISTEN_RETRY_MS};
 use crate::look_up::{LOOK_UPS, LookUpCounts};
@@ -37,7 +38,7 @@ pub enum Stream {
     /// On the control core, to a unix socket.
     Unix(tokio::net::UnixStream),
     /// An in-memory pipe to a *handler*: a backend inside this process.
-    Pipe(DuplexStream),
+    Pipe(Duplex),
     /// A plain kernel socket on a data core. It is used if the client's connection is a TCP or unix
     /// socket too, so that `splice(2)` can move the bytes between the two.
     Kernel(KernelSocket),
@@ -45,8 +46,8 @@ pub enum Stream {
     Onion(OnionStream),
 }
 
-/// Connect over TCP. If the peer is on this machine or within a round trip of 2 ms, the kernel does
-/// not grow the socket's receive buffer.
+/// Connect over TCP. The socket's receive buffer grows only as far as a
+/// [`ReceiveBuffer`](receive_buffer::ReceiveBuffer) lets it.
 ///
 /// # Errors
 /// The errors of `connect(2)`, and `ECONNREFUSED` if the socket has connected to itself
@@ -57,7 +58,7 @@ pub async fn connect_tcp(peer: SocketAddr) -> io::Result<Stream> {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         limit_unsent(&socket, BACKEND_UNSENT_BYTES_MAX);
-        receive_buffer::lock_if_near(&socket, peer);
+        receive_buffer::lock(&socket);
         // The callers batch their writes, so Nagle's algorithm would only add delay.
         socket.set_tcp_nodelay(true)
     };
@@ -131,7 +132,7 @@ impl Stream {
             }
             Stream::Tcp(socket) => {
                 let (read, write) = socket.into_split();
-                (ReadHalf::Tcp(read), WriteHalf::Tcp(write))
+                (ReadHalf::Tcp(read), WriteHalf::Tcp(TcpWriteHalf(Some(write))))
             }
             Stream::Unix(socket) => {
                 let (read, write) = socket.into_split();
@@ -162,7 +163,7 @@ pub enum ReadHalf {
     /// On the control core, from a unix socket.
     Unix(unix::OwnedReadHalf),
     /// From a handler in this process.
-    Pipe(tokio::io::ReadHalf<DuplexStream>),
+    Pipe(tokio::io::ReadHalf<Duplex>),
     /// See [`Stream::Kernel`].
     Kernel(Arc<KernelSocket>),
     /// From another onion service.
@@ -175,32 +176,41 @@ pub enum WriteHalf {
     /// On a ring.
     Ring(Arc<ring::Socket>),
     /// On the control core, over TCP.
-    Tcp(tcp::OwnedWriteHalf),
+    Tcp(TcpWriteHalf),
     /// On the control core, to a unix socket.
     Unix(unix::OwnedWriteHalf),
     /// To a handler in this process.
-    Pipe(tokio::io::WriteHalf<DuplexStream>),
+    Pipe(tokio::io::WriteHalf<Duplex>),
     /// See [`Stream::Kernel`].
     Kernel(Arc<KernelSocket>),
     /// To another onion service.
     Onion(Box<dyn OnionWrite>),
 }
 
-impl WriteHalf {
-    /// Make the connection end with a TCP reset, which tells the peer that not all bytes were
-    /// delivered. Has no effect on a pipe, a unix socket or a stream to an onion service.
-    pub fn reset_on_close(&self) {
-        if let Some(socket) = self.socket() {
-            let _ = SockRef::from(&socket).set_linger(Some(Duration::ZERO));
-        }
-    }
+/// Wraps tokio's half, which would send a FIN when it is dropped, and so make a reset look like an
+/// orderly end.
+#[derive(Debug)]
+pub struct TcpWriteHalf(Option<tcp::OwnedWriteHalf>);
 
+impl TcpWriteHalf {
+    fn pinned(&mut self) -> Pin<&mut tcp::OwnedWriteHalf> {
+        Pin::new(self.0.as_mut().expect("only the drop takes the half"))
+    }
+}
+
+impl Drop for TcpWriteHalf {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(tcp::OwnedWriteHalf::forget);
+    }
+}
+
+impl WriteHalf {
     /// Returns the kernel's socket; `None` for a pipe or a stream to an onion service.
     #[doc(hidden)]
     pub fn socket(&self) -> Option<BorrowedFd<'_>> {
         match self {
             WriteHalf::Ring(socket) => Some(socket.as_fd()),
-            WriteHalf::Tcp(socket) => Some(socket.as_ref().as_fd()),
+            WriteHalf::Tcp(socket) => socket.0.as_ref().map(|half| half.as_ref().as_fd()),
             WriteHalf::Unix(socket) => Some(socket.as_ref().as_fd()),
             WriteHalf::Kernel(socket) => Some(socket.as_fd()),
             WriteHalf::Pipe(_) | WriteHalf::Onion(_) => None,
@@ -241,7 +251,7 @@ impl AsyncWrite for WriteHalf {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             WriteHalf::Ring(socket) => socket.poll_send(cx, &[io::IoSlice::new(bytes)]),
-            WriteHalf::Tcp(socket) => Pin::new(socket).poll_write(cx, bytes),
+            WriteHalf::Tcp(socket) => socket.pinned().poll_write(cx, bytes),
             WriteHalf::Unix(socket) => Pin::new(socket).poll_write(cx, bytes),
             WriteHalf::Pipe(pipe) => Pin::new(pipe).poll_write(cx, bytes),
             WriteHalf::Kernel(socket) => socket.poll_send(cx, bytes),
@@ -252,7 +262,7 @@ impl AsyncWrite for WriteHalf {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             WriteHalf::Ring(socket) => socket.poll_sent(cx),
-            WriteHalf::Tcp(socket) => Pin::new(socket).poll_flush(cx),
+            WriteHalf::Tcp(socket) => socket.pinned().poll_flush(cx),
             WriteHalf::Unix(socket) => Pin::new(socket).poll_flush(cx),
             WriteHalf::Pipe(pipe) => Pin::new(pipe).poll_flush(cx),
             WriteHalf::Kernel(_) => Poll::Ready(Ok(())),
@@ -263,7 +273,7 @@ impl AsyncWrite for WriteHalf {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             WriteHalf::Ring(socket) => socket.poll_shutdown(cx),
-            WriteHalf::Tcp(socket) => Pin::new(socket).poll_shutdown(cx),
+            WriteHalf::Tcp(socket) => socket.pinned().poll_shutdown(cx),
             WriteHalf::Unix(socket) => Pin::new(socket).poll_shutdown(cx),
             WriteHalf::Pipe(pipe) => Pin::new(pipe).poll_shutdown(cx),
             WriteHalf::Kernel(socket) => Poll::Ready(socket.shutdown_write()),

@@ -49,14 +49,14 @@ pub fn set_pacing_rate(socket: BorrowedFd<'_>, bytes_per_second: Option<u64>) ->
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Returns the bytes that a reset would destroy in a TCP socket whose sending direction is shut
-/// down: those that the peer has not acknowledged. Returns 0 if the connection has ended, and for a
-/// unix socket, whose written bytes are already in the peer's queue.
+/// Returns the bytes that a reset would destroy, or has destroyed, in a TCP socket whose sending
+/// direction is shut down: those that the peer has not acknowledged. Returns 0 for a unix socket,
+/// whose written bytes are already in the peer's queue.
 pub fn unacknowledged_bytes(socket: BorrowedFd<'_>) -> usize {
-    // The kernel counts the FIN as a byte, and keeps its count when the peer resets.
+    // The kernel counts the FIN as a byte.
     let bytes = undelivered_bytes(socket).saturating_sub(1);
-    let is_open_tcp = || SockRef::from(&socket).peer_addr().is_ok_and(|peer| !peer.is_unix());
-    if bytes > 0 && is_open_tcp() { bytes } else { 0 }
+    let is_tcp = || SockRef::from(&socket).local_addr().is_ok_and(|address| !address.is_unix());
+    if bytes > 0 && is_tcp() { bytes } else { 0 }
 }
 
 /// Returns the bytes that the kernel has not sent yet (`SIOCOUTQNSD`); 0 unless the socket is TCP.
@@ -64,8 +64,9 @@ pub fn unsent_bytes(socket: BorrowedFd<'_>) -> usize {
     read_count(socket, libc::SIOCOUTQNSD)
 }
 
-/// Returns the bytes that have not reached the peer (`SIOCOUTQ`).
-pub(crate) fn undelivered_bytes(socket: BorrowedFd<'_>) -> usize {
+/// Returns the bytes that have not reached the peer (`SIOCOUTQ`). For a unix socket, that is the
+/// memory of the bytes that the peer has not read.
+pub fn undelivered_bytes(socket: BorrowedFd<'_>) -> usize {
     read_count(socket, libc::TIOCOUTQ)
 }
 

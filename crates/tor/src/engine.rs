@@ -35,7 +35,9 @@ mod tunnel;
 
 pub use rustbalance_circuit::crypto::Backend;
 pub use rustbalance_circuit::handshake::{EncryptedIntroduction, Introduced, IntroductionKeys};
-pub use rustbalance_circuit::{CircuitPreference, ClientArrival, CloseCause, Delivery};
+pub use rustbalance_circuit::{
+    CircuitPreference, ClientArrival, CloseCause, Delivery, StreamError,
+};
 
 pub use self::circuit::{NativeCircuit, NativeStream};
 pub use self::error::NativeError;

@@ -1,7 +1,7 @@
 //! A machine beside the relays of a rough network, and its uplink.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +47,19 @@ impl Machine {
     /// Has all packets from and to the machine vanish, or pass again.
     pub fn drop_packets(&self, drops: bool) {
         lock(&self.host.uplink).drops = drops;
+    }
+
+    /// Makes each packet from and to the machine take so much longer.
+    pub fn set_delay(&self, delay: Duration) {
+        lock(&self.host.uplink).delay = delay;
+    }
+
+    /// Returns a listener on a free port of the machine's address.
+    ///
+    /// # Errors
+    /// When no port is free.
+    pub fn listen(&self) -> Result<TcpListener> {
+        within(&self.host.namespace, || Ok(TcpListener::bind((self.host.address, 0))?))
     }
 
     /// Lets the machine send no more than so many bytes a second, with a queue of 50 ms.

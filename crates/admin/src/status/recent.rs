@@ -19,7 +19,7 @@ pub fn instance_failures(instance: &InstanceStatus) -> u64 {
     failures.iter().flatten().sum()
 }
 
-/// Returns the failures that belong to no instance: streams without an answer, streams that a
+/// Returns the failures that belong to no instance: streams without a whole answer, streams that a
 /// listener refused, and introductions that were dropped in or after the queue of proof of work. A
 /// reload can reset each of the three counts separately.
 pub fn service_failures(
@@ -28,9 +28,10 @@ pub fn service_failures(
     extension: &ServiceStatusExtension,
 ) -> [u64; 3] {
     let listeners = status.listens.iter().filter(|listener| listener.service == service.name);
+    let answers = extension.answers.as_ref();
     let pow = service.pow.as_ref();
     [
-        extension.answers.as_ref().map_or(0, |answers| answers.unanswered_total),
+        answers.map_or(0, |answers| answers.unanswered_total + answers.interrupted_total),
         listeners.map(|listener| listener.streams_refused_total).sum::<u64>(),
         pow.map_or(0, |pow| pow.trimmed_total + pow.expired_total + pow.dropped_total),
     ]
@@ -44,6 +45,7 @@ pub fn service_refusals(service: &ServiceStatus) -> [u64; 2] {
         circuits.refused_streams_total
             + circuits.refused_rate_total
             + circuits.refused_banned_total
+            + circuits.ended_bytes_total
             + circuits.unknown_ports_total,
         service.pow.as_ref().map_or(0, |pow| pow.trimmed_total + pow.expired_total),
     ]

@@ -106,7 +106,8 @@ table! {
         /// Seconds, 1 to 86400, that a stream may be idle once one side has ended it, for example
         /// while a backend finishes its answer to a complete request.
         ///
-        /// A side that has not been told the other's end by then is reset.
+        /// A side that has not been told the other's end by then is reset. A backend that has yet
+        /// to take the rest of an upload gets 60 times as long.
         half_close_timeout_s: Number = number(HALF_CLOSE_SECONDS_DEFAULT), Reload,
             |port| port.config.half_close_timeout;
 

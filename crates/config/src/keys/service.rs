@@ -115,7 +115,8 @@ table! {
         streams_per_circuit_burst: Number = unset("ten seconds' worth", "200"), Reload,
             |service| show_burst(service.circuit_limits.streams);
 
-        /// Bytes a second that one client circuit may carry, both ways together, and in a burst.
+        /// Bytes a second that one client circuit may carry, both ways together. A circuit beyond
+        /// that and its burst is not slowed: its stream is cut, as `over_limit` says.
         bytes_per_circuit_per_second: Number = unset("no limit", "5000000"), Reload,
             |service| service.circuit_limits.bytes.map(|rate| rate.per_second);
 

@@ -160,8 +160,8 @@ pub const RENDEZVOUS_ATTEMPT_MS_MAX: u64 = 15_000;
 pub const RENDEZVOUS_BUILD_MS_MAX: u64 = 30_000;
 
 /// After a client's circuit has closed, the bytes that it sent before are still delivered to
-/// backends for this long.
-pub const RENDEZVOUS_LINGER_SECONDS: u64 = 60;
+/// backends until they have taken none for this long. A slow backend takes them in large steps.
+pub const RENDEZVOUS_LINGER_SECONDS: u64 = 3600;
 
 /// A graceful shutdown (drain) waits this long for the first stream of a client whose rendezvous
 /// was just built: two round trips through twelve relays, and a margin.

@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 
 use self::age_limit::AgeLimit;
 pub(crate) use self::carrier::StreamLimit;
-use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
+use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit, is_orderly_end};
 pub(crate) use self::rendezvous_circuit::{ClientCircuitError, RendezvousCircuit};
 use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};
@@ -171,7 +171,7 @@ impl Session {
             // the client has left.
             tokio::select! {
                 () = served => {}
-                () = linger(&tunnel) => {}
+                () = linger(&tunnel, &entry) => {}
             }
             entry.note_used(now_ms());
             drop(guards);
@@ -181,13 +181,20 @@ impl Session {
     }
 }
 
-/// Waits until the circuit has been closed for [`limits::RENDEZVOUS_LINGER_SECONDS`]. While
-/// memory is scarce the wait ends within a second, so that closing a circuit frees its sockets.
-async fn linger(tunnel: &ClientCircuit) {
+/// Waits until the circuit is closed, and its backends have taken nothing for
+/// [`limits::RENDEZVOUS_LINGER_SECONDS`]. While memory is scarce the wait ends within a second, so
+/// that closing a circuit frees its sockets.
+async fn linger(tunnel: &ClientCircuit, entry: &OpenCircuit) {
     tunnel.closed().await;
-    for _ in 0..limits::RENDEZVOUS_LINGER_SECONDS {
-        runtime::sleep(Duration::from_secs(1)).await;
-        if overload::is_scarce() {
+    loop {
+        let bytes_before = entry.bytes();
+        for _ in 0..limits::RENDEZVOUS_LINGER_SECONDS {
+            runtime::sleep(Duration::from_secs(1)).await;
+            if overload::is_scarce() {
+                return;
+            }
+        }
+        if entry.bytes() == bytes_before {
             return;
         }
     }
@@ -224,6 +231,7 @@ impl IncomingStream for SessionStream {
             tunnel: self.tunnel,
             flow: self.entry.open_flow(),
             budget: self.budget,
+            has_client_ended: false,
         })
     }
 
@@ -245,6 +253,8 @@ pub struct OpenStream {
     /// must be closed.
     flow: Arc<Flow>,
     budget: Option<Arc<CircuitBudget>>,
+    /// Whether the client's END was read. A write then fails at once, on either engine.
+    has_client_ended: bool,
 }
 
 impl OpenStream {
@@ -316,7 +326,11 @@ impl AsyncRead for OpenStream {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let read = this.data.bytes().poll_read(cx, buffer);
+        let read = match this.data.bytes().poll_read(cx, buffer) {
+            Poll::Ready(Err(error)) if is_orderly_end(&error) => Poll::Ready(Ok(0)),
+            read => read,
+        };
+        this.has_client_ended |= matches!(read, Poll::Ready(Ok(0))) && !buffer.is_empty();
         this.note_read(bytes_moved(&read));
         read
     }
@@ -329,6 +343,9 @@ impl AsyncWrite for OpenStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        if this.has_client_ended {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
         let written = this.data.bytes().poll_write(cx, bytes);
         this.note_written(bytes_moved(&written));
         written

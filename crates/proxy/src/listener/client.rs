@@ -2,6 +2,7 @@
 //! the connection with its backend.
 
 use std::io;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -14,7 +15,8 @@ use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStre
 
 use super::handoff::StreamGuard;
 use crate::circuit::Circuit;
-use crate::forward::{forward, reset};
+use crate::delivery::end_on_close;
+use crate::forward::forward;
 use crate::{ConnectedStream, stream};
 
 /// A connection that the proxy has not accepted or rejected yet.
@@ -48,7 +50,6 @@ impl IncomingStream for ListenerStream {
     }
 
     async fn reject(self, _: EndReason) -> io::Result<()> {
-        reset(&self.client.socket);
         Ok(())
     }
 
@@ -57,7 +58,8 @@ impl IncomingStream for ListenerStream {
     }
 }
 
-/// The connection of a client that came through a listener.
+/// The connection of a client that came through a listener. Dropping it resets the connection,
+/// unless it was closed for writing.
 pub(super) struct ListenerClient {
     pub(super) socket: KernelSocket,
     /// Counts the connection as a stream of its core.
@@ -66,12 +68,7 @@ pub(super) struct ListenerClient {
 }
 
 impl ClientStream for ListenerClient {
-    fn abort(self, _: EndReason) {
-        reset(&self.socket);
-    }
-
     fn close_circuit(self) {
-        reset(&self.socket);
         self.circuit.close();
     }
 }
@@ -100,6 +97,7 @@ impl AsyncWrite for ListenerClient {
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        end_on_close(self.socket.as_fd());
         Pin::new(&mut self.get_mut().socket).poll_close(cx)
     }
 }

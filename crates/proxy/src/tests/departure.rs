@@ -173,8 +173,7 @@ fn a_request_that_the_backend_never_takes_ends_with_a_reset() {
         let (listener, address) = narrow_backend();
         let half_close_timeout = Duration::from_millis(50);
         let port = PortConfig { half_close_timeout, ..port_80(vec![address]) };
-        let (begun, mut client, fate) = ended_stream();
-        fate.lock().ends_with_error = true;
+        let (begun, mut client, _) = ended_stream();
         let upload = async move { client.write_all(&REQUEST).await.expect("the relay reads") };
         futures::join!(serve_on_ring(port, begun), upload);
         join(std::thread::spawn(move || {

@@ -16,11 +16,13 @@ use crate::config::BackendAddress;
 use crate::gate::StreamPermit;
 use crate::idle::IdleTimeouts;
 use crate::meter::Meter;
-use crate::stream::{BackendRead, run};
+use crate::stream::{BackendRead, BackendWrite, run};
 use crate::{ServiceProxy, StreamOutcome, limits};
 
 impl BackendRead for tokio::io::ReadHalf<tokio::io::DuplexStream> {}
 impl BackendRead for AnswerThenReset {}
+impl BackendWrite for tokio::io::WriteHalf<tokio::io::DuplexStream> {}
+impl BackendWrite for tokio::io::Sink {}
 
 /// A meter without limits.
 fn meter(counters: &Arc<InstanceCounters>) -> Meter {
@@ -145,8 +147,10 @@ async fn after_a_tor_client_has_ended_a_short_answer_is_read_and_dropped() {
     let counters = Arc::new(InstanceCounters::default());
     let (begun, mut client, fate) = begin(80);
     let served = serve(&proxy, begun.with_tor_end(), &counters);
+    client.write_all(&[7; limits::SHORT_UPLOAD_BYTES_MAX + 1]).await.expect("there is room");
     client.shutdown().await.expect("it is open");
     let (mut backend, _) = soon(listener.accept()).await.expect("it connects");
+    soon(backend.read_to_end(&mut Vec::new())).await.expect("a clean end");
     let length = limits::DISCARDED_BYTES_MAX - 1;
     soon(send_noise(&mut backend, 4, length)).await;
     drop(backend);
@@ -200,7 +204,7 @@ async fn a_backend_that_does_not_take_the_rest_of_an_upload_is_left() {
         client.write_all(&[7; 1000]).await.expect("there is room");
         backend.write_all(b"220 ready").await.expect("there is room");
     };
-    let ((outcome, _), ()) = soon(async { tokio::join!(relay, other) }).await;
+    let (outcome, ()) = soon(async { tokio::join!(relay, other) }).await;
     assert_eq!(outcome, StreamOutcome::Idle, "its connection is reset");
 }
 
@@ -216,7 +220,7 @@ async fn a_backend_that_does_not_close_after_the_client_is_left() {
         // The backend is told of the end, and does nothing.
         backend.read(&mut [0]).await.expect("a clean end")
     };
-    let ((outcome, _), read) = soon(async { tokio::join!(relay, other) }).await;
+    let (outcome, read) = soon(async { tokio::join!(relay, other) }).await;
     assert_eq!((outcome, read), (StreamOutcome::Left, 0));
     // It may have been half an answer.
     assert_eq!(fate.lock().aborted, Some(EndReason::Timeout));
@@ -295,7 +299,7 @@ async fn bytes_are_flushed_before_a_break_is_told() {
     let near = Batching::new(client_near);
     let relay =
         run(near, (backend_read, tokio::io::sink()), None, meter(&counters), timeouts(60_000));
-    assert_eq!(soon(relay).await.0, StreamOutcome::BackendDied);
+    assert_eq!(soon(relay).await, StreamOutcome::BackendDied);
     let mut answer = Vec::new();
     soon(client.read_to_end(&mut answer)).await.expect("what was flushed");
     assert_eq!(answer, b"an early answer");
@@ -322,7 +326,7 @@ async fn the_writer_is_flushed_when_the_backend_pauses_and_not_after_each_read()
 }
 
 #[tokio::test]
-async fn a_client_that_breaks_off_closes_the_backend() {
+async fn a_client_that_breaks_off_resets_the_backend() {
     let (listener, address) = listen().await;
     let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
     let counters = Arc::new(InstanceCounters::default());
@@ -332,5 +336,6 @@ async fn a_client_that_breaks_off_closes_the_backend() {
     fate.lock().broken = true;
     drop(client);
     assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::ClientGone);
-    assert_eq!(soon(backend.read(&mut [0])).await.expect("a close"), 0);
+    let error = soon(backend.read(&mut [0])).await.expect_err("a reset");
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
 }

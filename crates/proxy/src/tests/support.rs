@@ -34,6 +34,8 @@ pub(super) struct Fate {
     pub(super) rejected: Option<EndReason>,
     /// The reason that it was aborted with.
     pub(super) aborted: Option<EndReason>,
+    /// It was ended with DONE.
+    pub(super) is_done: bool,
     /// Its circuit was closed.
     pub(super) circuit_closed: bool,
     /// The client's end was read.
@@ -43,7 +45,7 @@ pub(super) struct Fate {
     /// Set by a test: the client's END is there, behind bytes that were not read yet. No write
     /// succeeds.
     pub(super) takes_nothing: bool,
-    /// Set by a test: the client's END has another reason than DONE, so a read fails there.
+    /// Set by a test: the circuit closes behind the client's bytes, so a read fails there.
     pub(super) ends_with_error: bool,
     /// The bytes that were dropped, and counted against the circuit's limit.
     pub(super) discarded_bytes: usize,
@@ -176,6 +178,7 @@ impl AsyncWrite for Open {
     }
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.fate.lock().is_done = true;
         Pin::new(&mut self.near).poll_close(cx)
     }
 }

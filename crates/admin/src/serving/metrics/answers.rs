@@ -66,6 +66,17 @@ pub(super) static FAMILIES: &[Family] = &[
         "Streams that ended after the client had sent bytes, and before it had got one.",
         |status, out| add_answers(status, out, |answers| Some(answers.unanswered_total)),
     ),
+    counter(
+        "streams_cut",
+        &["service", "cause"],
+        "Streams that did not end in good order.",
+        |status, out| {
+            for (service, extension) in services_of(&status.process, &status.extension) {
+                let cuts = extension.answers.iter().flat_map(|answers| answers.cut.by_cause());
+                cuts.for_each(|(cause, total)| out.add(&[&service.name, &cause], total));
+            }
+        },
+    ),
     gauge(
         "guard_links",
         &[],

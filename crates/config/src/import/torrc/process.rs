@@ -104,7 +104,7 @@ const RULES: &[(&[&str], TorrcRule)] = &[
     (&["DisableNetwork"], Refused(Switch(false), "RustBalance would connect to Tor at once")),
     (
         &["BandwidthRate", "BandwidthBurst", "AccountingMax"],
-        Refused(Number, "RustBalance limits the bytes of each circuit, and not their sum"),
+        Refused(Number, "RustBalance does not slow its traffic: shape it with the kernel (tc)"),
     ),
     (
         &["Sandbox", "NoExec"],

@@ -9,7 +9,9 @@ use std::time::Instant;
 use futures::StreamExt as _;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::stream::BoxStream;
-use rustbalance_tor::engine::{CircuitPreference, Delivery, NativeCircuit, NativeStream};
+use rustbalance_tor::engine::{
+    CircuitPreference, Delivery, NativeCircuit, NativeStream, StreamError,
+};
 use rustbalance_tor::load::CountedCircuit;
 use rustbalance_types::stream::EndReason;
 use tor_cell::relaycell::msg::{Connected, End, EndReason as WireReason};
@@ -185,6 +187,14 @@ impl AcceptedStream {
             stream.end(wire_reason(reason).into());
         }
     }
+}
+
+/// Whether a read has failed because the client has sent END with MISC. C tor and arti give that
+/// reason for every stream, also after a whole upload, so it is an orderly end like DONE.
+pub(super) fn is_orderly_end(error: &io::Error) -> bool {
+    let Some(cause) = error.get_ref() else { return false };
+    cause.downcast_ref() == Some(&StreamError::Ended(WireReason::MISC.into()))
+        || matches!(cause.downcast_ref(), Some(tor_proto::Error::EndReceived(WireReason::MISC)))
 }
 
 /// The reason of an END, as it goes over the wire (tor-spec, "Closing streams").
