@@ -483,4 +483,4 @@ fn unexpected_reply(path: &Path, answer: &Reply) -> AskError {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

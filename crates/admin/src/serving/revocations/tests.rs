@@ -4,7 +4,8 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::Arc;
 
-use super::{OldProcess, Revocation, Unreached};
+use super::{Greeting, OldProcess, Revocation, RevocationAnswer, Unreached};
+use crate::serving::upgrade::tests::assert_unchanged;
 
 /// Connect to a process that answers the first line with `greeting`; also returns its end.
 fn connect(greeting: &str) -> (Arc<OldProcess>, UnixStream) {
@@ -52,4 +53,20 @@ fn a_late_answer_is_no_receipt_for_the_next_line() {
     assert!(matches!(close(&old), Err(Unreached::Connection(_))));
     drop(end);
     assert!(old.is_connected() && !old.is_connected(), "the end is behind the answer");
+}
+
+/// The lines are those of the release a7d1c0d3, which may be the other process.
+#[test]
+fn the_lines_of_a_release_are_read_and_written_unchanged() {
+    for line in [
+        r#"{"clients":{"onion":"a.onion","update":{"entries":{}}}}"#,
+        r#"{"verdict":{"circuit":"1/7","verdict":"banned","seconds":60}}"#,
+        r#"{"close":{"circuit":"1/7"}}"#,
+        r#"{"backend":{"address":"127.0.0.1:80","service":"main","port":80,"order":"drain"}}"#,
+        r#"{"admission":{"service":null,"limits":{"rate":5,"effort":9,"seconds":60}}}"#,
+    ] {
+        assert_unchanged::<Revocation>(line);
+    }
+    assert_unchanged::<Greeting>(r#"{"next_serial":42}"#);
+    assert_unchanged::<RevocationAnswer>(r#"{"found":true}"#);
 }

@@ -4,9 +4,11 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_types::state_dir::StateDirError;
 use rustbalance_types::sync::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::{HandoverTerms, Succession, SuccessionError, serve_handover};
+use super::{HandoverTerms, Reply, Succession, SuccessionError, SuccessorRequest, serve_handover};
 
 /// Remembers what is asked of it.
 #[derive(Default)]
@@ -187,4 +189,27 @@ fn an_older_process_offers_nothing_of_its_guards() {
     };
     let answer: super::Reply = serde_json::from_str(old).expect("it is understood");
     assert_eq!(answer, super::Reply::Offered { terms: offered, links: false });
+}
+
+/// Asserts that `line` is read as a `T`, and is written again as it was.
+pub(crate) fn assert_unchanged<T: Serialize + DeserializeOwned>(line: &str) {
+    let message: T = serde_json::from_str(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+    assert_eq!(serde_json::to_string(&message).expect("a message is JSON"), line);
+}
+
+/// The lines are those of the release a7d1c0d3, which may be the other process.
+#[test]
+fn the_lines_of_a_release_are_read_and_written_unchanged() {
+    assert_unchanged::<SuccessorRequest>(TAKE.trim_end());
+    assert_unchanged::<SuccessorRequest>(PUBLISHED.trim_end());
+    for line in [
+        OFFERED.trim_end(),
+        &OFFERED.replace("}\n", r#","links":true}"#),
+        YOURS.trim_end(),
+        r#"{"handover":"leaving"}"#,
+        r#"{"handover":"leaving","links":true}"#,
+        r#"{"handover":"draining"}"#,
+    ] {
+        assert_unchanged::<Reply>(line);
+    }
 }
