@@ -74,6 +74,8 @@ mod machine;
 mod marks;
 #[path = "end_to_end/offline.rs"]
 mod offline;
+#[path = "end_to_end/old_process.rs"]
+mod old_process;
 #[path = "end_to_end/onionbalance.rs"]
 mod onionbalance;
 #[path = "end_to_end/points.rs"]

@@ -220,8 +220,6 @@ fn a_ban_and_a_removal_reach_the_old_process_of_an_upgrade() {
             .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     lab.keep(u32::try_from(new).expect("pids are small")).expect("the lab is writable");
     wait_for_numbers_of_a_new_process(&service, &circuit);
-    let lock = || String::from_utf8(try_run(&service, &["vault", "lock"]).stderr).expect("text");
-    assert!(lock().contains("an upgrade is under way"), "{}", lock());
     run(&service, &["circuit", "ban", &circuit]);
     run(&service, &["circuit", "close", &circuit]);
     wait_until_cut(&service, &bob, &mut banned);

@@ -134,8 +134,6 @@ fn the_upgrade_command_returns_when_systemd_has_a_new_main_process() {
     assert!(text.contains(&format!("version {version}, starts the new program")), "{text}");
     assert!(text.contains(&format!("new process: version {version} from /")), "{text}");
     assert!(manager.wait_for(&format!("MAINPID={new}"), 1, 30));
-    let (code, text) = upgrade();
-    assert!(code == Some(1) && text.contains("previous upgrade has not finished"));
 
     service.signal(Signal::SIGTERM);
     wait_until("the old process drains", 30, || service.log().find("a second signal"))

@@ -5,6 +5,7 @@ use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::wait_until;
 
+use crate::clients::try_run;
 use crate::service::{Service, Spec};
 use crate::upgrading::{process, serving, under_requests, upgrade, upgrade_under_requests};
 
@@ -45,6 +46,10 @@ fn a_new_process_that_dies_costs_no_client() {
             let new = begin_upgrade(&service, old);
             wait_until(stage, 120, || has_logged(stage).then_some(()))
                 .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+            // The old process could still continue, with its own keys.
+            let lock = try_run(&service, &["vault", "lock"]);
+            let text = String::from_utf8_lossy(&lock.stderr);
+            assert!(text.contains("an upgrade is under way"), "{text}");
             kill(process(new), signal).expect("it runs");
             wait_until("the old process goes on", 60, || {
                 let is_reaped = kill(process(new), None).is_err();

@@ -179,6 +179,7 @@ async fn main_loop(
             command = signals.next() => match command {
                 // The second signal ends the process at once, without waiting for the drain.
                 SignalCommand::End if is_stopping => {
+                    inform(&"ending at once; open streams are cut");
                     log_writer::flush();
                     std::process::exit(0);
                 }

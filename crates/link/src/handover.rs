@@ -71,6 +71,18 @@ pub struct InheritedLink {
     pub peer: SocketAddr,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub is_direct: bool,
+    link: Weak<SharedLink>,
+}
+
+impl InheritedLink {
+    /// Whether this is an open link to a guard that the exporter still uses. The caller has to keep
+    /// arti from closing such a link as unused: arti does not see the exporter's circuits.
+    pub fn is_shared_with_exporter(&self) -> bool {
+        let is_shared = |connection: &mut LinkConnection| {
+            connection.leads_to_guard() && (connection.is_guest() || connection.has_guest())
+        };
+        self.link.upgrade().and_then(|link| link.with_connection(is_shared)) == Some(true)
+    }
 }
 
 impl LinkTerms {
@@ -203,7 +215,12 @@ pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
             Replay { pipe: Some(pipe), age }
         });
         let Some(replay) = replay else { continue };
-        let inherited = InheritedLink { relay, peer: record.peer, is_direct: record.is_direct() };
+        let inherited = InheritedLink {
+            relay,
+            peer: record.peer,
+            is_direct: record.is_direct(),
+            link: Arc::downgrade(&link),
+        };
         replaying(replay, || dial(inherited));
     }
 }

@@ -74,10 +74,11 @@ impl AdminHandler {
         take_over: Option<&TakeOver>,
         reloads: &ReloadQueue,
     ) -> AdminHandler {
+        let old_process = take_over.and_then(|take_over| take_over.old_process.clone());
         AdminHandler {
             process: Arc::clone(process),
-            old_process: take_over.and_then(|take_over| take_over.old_process.clone()),
-            hand_over: HandOverHandler::new(process),
+            hand_over: HandOverHandler::new(process, old_process.clone()),
+            old_process,
             probes: ProbeQueue::default(),
             reloads: reloads.clone(),
         }

@@ -21,7 +21,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, maybe_done};
 use rustbalance_components::command::ChangeKind;
 use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_components::registry::ServiceShared;
@@ -175,7 +175,14 @@ impl ControlCore {
         let follow_daemon_count = turbo.follow_daemons(listeners);
         let (end_daemons, daemons_end) = watch::channel(false);
         let daemons = daemons.run(&stack, owns_dir(), components.command.clone(), daemons_end);
-        let mut daemons = std::pin::pin!(daemons);
+        let mut daemons = std::pin::pin!(maybe_done(daemons));
+        let run_daemons = async {
+            let end_early = async {
+                self.process.wait_for_end_of_daemons().await;
+                end_daemons.send_replace(true);
+            };
+            tokio::join!(daemons.as_mut(), end_early, pending::<()>());
+        };
         let ended = tokio::select! {
             ended = self.publish(Arc::clone(&stack)) => ended,
             ended = other_tasks => ended,
@@ -184,7 +191,7 @@ impl ControlCore {
             () = outages::watch(registry, cores, stacks) => Ok(()),
             () = link_ports::keep(state_dir.path(), owns_dir()) => Ok(()),
             () = follow_daemon_count => Ok(()),
-            () = daemons.as_mut() => Ok(()),
+            () = run_daemons => Ok(()),
         };
         end_daemons.send_replace(true);
         daemons.await;

@@ -223,6 +223,11 @@ impl DataCore {
         }
         // Open circuits run in tasks of their own, which end when this function returns.
         let _ = command.wait_for(|command| *command == RunCommand::Stop).await;
+        let streams = self.listeners.handoff.live(usize::from(self.number));
+        if streams > 0 {
+            let core = self.number;
+            tracing::warn!(core, streams, "the process ends, and cuts its open streams");
+        }
         Ok(())
     }
 

@@ -26,6 +26,13 @@ pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 /// first response. It is kept short, because in a restart the service is unavailable meanwhile.
 pub(crate) const DRAIN_LAST_CLIENTS_MS: u64 = 2_000;
 
+/// Longest time that the old process of an upgrade keeps the streams that move bytes. It bounds how
+/// long a machine needs memory for two processes, and runs the code that was replaced.
+pub(crate) const DRAIN_MOVING_SECONDS_MAX: u64 = 3_600;
+
+/// How often that process closes its idle circuits, and logs the streams that it has cut.
+pub(crate) const DRAIN_MOVING_POLL_MS: u64 = 1_000;
+
 /// Longest time that a stopping node of a cluster serves on, until the HSDirs list only other
 /// nodes.
 #[doc(hidden)]
@@ -74,8 +81,8 @@ pub const HANDOVER_LINKS_MS_MAX: u64 = 2_000;
 /// the upgrade.
 pub const HANDOVER_END_MS_MAX: u64 = 1_000;
 
-/// How often a new process checks whether it has revoked authorized clients that it has not yet
-/// reported to the old process.
+/// How often a new process checks whether it has revoked authorized clients, or changed services,
+/// that it has not yet reported to the old process.
 pub const REVOCATIONS_POLL_MS: u64 = 100;
 
 /// In an upgrade each of the two processes may be limited to a share of the guards' rate limit for

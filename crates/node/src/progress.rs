@@ -28,7 +28,7 @@ pub struct Progress {
     /// Whether this process is still taking over from an old process, in an upgrade. If this
     /// process fails meanwhile, the old process continues.
     pub takes_over: bool,
-    /// Whether a new process has replaced this one, which drains and ends soon.
+    /// Whether a new process has replaced this one, which finishes its streams and ends.
     pub handed_over: bool,
     /// `Some` once all services have ended. The text is empty after an orderly end; otherwise it is
     /// the error message.

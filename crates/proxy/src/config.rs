@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rustbalance_types::redact::REDACTED;
+use serde::{Deserialize, Serialize};
 
 use crate::limits;
 pub use crate::status::Verdict;
@@ -14,7 +15,7 @@ pub use crate::status::Verdict;
 ///
 /// `Display` writes the form of the configuration file, so `PortBuilder::backend` accepts this
 /// type.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackendAddress {
     /// An IP address and port.
     Tcp(SocketAddr),
@@ -73,7 +74,7 @@ impl std::fmt::Display for BackendAddress {
 }
 
 /// One backend of a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendConfig {
     /// The address at which the backend listens.
     pub address: BackendAddress,
@@ -101,7 +102,7 @@ impl From<BackendAddress> for BackendConfig {
 }
 
 /// The method of choosing a backend for a new stream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Balance {
     /// The backends take turns, in proportion to their weights.
     #[default]
@@ -133,7 +134,7 @@ impl Balance {
 
 /// The version of the PROXY header that a backend gets before a client's first byte (HAProxy's
 /// proxy-protocol.txt).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProxyProtocol {
     /// A line of text, as C tor's `HiddenServiceExportCircuitID haproxy` writes it.
     V1,
@@ -142,7 +143,7 @@ pub enum ProxyProtocol {
 }
 
 /// The kind of a health check.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckRequest {
     /// The check passes if the backend accepts a connection.
     Tcp,
@@ -156,7 +157,7 @@ pub enum CheckRequest {
 }
 
 /// How the backends of a port are checked.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckConfig {
     /// The request that a backend gets.
     pub request: CheckRequest,
@@ -172,7 +173,7 @@ pub struct CheckConfig {
 }
 
 /// The destination of the streams to a virtual port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PortTarget {
     /// Each stream goes to one of these backends, chosen by [`PortConfig::balance`].
     Backends(Vec<BackendConfig>),
@@ -214,7 +215,7 @@ impl PortTarget {
 }
 
 /// A port range with all its settings, as the proxy serves it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResolvedPort {
     /// The port numbers, backends, timeouts and health check.
     pub config: PortConfig,
@@ -251,7 +252,7 @@ impl From<PortConfig> for ResolvedPort {
 /// let port = PortConfig { queue_max: 64, ..PortConfig::new(80, target) };
 /// assert_eq!((port.virtual_first, port.virtual_last), (80, 80));
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortConfig {
     /// The first port that clients may ask for.
     pub virtual_first: u16,
@@ -319,7 +320,7 @@ pub struct ListenConfig {
 }
 
 /// A rate limit, as a token bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rate {
     /// The sustained amount per second; at least 1.
     pub per_second: u64,
@@ -328,7 +329,7 @@ pub struct Rate {
 }
 
 /// The action when a circuit exceeds a limit, or is banned.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OverLimit {
     /// The stream ends.
     #[default]
@@ -338,7 +339,7 @@ pub enum OverLimit {
 }
 
 /// The limits of each client circuit. A limit of `None` does not apply.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CircuitLimits {
     /// The maximum of simultaneous streams.
     pub streams_max: Option<u32>,

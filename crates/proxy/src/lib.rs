@@ -58,6 +58,7 @@ pub mod handler;
 pub mod health;
 mod hello;
 mod idle;
+mod idle_limit;
 mod inherit;
 pub mod limits;
 pub mod listener;
@@ -70,6 +71,7 @@ mod proxy_protocol;
 mod queue;
 pub mod reach;
 mod select;
+mod settings;
 pub mod status;
 mod stream;
 
@@ -93,11 +95,13 @@ use self::ending::Cut;
 pub use self::ending::StreamOutcome;
 use self::gate::{GateRefusal, Gates, StreamPermit};
 use self::idle::IdleTimeouts;
+pub use self::idle_limit::IdleLimit;
 pub use self::listener::handoff;
 use self::meter::Meter;
 use self::port::{Choice, Port, StreamNeeds};
 use self::queue::{QueueEntry, QueueLane};
 use self::reach::{Reach, SocketKind};
+pub use self::settings::ProxySettings;
 use self::status::{
     AnswersStatus, BackendCommand, BackendStatus, BackendStatusExtension, CircuitsStatus,
 };

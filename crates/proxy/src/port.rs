@@ -166,6 +166,17 @@ impl Port {
         }
     }
 
+    /// Returns the settings from which the port was created.
+    pub(crate) fn settings(&self) -> ResolvedPort {
+        ResolvedPort {
+            config: self.config.clone(),
+            has_tor_line: self.has_tor_line,
+            check_tls: self.check_tls,
+            check_status: self.check_status,
+            is_check_strict: self.check_rule == CheckRule::Strict,
+        }
+    }
+
     pub(crate) fn serves(&self, virtual_port: u16) -> bool {
         (self.config.virtual_first..=self.config.virtual_last).contains(&virtual_port)
     }

@@ -393,6 +393,15 @@ pub(crate) fn current_queue() -> Option<Arc<RunQueue>> {
     LOCAL.with_borrow(|local| local.as_ref().map(|local| Arc::clone(&local.queue)))
 }
 
+/// Wakes every task of the calling core. So tasks can follow a rare change of the core's state
+/// without each having to register for it.
+pub fn wake_all() {
+    let Some(queue) = current_queue() else { return };
+    let wakers: Vec<Waker> =
+        queue.tasks.lock().iter().flatten().map(|(_, waker)| waker.clone()).collect();
+    wakers.into_iter().for_each(Waker::wake);
+}
+
 /// Run `future` on the calling thread's executor. `false` if the thread has no executor, or the
 /// executor has ended.
 pub fn try_spawn(future: impl Future<Output = ()> + Send + 'static) -> bool {

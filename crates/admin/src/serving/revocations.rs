@@ -2,7 +2,8 @@
 //! still serves clients for a while, but the operator's commands reach only the new process, which
 //! has taken over the admin socket. A *revocation* is one of three commands: removing authorized
 //! clients, setting a circuit's verdict (normal, preferred or banned), or closing a circuit.
-//! Commands about backends and about the admission take the same way.
+//! Commands about backends and about the admission take the same way, and so does each
+//! [`DrainCommand`].
 //!
 //! ```text
 //!   new process                                      old process
@@ -13,6 +14,7 @@
 //!   {"close":{"circuit":"1/7"}}                ->    closes the circuit
 //!   {"backend":{"address":"...",...}}          ->    takes the backend out, or puts it back
 //!   {"admission":{"limits":{...},...}}         ->    tightens or resets the admission
+//!   {"drain":...}                              ->    keeps, changes or ends its streams
 //!                                              <-    {"found":true}, after each of these
 //!                                              <-    (the connection ends with the process)
 //! ```
@@ -21,6 +23,8 @@
 //! connection of [`super::upgrade`]. The new process opens that connection before it takes the
 //! admin socket over. An old process whose release lacks the `revocations` command answers with
 //! an error; then every revocation fails with [`Unreached`].
+
+mod drain;
 
 use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
@@ -37,6 +41,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
+pub use self::drain::DrainCommand;
 use super::client::connect;
 use super::requests::{BackendRequest, VerdictRequest};
 use super::upgrade::write_line;
@@ -72,6 +77,7 @@ enum Revocation {
     Close { circuit: String },
     Backend(BackendRequest),
     Admission(AdmissionRequest),
+    Drain(DrainCommand),
 }
 
 /// The old process's answer to a [`Revocation`].
@@ -90,6 +96,7 @@ pub(super) async fn serve(
     source: &dyn StatusSource,
 ) -> io::Result<()> {
     write_line(&mut write, &Greeting { next_serial: circuit_number::peek_next() }).await?;
+    let mut successor = drain::SuccessorWatch::new(source);
     loop {
         let mut line = String::new();
         if (&mut read).take(limits::REVOCATION_BYTES_MAX).read_line(&mut line).await? == 0 {
@@ -97,17 +104,23 @@ pub(super) async fn serve(
         }
         // A later version may send lines that this one does not know. Keep the connection open
         // then: if it closed, the new process would conclude that this process has exited.
-        match apply(&line, source).await {
+        let found = match serde_json::from_str(&line) {
+            Ok(revocation) => {
+                successor.note(&revocation);
+                apply(revocation, source).await
+            }
+            Err(_) => None,
+        };
+        match found {
             Some(found) => write_line(&mut write, &RevocationAnswer { found }).await?,
             None => write_line(&mut write, &serde_json::json!({ "error": "unknown line" })).await?,
         }
     }
 }
 
-/// Apply a revocation line. Returns whether its address or circuit was found; `None` for a
-/// malformed line.
-async fn apply(line: &str, source: &dyn StatusSource) -> Option<bool> {
-    Some(match serde_json::from_str(line).ok()? {
+/// Apply a revocation. Returns whether its address or circuit was found; `None` if it is malformed.
+async fn apply(revocation: Revocation, source: &dyn StatusSource) -> Option<bool> {
+    Some(match revocation {
         Revocation::Clients { onion, update } => source.follow_clients(&onion, update)?,
         Revocation::Verdict { circuit, verdict, seconds } => {
             let circuit = circuit.parse().ok()?;
@@ -117,6 +130,7 @@ async fn apply(line: &str, source: &dyn StatusSource) -> Option<bool> {
         Revocation::Close { circuit } => source.close_circuit(circuit.parse().ok()?).await,
         Revocation::Backend(request) => source.order_backend(&request) > 0,
         Revocation::Admission(request) => source.command_admission(&request).is_ok(),
+        Revocation::Drain(command) => source.succession()?.command_drain(command)?,
     })
 }
 
@@ -191,20 +205,25 @@ impl OldProcess {
     /// Send a revocation. Returns whether the old process has the onion address or the circuit that
     /// the revocation names; `false` if the old process has exited.
     async fn send(self: Arc<Self>, revocation: Revocation) -> Result<bool, Unreached> {
-        let work = move || {
-            let mut failure = self.failure.lock();
-            let (Some(stream), None) = (&self.stream, &*failure) else {
-                return Err(failure.clone().unwrap_or(Unreached::EarlierRelease));
-            };
-            match exchange(stream, &revocation) {
-                Ok(Some(RevocationAnswer { found })) => Ok(found),
-                Ok(None) => Err(Unreached::EarlierRelease),
-                Err(error) if is_closed_by_peer(&error) => Ok(false),
-                Err(error) => Err(failure.insert(unreached(&error)).clone()),
-            }
-        };
-        let sent = tokio::task::spawn_blocking(work).await;
+        let sent = tokio::task::spawn_blocking(move || self.send_blocking(&revocation)).await;
         sent.unwrap_or_else(|error| Err(Unreached::Connection(error.to_string())))
+    }
+
+    fn send_blocking(&self, revocation: &Revocation) -> Result<bool, Unreached> {
+        let mut failure = self.failure.lock();
+        let (Some(stream), None) = (&self.stream, &*failure) else {
+            return Err(failure.clone().unwrap_or(Unreached::EarlierRelease));
+        };
+        match exchange(stream, revocation) {
+            Ok(Some(RevocationAnswer { found })) => Ok(found),
+            Ok(None) => Err(Unreached::EarlierRelease),
+            Err(error) if is_closed_by_peer(&error) => Ok(false),
+            Err(error) => {
+                // The old process gets no further revocation, so it must not keep its streams.
+                self.send_unanswered(DrainCommand::Finish);
+                Err(failure.insert(unreached(&error)).clone())
+            }
+        }
     }
 }
 
@@ -284,13 +303,17 @@ async fn forward(source: &dyn StatusSource, command: Revocation) {
     }
 }
 
-/// Send a line and read the answer; `None` if the answer is not a `T`, such as an error message.
+/// Send a line and read the answer; `None` if the answer is not a `T`, such as an error message, or
+/// if the line is too long for the old process.
 fn exchange<T: DeserializeOwned>(
     mut stream: &UnixStream,
     request: &impl Serialize,
 ) -> io::Result<Option<T>> {
     let mut line = serde_json::to_string(request)?;
     line.push('\n');
+    if line.len() as u64 > limits::REVOCATION_BYTES_MAX {
+        return Ok(None);
+    }
     stream.write_all(line.as_bytes())?;
     line.clear();
     // The old process sends one line and waits for the next: no byte is read ahead.

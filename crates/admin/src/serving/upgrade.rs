@@ -43,6 +43,7 @@ use tokio::io::{
 };
 
 use super::client::{AskError, connect, explain};
+use super::revocations::DrainCommand;
 use crate::limits;
 
 /// Why the old process refuses a request of the new process, its successor. The message is sent to
@@ -55,8 +56,8 @@ pub enum SuccessionError {
     /// A service is being added, changed or removed.
     #[error("a service is changing; try again in a minute")]
     Changing,
-    /// The old process of the previous upgrade still runs. With a further upgrade, three processes
-    /// would have links to the same guards.
+    /// The old process of the previous upgrade still runs, and could not be ended. A link is shared
+    /// by two processes at most.
     #[error("the previous upgrade has not finished; try again once its old process has ended")]
     BesidePredecessor,
     /// The operator has locked the services' keys after the successor started. Locking wipes the
@@ -114,6 +115,19 @@ pub trait Succession: Send + Sync + 'static {
     /// [`Succession::leave`]. Dropping the stream tells the successor that there are none.
     #[doc(hidden)]
     fn keep_controllers_stream(&self, _: UnixStream) {}
+
+    /// Try to end the old process of the previous upgrade, for which an offer was refused.
+    #[doc(hidden)]
+    fn end_predecessor(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Carry out a command of the successor, and return the answer; `None` if the command is
+    /// malformed or out of turn.
+    #[doc(hidden)]
+    fn command_drain(&self, _: DrainCommand) -> Option<bool> {
+        None
+    }
 }
 
 /// A process that can pass its links to its successor.
@@ -215,10 +229,15 @@ pub(super) async fn serve_handover(
     old: &dyn Succession,
     link_settings: Option<String>,
 ) -> io::Result<()> {
-    let offer = match old.links() {
+    let make_offer = || match old.links() {
         Some(links) => links.offer_with_links(link_settings.as_deref()),
         None => old.offer(),
     };
+    let mut offer = make_offer();
+    if let Err(SuccessionError::BesidePredecessor) = offer {
+        old.end_predecessor().await;
+        offer = make_offer();
+    }
     let offer = match offer {
         Ok(offer) => offer,
         Err(error) => return refuse(&mut write, &error).await,

@@ -12,6 +12,7 @@ mod address;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod disk;
+mod lock;
 pub mod provided;
 mod removal;
 pub mod renewal;
@@ -20,7 +21,7 @@ mod room;
 mod seal;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
@@ -39,10 +40,10 @@ use tokio::sync::watch;
 use self::address::save_address;
 pub use self::address::{address_file, read_address};
 use self::disk::InspectedFiles;
+pub use self::lock::{KeyRemoval, OtherKeyHolder};
 use self::removal::PendingRemoval;
 use self::room::with_room_check;
 use crate::change_lock::ChangeLock;
-use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
 use crate::limits::UNLOCK_TRIES_A_MINUTE;
 use crate::registry::{ServiceRegistry, ServiceShared};
@@ -121,6 +122,8 @@ pub(crate) trait VaultObserver: Send + Sync {
 pub struct Vault {
     /// Set only on a node of a cluster.
     pub(crate) observer: OnceLock<Box<dyn VaultObserver>>,
+    /// The old process, in the new process of an upgrade.
+    pub old_process: OnceLock<Box<dyn OtherKeyHolder>>,
     /// Whether a restarted node gets keys from other nodes only with the operator's approval
     /// (`[vault] rejoin = "approve"`).
     pub requires_approval: AtomicBool,
@@ -280,6 +283,7 @@ impl Vault {
         unlocker.forget();
         let vault = Vault {
             observer: OnceLock::new(),
+            old_process: OnceLock::new(),
             requires_approval: AtomicBool::new(false),
             unlocker: with_room_check(unlocker, registry),
             sources: Mutex::new(sources),
@@ -360,83 +364,6 @@ impl Vault {
     pub(crate) fn is_sealed(&self, service: &ServiceShared) -> bool {
         let keys = Arc::clone(&service.keys.borrow());
         matches!(*keys, ServiceKeys::Locked(_)) || self.unlocker.has_opened(&keys)
-    }
-
-    /// Drop from memory the keys that come from sealed files. Returns the locked services' names.
-    ///
-    /// `all` is the option `--all`, which stops publishing. It also drops the credentials of the
-    /// time periods that are published now, and removes all stored credentials.
-    ///
-    /// # Errors
-    /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
-    /// keys are locked despite the error.
-    pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
-        let locked = self.notify_and_lock(all, &|| {
-            self.observer.get().into_iter().for_each(|observer| observer.locked(false))
-        })?;
-        self.store_lock().map(|()| locked)
-    }
-
-    /// Store a node's lock. Without that, another node would open its keys after a restart.
-    fn store_lock(&self) -> Result<(), VaultError> {
-        self.observer.get().map_or(Ok(()), |observer| observer.store()).map_err(VaultError::Left)
-    }
-
-    /// As [`Self::lock`], but calls `notify` in place of the observer, before the keys are dropped.
-    fn notify_and_lock(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
-        let mut locks = self.lock_count();
-        let locked = self.drop_open_keys(&mut locks, all, notify)?;
-        if all {
-            self.remove_files(&[]).map_err(VaultError::Left)?;
-        }
-        Ok(locked)
-    }
-
-    /// Drop the keys of sealed files from memory, and leave all files alone. `all` is as in
-    /// [`Self::lock`], and `locks` is behind the guard of [`Self::lock_count`].
-    fn drop_open_keys(
-        &self,
-        locks: &mut u64,
-        all: bool,
-        notify: &dyn Fn(),
-    ) -> Result<Vec<String>, VaultError> {
-        if !self.change_lock.allows(ChangeKind::KeyLock) {
-            return Err(VaultError::HandingOver);
-        }
-        if self.registry.all().iter().any(|service| self.is_sealed(service)) {
-            notify();
-        }
-        let may_use_stored = !all && *self.stored_periods.borrow() > 0;
-        let mut locked = Vec::new();
-        for service in self.registry.all() {
-            let keys = Arc::clone(&service.keys.borrow());
-            let (kind, since) = match &*keys {
-                ServiceKeys::Locked(earlier) => (earlier.kind, earlier.since),
-                keys_in_use if self.unlocker.has_opened(&keys) => {
-                    (keys_in_use.kind(), clock::wall())
-                }
-                _ => continue,
-            };
-            let address = keys.onion_address();
-            let stored = if may_use_stored {
-                stored_credentials::load(self.state_dir(), service.name(), address)
-            } else {
-                None
-            };
-            let keys = ServiceKeys::Locked(Locked { address, kind, since, all, stored });
-            service.set_keys(Arc::new(keys));
-            // While a service is reconfigured, the registry has its old and its new generation.
-            if !locked.iter().any(|name| name == service.name()) {
-                locked.push(service.name().to_owned());
-            }
-        }
-        if locked.is_empty() {
-            return Err(VaultError::NothingSealed);
-        }
-        *locks += 1;
-        self.unlocker.lock();
-        tracing::info!("the operator has locked the keys of {}", locked.join(", "));
-        Ok(locked)
     }
 
     /// Open the locked keys, with this passphrase or by the configured method. Returns the names of
@@ -573,24 +500,6 @@ impl Vault {
         }
         attempts.push(clock::now());
         Ok(())
-    }
-
-    /// Lock all sealed keys, and remove their files. Returns the removed paths.
-    ///
-    /// # Errors
-    /// [`VaultError`]; with [`VaultError::Left`] all other files were removed.
-    pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
-        let removed = self.notify_and_wipe(&|| {
-            self.observer.get().into_iter().for_each(|observer| observer.locked(true))
-        })?;
-        self.store_lock().map(|()| removed)
-    }
-
-    /// As [`Self::wipe`], but calls `notify` in place of the observer, before the keys are dropped.
-    fn notify_and_wipe(&self, notify: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
-        let mut locks = self.lock_count();
-        let services = self.drop_open_keys(&mut locks, true, notify)?;
-        self.remove_files(&services).map_err(VaultError::Left)
     }
 }
 

@@ -50,10 +50,12 @@ table! {
         trusted_group: Number = unset("no group", "65532"), Restart,
             |config| config.extension.trusted_group;
 
-        /// Seconds for which open streams are served after SIGTERM or an upgrade, 0 to 3600. 30
-        /// leaves room below the 90 seconds after which systemd kills.
+        /// Seconds for which open streams are served after SIGTERM, 0 to 3600. 30 leaves room below
+        /// the 90 seconds after which systemd kills. After an upgrade, the time counts from a
+        /// stream's last byte.
         ///
-        /// It ends sooner once no client is served and the links have been quiet for three seconds.
+        /// A [drain](docs/reference/upgrade.md#the-drain) ends sooner once no client is served and
+        /// the links have been quiet for three seconds.
         drain_s: Number = number(DRAIN_SECONDS_DEFAULT), Restart, |config| config.drain;
 
         /// Whether new clients are served after SIGTERM, until the streams from before the signal

@@ -138,7 +138,11 @@ impl ServiceRunner<'_> {
         };
         tokio::select! {
             () = clients_gone => {}
-            () = deadline => {}
+            () = deadline => {
+                if service.service.is_busy() {
+                    tracing::warn!(service = service.name(), "cutting a removed service's streams");
+                }
+            }
         }
         service.service.close_circuits();
         service.advance_to(RunCommand::Stop);

@@ -9,12 +9,16 @@
 //! |---|---|---|
 //! | SIGTERM | `OpenStreams`: `drain_s` | `LastClients`: 2 s |
 //! | SIGTERM with `drain_serves_new = false` | no step | `Clients`: `drain_s` |
-//! | an upgrade | `OldDescriptors`: `drain_s` | `Clients`: `drain_s` |
+//! | an upgrade | `OldDescriptors`: `drain_s` | `MovingStreams`: an hour |
+//! | a rationed upgrade | `OldDescriptors`: `drain_s` | `Clients`: `drain_s` |
 //! | SIGTERM, while other nodes serve all services | `Successor`: 20 s | `Clients`: `drain_s` |
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_components::command::RunCommand;
+use rustbalance_onion::service::eviction;
+use rustbalance_proxy::IdleLimit;
 use rustbalance_types::clock;
 use tokio::time::{sleep, timeout};
 
@@ -33,10 +37,12 @@ impl ProcessContext {
     /// cluster.
     pub(crate) async fn drain(&self) {
         let drain_clients = async {
+            let idle_limit = IdleLimit::new(self.options.drain);
             tokio::select! {
-                () = self.run_drain_steps() => {}
+                () = self.run_drain_steps(&idle_limit) => {}
                 () = self.lifecycle.wait_until(|state| state.command() == RunCommand::Stop) => {}
             }
+            log_idle_cuts(&idle_limit);
         };
         let leave_cluster = async {
             // A node stays in the cluster as long as it accepts new clients, so that it still
@@ -47,7 +53,7 @@ impl ProcessContext {
         futures::future::join(drain_clients, leave_cluster).await;
     }
 
-    async fn run_drain_steps(&self) {
+    async fn run_drain_steps(&self, idle_limit: &Arc<IdleLimit>) {
         loop {
             let step = self.lifecycle.state().drain_step();
             if step == DrainStep::Finished {
@@ -55,7 +61,7 @@ impl ProcessContext {
             }
             tokio::select! {
                 () = self.lifecycle.wait_until(LifecycleMachine::is_drain_step_overtaken) => {}
-                () = self.perform(step) => {}
+                () = self.perform(step, idle_limit) => {}
             }
             let facts = DrainFacts {
                 is_node: self.is_node(),
@@ -67,7 +73,7 @@ impl ProcessContext {
         }
     }
 
-    async fn perform(&self, step: DrainStep) {
+    async fn perform(&self, step: DrainStep, idle_limit: &Arc<IdleLimit>) {
         let time_max = self.options.drain;
         match step {
             DrainStep::NotBegun | DrainStep::Finished => std::future::pending().await,
@@ -77,6 +83,7 @@ impl ProcessContext {
             }
             DrainStep::OpenStreams => at_most(time_max, self.wait_for_open_streams()).await,
             DrainStep::OldDescriptors => at_most(time_max, self.wait_for_points_taken()).await,
+            DrainStep::MovingStreams => self.serve_moving_streams(idle_limit).await,
             DrainStep::LastClients => {
                 let time_max = time_max.min(Duration::from_millis(limits::DRAIN_LAST_CLIENTS_MS));
                 at_most(time_max, self.wait_for_clients_gone()).await;
@@ -137,6 +144,46 @@ impl ProcessContext {
         }
     }
 
+    /// Serves the open streams until they have ended, for an hour at most. Cuts those that move no
+    /// byte for `drain_s`.
+    async fn serve_moving_streams(&self, idle_limit: &Arc<IdleLimit>) {
+        let Components { cores, listeners, registry, .. } = &self.components;
+        let streams = listeners.handoff.streams();
+        if streams > 0 {
+            tracing::info!(streams, "the old process keeps its streams while they move bytes");
+        }
+        for core in cores.group.cores() {
+            let idle_limit = Arc::clone(idle_limit);
+            core.spawn(async move { idle_limit.impose() });
+        }
+        let close_idle_circuits = async {
+            loop {
+                sleep(Duration::from_millis(limits::DRAIN_MOVING_POLL_MS)).await;
+                log_idle_cuts(idle_limit);
+                for shared in registry.all() {
+                    eviction::close_idle_for(&shared.service, self.options.drain);
+                }
+            }
+        };
+        tokio::select! {
+            () = self.wait_for_clients_gone() => {}
+            () = sleep(Duration::from_secs(limits::DRAIN_MOVING_SECONDS_MAX)) => {
+                tracing::warn!("the old process has kept its streams for an hour, and ends");
+            }
+            () = close_idle_circuits => {}
+        }
+    }
+
+    /// Waits until the C tor daemons have to end although this process goes on. The new process
+    /// starts its own daemons only then, so theirs are the streams that get no more than `drain_s`.
+    pub(crate) async fn wait_for_end_of_daemons(&self) {
+        self.lifecycle.wait_until(|state| state.drain_step() == DrainStep::MovingStreams).await;
+        sleep(self.options.drain).await;
+        if self.has_daemons() {
+            tracing::warn!("the old process ends its C tor daemons, and cuts their streams");
+        }
+    }
+
     /// Waits until no client is left, and the links to relays have sent almost nothing for
     /// [`QUIET_TIME`]. Only idle links show that the last cells were sent: no SENDME follows a
     /// stream's last few cells, and arti's circuits do not report their queued cells.
@@ -166,6 +213,13 @@ impl ProcessContext {
         self.components.listeners.handoff.is_busy()
             || self.lifecycle.state().carries_old_streams()
             || self.components.registry.all().iter().any(|shared| shared.service.is_busy())
+    }
+}
+
+fn log_idle_cuts(idle_limit: &IdleLimit) {
+    let streams = idle_limit.take_ended_streams();
+    if streams > 0 {
+        tracing::info!(streams, "the old process has cut streams that moved no bytes");
     }
 }
 

@@ -29,6 +29,9 @@ pub(crate) struct LifecycleMachine {
     hand_over: HandOverStage,
     /// Whether the new process uses all of this process's links to guards.
     shares_links: bool,
+    /// Whether the new process has asked this one to keep its moving streams, and nothing has told
+    /// this one to end since.
+    is_asked_to_keep_streams: bool,
     /// How often the keys had been locked when they were last exported for a new process.
     key_locks_at_export: Option<u64>,
     /// The command that all threads follow. It never returns to an earlier stage.
@@ -54,6 +57,7 @@ impl LifecycleMachine {
             old_process: None,
             hand_over: HandOverStage::None,
             shares_links: false,
+            is_asked_to_keep_streams: false,
             key_locks_at_export: None,
             command: RunCommand::Serve,
             drain: DrainStep::NotBegun,
@@ -201,10 +205,10 @@ impl LifecycleMachine {
             || match change {
                 // These changes are in files, so they are not lost if this process fails.
                 ChangeKind::Settings | ChangeKind::Clients => false,
-                // If this process fails, the old process continues with its own services.
-                ChangeKind::AddedServices | ChangeKind::Removal => self.is_taking_over(),
-                // The lock would not reach the keys in the old process.
-                ChangeKind::KeyLock => self.is_beside_old_process(),
+                // If this process fails, the old process continues with its own services and keys.
+                ChangeKind::AddedServices | ChangeKind::Removal | ChangeKind::KeyLock => {
+                    self.is_taking_over()
+                }
             };
         if self.command > last_command {
             Err(ChangeError::Ending)
@@ -232,20 +236,23 @@ impl LifecycleMachine {
         if facts.is_reloading {
             return Err(OfferRefusal::Reloading);
         }
-        if self.is_beside_old_process() {
-            return Err(OfferRefusal::OldProcessRuns);
-        }
-        // `take` clears the count, so that only this attempt is refused. The next attempt gets the
-        // keys that are open then.
-        if self.key_locks_at_export.take().is_some_and(|locks| locks != facts.key_locks) {
+        // The count is cleared, so that only this attempt is refused. The next attempt gets the keys
+        // that are open then.
+        if self.key_locks_at_export.take_if(|locks| *locks != facts.key_locks).is_some() {
             return Err(OfferRefusal::LockedSinceExport);
         }
         if facts.has_locked_keys {
+            self.key_locks_at_export = None;
             return Err(OfferRefusal::KeysLocked);
         }
         if self.is_handing_over() {
             return Err(OfferRefusal::HandingOver);
         }
+        // This comes last, so that an upgrade that is refused anyway cuts no stream.
+        if self.is_beside_old_process() {
+            return Err(OfferRefusal::OldProcessRuns);
+        }
+        self.key_locks_at_export = None;
         self.hand_over = HandOverStage::Offered;
         self.shares_links = facts.can_share_links;
         Ok(())
@@ -269,6 +276,7 @@ impl LifecycleMachine {
             (Offered | Released, HandOverEvent::Failed) => {
                 self.hand_over = HandOverStage::None;
                 self.shares_links = false;
+                self.is_asked_to_keep_streams = false;
                 &[Resume]
             }
             _ => &[],
@@ -282,6 +290,40 @@ impl LifecycleMachine {
 
     pub(crate) fn shares_links(&self) -> bool {
         self.shares_links
+    }
+
+    /// Records that the new process, which is about to take over, asks this one to keep its moving
+    /// streams.
+    pub(crate) fn ask_to_keep_streams(&mut self) {
+        self.is_asked_to_keep_streams = self.has_released() && self.is_serving();
+    }
+
+    /// Records that the new process will pass no further command on, as when it is stopping. If it
+    /// has taken over, this process drains as after SIGTERM.
+    pub(crate) fn successor_finishes(&mut self) {
+        self.is_asked_to_keep_streams = false;
+        if self.is_replaced() {
+            self.drain(false);
+        }
+    }
+
+    /// Records that the new process has exited. If it had the links, every circuit has closed.
+    pub(crate) fn successor_exited(&mut self) {
+        self.successor_finishes();
+        if self.is_replaced() && self.shares_links {
+            self.stop();
+        }
+    }
+
+    /// Whether streams that move bytes outlast `drain_s`. Without shared links they do not, since
+    /// the new process has to ration its circuits for as long as this one runs.
+    fn keeps_moving_streams(&self) -> bool {
+        self.is_asked_to_keep_streams && self.shares_links
+    }
+
+    /// Whether a new process has taken over.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.hand_over == HandOverStage::Replaced
     }
 
     /// Whether a new process is taking over, or has done so.
@@ -309,6 +351,7 @@ impl LifecycleMachine {
 
     /// Begins an orderly end. With `serves_new`, new clients are accepted during its first steps.
     pub(crate) fn drain(&mut self, serves_new: bool) {
+        self.is_asked_to_keep_streams = false;
         // While this process is still taking over, the old process serves the new clients.
         if serves_new && self.command <= RunCommand::ServeLast && !self.is_taking_over() {
             self.raise(RunCommand::ServeLast);
@@ -332,6 +375,7 @@ impl LifecycleMachine {
             DrainStep::NotBegun => self.command >= RunCommand::ServeLast,
             DrainStep::Successor | DrainStep::OpenStreams => self.command >= RunCommand::HandedOver,
             DrainStep::OldDescriptors => self.command >= RunCommand::Drain,
+            DrainStep::MovingStreams => !self.keeps_moving_streams(),
             _ => false,
         }
     }
@@ -342,6 +386,7 @@ impl LifecycleMachine {
         use DrainStep as Step;
         use RunCommand::{Drain, HandedOver, ServeLast};
 
+        let keeps_streams = self.keeps_moving_streams();
         let (next, command, actions): (_, _, &'static [DrainAction]) =
             match (self.drain, self.command) {
                 (Step::NotBegun, ServeLast) if facts.other_nodes_serve => {
@@ -363,7 +408,9 @@ impl LifecycleMachine {
                     (Step::LastClients, ServeLast, &[CloseListeners, DropIntroductions])
                 }
                 (Step::OpenStreams, _) => (Step::Clients, Drain, &[CloseListeners]),
-                (Step::OldDescriptors, _) => (Step::Clients, Drain, &[]),
+                (Step::OldDescriptors, _) if keeps_streams => (Step::MovingStreams, Drain, &[]),
+                (Step::MovingStreams, _) if keeps_streams => (Step::Flush, Drain, &[]),
+                (Step::OldDescriptors | Step::MovingStreams, _) => (Step::Clients, Drain, &[]),
                 (Step::LastClients | Step::Clients, _) => (Step::Flush, Drain, &[]),
                 (Step::Flush | Step::Finished, _) => (Step::Finished, Drain, &[]),
             };

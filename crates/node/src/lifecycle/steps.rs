@@ -95,7 +95,8 @@ pub(crate) struct OfferFacts {
 pub(crate) enum OfferRefusal {
     Ending,
     Reloading,
-    /// The old process of the previous upgrade still runs.
+    /// The old process of the previous upgrade still runs, and has to be ended first. No other
+    /// reason stands against the offer.
     OldProcessRuns,
     /// The operator has locked the keys since the new process got its copy of them.
     LockedSinceExport,
@@ -144,6 +145,9 @@ pub(crate) enum DrainStep {
     /// After an upgrade: accept the clients that hold this process's descriptors, until the new
     /// process has every introduction point.
     OldDescriptors,
+    /// After an upgrade in which the links have passed: accept no new client, and serve each stream
+    /// for as long as it moves bytes. `Clients` follows only if the process is told to end.
+    MovingStreams,
     /// After `OpenStreams`: accept no new client, and give the remaining clients a short time.
     LastClients,
     /// Accept no new client, and wait until the remaining clients have left.

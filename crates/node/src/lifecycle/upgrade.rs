@@ -7,6 +7,7 @@
 //! | [`take_over`] | the new process | performs each step until the old process has exited |
 //! | [`hand_over`] | the old process | answers the new process's requests |
 //! | [`commands`] | the new process | copies the operator's commands from the old process |
+//! | [`old_streams`] | both | applies reloads, locks and a stop to the old process |
 //! | [`links`] | both | shares the links to relays |
 //! | [`ration`] | both | limits new circuits if the links are not shared |
 //! | [`revocations`] | both | revokes a client in both processes |
@@ -18,6 +19,7 @@
 mod commands;
 mod hand_over;
 mod links;
+mod old_streams;
 mod ration;
 mod revocations;
 mod take_over;

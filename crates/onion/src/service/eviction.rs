@@ -18,8 +18,10 @@
 //! second. The memory that a circuit uses is estimated by `crate::open_circuits`. A busy download
 //! is closed last, and only while memory is full.
 
+use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustbalance_types::overload::Shortage;
 
@@ -54,6 +56,19 @@ pub fn close_idle(local: &LocalInstance) {
     let overdue = local.circuits.candidates(now_ms(), Shortage::Short).into_iter();
     for candidate in overdue.filter(|candidate| candidate.overdue) {
         candidate.circuit.request_close();
+    }
+}
+
+/// In the old process of an upgrade, closes the circuits that have been without a stream for
+/// `time`. Their clients reconnect to the new process.
+pub fn close_idle_for(service: &Service, time: Duration) {
+    for local in service.local_instances().iter() {
+        for candidate in local.circuits.candidates(now_ms(), Shortage::Full) {
+            let Reverse(idle_ms) = candidate.order;
+            if candidate.rank <= EvictionRank::Young && Duration::from_millis(idle_ms) >= time {
+                candidate.circuit.request_close();
+            }
+        }
     }
 }
 

@@ -130,9 +130,14 @@ impl Handoff {
         self.slots[core].get().map_or(0, |slot| slot.streams.load(Ordering::Relaxed))
     }
 
+    /// Returns the number of streams that all cores serve.
+    pub fn streams(&self) -> u64 {
+        (0..self.slots.len()).map(|core| self.live(core)).sum()
+    }
+
     /// Whether any core serves a stream.
     pub fn is_busy(&self) -> bool {
-        (0..self.slots.len()).any(|core| self.live(core) > 0)
+        self.streams() > 0
     }
 
     /// Marks the start of a drain, in which the process waits for its open streams to end.

@@ -4,14 +4,19 @@
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::FutureExt as _;
-use rustbalance_link::{CoreRuntime, handover};
+use rustbalance_link::CoreRuntime;
+use rustbalance_link::handover::{self, InheritedLink};
+use rustbalance_runtime as runtime;
 use tor_chanmgr::{ChanMgr, ChannelUsage};
 use tor_linkspec::OwnedChanTarget;
 use tor_proto::channel::Channel;
 
 use crate::config::{ArtiSettings, report};
+use crate::direct::FixedTimeout;
+use crate::limits;
 
 /// Returns the settings that decide how links are opened, as text. A process hands its links to
 /// another only if both return the same text. Returns `None` if links go through a proxy: such
@@ -57,10 +62,25 @@ pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> VerifiedLink
             Some(Ok((channel, _))) if link.is_direct => {
                 verified.direct.push(Arc::downgrade(&channel))
             }
-            Some(Ok((channel, _))) => verified.relays.push(channel.target().clone()),
+            Some(Ok((channel, _))) => {
+                verified.relays.push(channel.target().clone());
+                runtime::spawn(hold_while_shared(channel, link));
+            }
             Some(Err(error)) => tracing::warn!("an inherited link is refused: {}", report(&error)),
             None => tracing::warn!("an inherited link is refused: its handshake is not whole"),
         }
     });
     verified
+}
+
+/// Keeps a link to a guard open for the old process's circuits, even if this process never uses
+/// that guard. arti would close the link as unused after some minutes.
+async fn hold_while_shared(channel: Arc<Channel>, link: InheritedLink) {
+    if link.is_shared_with_exporter() {
+        // No CREATE is sent for this placeholder circuit.
+        let _placeholder = channel.new_tunnel(Arc::new(FixedTimeout)).await.ok();
+        while link.is_shared_with_exporter() {
+            runtime::sleep(Duration::from_secs(limits::LINKS_POLL_SECONDS)).await;
+        }
+    }
 }

@@ -49,6 +49,8 @@ fn a_process_that_has_ended_has_no_circuit() {
 fn a_late_answer_is_no_receipt_for_the_next_line() {
     let (old, mut end) = connect(r#"{"next_serial":7}"#);
     assert!(matches!(close(&old), Err(Unreached::Connection(_))));
+    let last_line = BufReader::new(&end).lines().nth(2).expect("three lines have come");
+    assert_eq!(last_line.expect("it is text"), r#"{"drain":"finish"}"#);
     writeln!(end, r#"{{"found":true}}"#).expect("the connection is open");
     assert!(matches!(close(&old), Err(Unreached::Connection(_))));
     drop(end);
@@ -69,4 +71,31 @@ fn the_lines_of_a_release_are_read_and_written_unchanged() {
     }
     assert_unchanged::<Greeting>(r#"{"next_serial":42}"#);
     assert_unchanged::<RevocationAnswer>(r#"{"found":true}"#);
+}
+
+/// A later release has to send these lines too, or an old process of this one cuts its streams.
+#[test]
+fn the_commands_of_a_drain_keep_their_form() {
+    for line in [
+        r#"{"drain":"keep_streams"}"#,
+        r#"{"drain":{"configure":{"onion":"a.onion","settings":{}}}}"#,
+        r#"{"drain":{"retain":{"onions":["a.onion"],"finishes_streams":false}}}"#,
+        r#"{"drain":{"holds_keys":{"onions":["a.onion"],"all":true}}}"#,
+        r#"{"drain":"finish"}"#,
+        r#"{"drain":{"stop":{"cause":"the keys are wiped"}}}"#,
+    ] {
+        assert_unchanged::<Revocation>(line);
+    }
+}
+
+#[test]
+fn a_release_that_cannot_be_stopped_counts_as_holding_keys_until_it_has_ended() {
+    let (old, mut end) = connect(r#"{"next_serial":7}"#);
+    let mut refuse = || writeln!(end, r#"{{"error":"unknown line"}}"#).expect("it is open");
+    refuse();
+    assert!(old.holds_keys(Vec::new(), false));
+    refuse();
+    assert!(!old.stop("a test"));
+    drop(end);
+    assert!(!old.holds_keys(Vec::new(), false) && old.stop("a test"));
 }

@@ -42,6 +42,9 @@ fn every_schedule_keeps_the_invariants_and_ends() {
         "silent successor",
         "guard link lost",
         "second upgrade",
+        "keeps its streams",
+        "stopped by the lock",
+        "stopped by the next upgrade",
     ] {
         assert!(seen.contains(case), "no schedule has reached {case:?}: {seen:?}");
     }
@@ -63,8 +66,8 @@ fn drain_steps(mut machine: LifecycleMachine, facts: DrainFacts) -> Vec<(DrainSt
 
 #[test]
 fn each_cause_of_an_end_has_its_steps() {
-    use DrainStep::{Clients, LastClients, OldDescriptors, OpenStreams, Successor};
-    use RunCommand::{Drain, HandedOver, ServeLast};
+    use DrainStep::{Clients, LastClients, OpenStreams, Successor};
+    use RunCommand::{Drain, ServeLast};
 
     let commanded = |serves_new| {
         let mut machine = LifecycleMachine::new();
@@ -81,12 +84,41 @@ fn each_cause_of_an_end_has_its_steps() {
     let one_of_several = DrainFacts { is_node: true, other_nodes_serve: true };
     let steps = drain_steps(commanded(true), one_of_several);
     assert_eq!(steps, [(Successor, ServeLast), (Clients, Drain)]);
+}
 
-    let mut replaced = LifecycleMachine::new();
-    replaced.offer(OfferFacts::default()).expect("the process serves");
-    replaced.hand_over(HandOverEvent::StateDirRequested);
-    replaced.hand_over(HandOverEvent::Succeeded);
-    assert_eq!(drain_steps(replaced, alone), [(OldDescriptors, HandedOver), (Clients, Drain)]);
+#[test]
+fn only_an_upgrade_with_shared_links_keeps_moving_streams_and_only_until_a_stop() {
+    use DrainStep::{Clients, MovingStreams, OldDescriptors};
+    use RunCommand::{Drain, HandedOver};
+
+    let replaced = |can_share_links, is_asked| {
+        let mut machine = LifecycleMachine::new();
+        machine.offer(OfferFacts { can_share_links, ..OfferFacts::default() }).expect("it serves");
+        machine.hand_over(HandOverEvent::StateDirRequested);
+        if is_asked {
+            machine.ask_to_keep_streams();
+        }
+        machine.hand_over(HandOverEvent::Succeeded);
+        machine
+    };
+    let alone = DrainFacts::default();
+    for machine in [replaced(false, true), replaced(true, false)] {
+        assert_eq!(drain_steps(machine, alone), [(OldDescriptors, HandedOver), (Clients, Drain)]);
+    }
+    let mut keeps = replaced(true, true);
+    assert_eq!(drain_steps(keeps, alone), [(OldDescriptors, HandedOver), (MovingStreams, Drain)]);
+    while keeps.drain_step() != MovingStreams {
+        keeps.drain_step_ended(alone);
+    }
+    let signalled = |machine: &mut LifecycleMachine| machine.drain(true);
+    for stop in [signalled, LifecycleMachine::successor_finishes] {
+        let mut machine = keeps;
+        stop(&mut machine);
+        assert!(machine.is_drain_step_overtaken());
+        assert_eq!(drain_steps(machine, alone), [(Clients, Drain)]);
+    }
+    keeps.successor_exited();
+    assert_eq!(keeps.command(), RunCommand::Stop);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rustbalance_admin::revocations::{DrainCommand, OldProcess};
 use rustbalance_admin::services::{InheritedService, ServiceRefused};
 use rustbalance_admin::upgrade::{HandoverTerms, LinkSuccession, Succession, SuccessionError};
 use rustbalance_components::clients;
@@ -24,7 +25,7 @@ use rustbalance_vault::{ServiceKeys, control_port};
 use tokio::sync::watch;
 
 use super::links::LentLinks;
-use super::{ration, revocations};
+use super::{old_streams, ration, revocations};
 use crate::added::ServiceDefinition;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
@@ -34,6 +35,8 @@ use crate::wiring::Components;
 /// Hands this process's services over to a new process.
 pub(crate) struct HandOverHandler {
     process: Arc<ProcessContext>,
+    /// The process that this one has replaced, if any.
+    predecessor: Option<Arc<OldProcess>>,
     links: LentLinks,
     /// The values of `is_bound` with which the new process has called [`Self::export_services`].
     exported: Mutex<BTreeSet<bool>>,
@@ -99,6 +102,15 @@ impl Succession for HandOverHandler {
         }
     }
 
+    fn end_predecessor(&self) -> BoxFuture<'static, ()> {
+        old_streams::end_for_upgrade(self.predecessor.clone(), self.process.lifecycle.clone())
+            .boxed()
+    }
+
+    fn command_drain(&self, command: DrainCommand) -> Option<bool> {
+        old_streams::obey(&self.process, command)
+    }
+
     fn yield_state(&self) -> Result<(), SuccessionError> {
         self.apply(HandOverEvent::StateDirRequested)
     }
@@ -131,9 +143,13 @@ impl Succession for HandOverHandler {
 }
 
 impl HandOverHandler {
-    pub(crate) fn new(process: &Arc<ProcessContext>) -> HandOverHandler {
+    pub(crate) fn new(
+        process: &Arc<ProcessContext>,
+        predecessor: Option<Arc<OldProcess>>,
+    ) -> HandOverHandler {
         HandOverHandler {
             process: Arc::clone(process),
+            predecessor,
             links: LentLinks::new(&process.options),
             exported: Mutex::default(),
             resumed: watch::Sender::new(()),
@@ -207,7 +223,7 @@ impl HandOverHandler {
     }
 
     fn retire(&self) {
-        tracing::info!("the new process has published: this process ends soon");
+        tracing::info!("the new process has published: this process finishes its streams");
         // A process of an earlier release fetches no added service. A process without a control
         // port does not fetch the services that are bound to a connection.
         for is_bound in [false, true] {
@@ -216,7 +232,7 @@ impl HandOverHandler {
                 tracing::warn!("{count} added services end: the new process has not taken them");
             }
         }
-        // The new process may run a release whose lock and wipe commands do not reach this process.
+        // Without these keys, this process can outlive a lock in the new one.
         self.process.components.vault.drop_keys_for_good();
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use rustbalance_admin::revocations::OldProcess;
+use rustbalance_admin::revocations::{DrainCommand, OldProcess};
 use rustbalance_admin::upgrade::{Predecessor, Successor};
 use rustbalance_components::clients;
 use rustbalance_tor::GuardShare;
@@ -16,7 +16,7 @@ use rustbalance_types::{circuit_number, clock};
 use tokio::time::{sleep, timeout};
 
 use super::links::BorrowedLinks;
-use super::{commands, ration, revocations};
+use super::{commands, old_streams, ration, revocations};
 use crate::added::AddedService;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
@@ -51,6 +51,7 @@ impl TakeOver {
         if let Some(old_process) = &old_process {
             // Keep the circuit numbers of the two processes distinct.
             circuit_number::begin_apart_from(old_process.next_serial());
+            old_streams::include_in_locks(old_process, process);
         }
         commands::inherit(process);
         TakeOver { process: Arc::clone(process), links: BorrowedLinks::new(options), old_process }
@@ -64,6 +65,7 @@ impl TakeOver {
             biased;
             error = self.watch_old_process() => Err(error),
             () = self.send_revocations() => Ok(()),
+            () = self.direct_old_drain() => Ok(()),
             result = self.run_steps(predecessor) => result,
         };
         if let Err(error) = result {
@@ -216,6 +218,14 @@ impl TakeOver {
         revocations::send_changes(old_process, &self.process.components.registry).await;
     }
 
+    /// Applies this process's reloads and its stop to the old process's streams. Never returns.
+    async fn direct_old_drain(&self) {
+        if let Some(old_process) = &self.old_process {
+            old_streams::send_changes(old_process, &self.process).await;
+        }
+        pending().await
+    }
+
     /// Begins to use the old process's links. If the old process offers none, the guards will see
     /// two links from one address, so this process limits its rate of new circuits.
     async fn open_links(&self, predecessor: &Predecessor) -> TakeOverResult {
@@ -308,6 +318,10 @@ impl TakeOver {
 
     async fn notify_old_process(&self, dialogue: &mut Successor) -> TakeOverResult {
         let stacks = &self.process.components.stacks;
+        if let Some(old_process) = &self.old_process {
+            // An old process that does not obey ends within `drain_s`.
+            let _ = Arc::clone(old_process).command_drain(DrainCommand::KeepStreams).await;
+        }
         let notified = dialogue.published().await;
         // The answer may report a link that the two processes do not share.
         if self.needs_rationing(dialogue) && stacks.share().is_none() {
@@ -324,7 +338,7 @@ impl TakeOver {
 
     /// Waits while the old process still serves the clients that hold its descriptor.
     async fn wait_for_old_drain(&self, dialogue: &mut Successor) {
-        tracing::info!("took over: the old process ends soon");
+        tracing::info!("took over: the old process finishes its streams");
         let share = self.needs_rationing(dialogue).then_some(GuardShare::Serving);
         dialogue.drains().await;
         self.process.components.stacks.set_share(share);

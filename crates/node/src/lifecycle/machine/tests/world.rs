@@ -6,7 +6,8 @@
 //! 2. The process that is responsible for the service serves, unless the schedule has hit it. A new
 //!    process gives up only while another process can continue.
 //! 3. No change runs during a hand-over, and no upgrade loses a change or undoes a key lock.
-//! 4. Once the faults stop, the schedule ends. At most one process is left, and it publishes.
+//! 4. An old process keeps its streams only beside a new process that passes commands on to it.
+//! 5. Once the faults stop, the schedule ends. At most one process is left, and it publishes.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,8 @@ use rustbalance_components::command::{ChangeKind, RunCommand};
 
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::steps::{
-    DrainFacts, DrainStep, HandOverAction, HandOverEvent, OfferFacts, StartAction, StartStep,
-    StepOutcome,
+    DrainFacts, DrainStep, HandOverAction, HandOverEvent, OfferFacts, OfferRefusal, StartAction,
+    StartStep, StepOutcome,
 };
 
 const EVENTS: usize = 200;
@@ -50,6 +51,8 @@ struct Process {
     dialogue: Option<Dialogue>,
     /// In a new process: whether it has sent the request of its current step.
     has_asked: bool,
+    /// In an old process: the new process that has asked it to keep its streams.
+    directed_by: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -67,6 +70,8 @@ pub(super) struct World {
     random: u64,
     /// Whether steps fail and time out.
     has_faults: bool,
+    /// Whether the streams of an old process keep moving, and their hour is not over.
+    are_streams_moving: bool,
     processes: Vec<Process>,
     lock_holder: Option<usize>,
     /// The process that has last started in the ordinary way, or has taken over.
@@ -90,6 +95,7 @@ impl World {
             seed,
             random: seed,
             has_faults: true,
+            are_streams_moving: true,
             processes: Vec::new(),
             lock_holder: None,
             responsible: 0,
@@ -116,6 +122,28 @@ impl World {
     /// Lets every process run without faults, and checks the state in which the schedule ends.
     pub(super) fn settle(&mut self) {
         self.has_faults = false;
+        self.run_rounds();
+        for id in self.alive() {
+            let Process { machine, directed_by, .. } = self.processes[id];
+            if machine.drain_step() == DrainStep::MovingStreams {
+                let new = &self.processes[directed_by.expect("a new process has asked for it")];
+                assert!(new.is_alive && new.machine.is_serving(), "process {id} is left alone");
+                assert!(CHANGES.iter().all(|change| new.machine.admit(*change).is_ok()));
+                self.note(id, "keeps its streams");
+            }
+        }
+        self.are_streams_moving = false;
+        self.run_rounds();
+        let alive = self.alive();
+        assert!(alive.len() <= 1, "the processes {alive:?} are left");
+        for id in alive {
+            assert!(self.publishes(id), "process {id} is left, and does not publish");
+            let machine = self.processes[id].machine;
+            assert!(CHANGES.iter().all(|change| machine.admit(*change).is_ok()), "{machine:?}");
+        }
+    }
+
+    fn run_rounds(&mut self) {
         for _ in 0..SETTLE_ROUNDS {
             for id in self.alive() {
                 self.advance_start(id);
@@ -123,13 +151,6 @@ impl World {
                 self.advance_drain(id);
                 self.check();
             }
-        }
-        let alive = self.alive();
-        assert!(alive.len() <= 1, "the processes {alive:?} are left");
-        for id in alive {
-            assert!(self.publishes(id), "process {id} is left, and does not publish");
-            let machine = self.processes[id].machine;
-            assert!(CHANGES.iter().all(|change| machine.admit(*change).is_ok()), "{machine:?}");
         }
     }
 
@@ -192,17 +213,39 @@ impl World {
         }
         self.note(id, format!("{change:?}"));
         assert!(self.processes[id].dialogue.is_none(), "a change runs during a hand-over");
-        let is_old_alive = self.is_old_alive(id);
+        if change == ChangeKind::KeyLock && !self.lock_old_keys(id) {
+            return;
+        }
         let process = &mut self.processes[id];
         match change {
             ChangeKind::AddedServices | ChangeKind::Removal => process.services += 1,
             ChangeKind::KeyLock => {
-                assert!(!is_old_alive, "the lock does not reach the old process");
                 process.key_locks += 1;
                 process.are_keys_locked = true;
             }
             ChangeKind::Settings | ChangeKind::Clients => {}
         }
+    }
+
+    /// Returns whether the old process is without the keys that a lock is about to drop.
+    fn lock_old_keys(&mut self, id: usize) -> bool {
+        let Some(old) = self.processes[id].old.filter(|_| self.is_old_alive(id)) else {
+            return true;
+        };
+        assert!(self.processes[id].machine.carries_old_streams(), "the lock misses a process");
+        // A plain lock does not drop what a process has after `Retire`.
+        (self.processes[old].machine.is_replaced() && self.one_in(2)) || self.stop_old(id, "lock")
+    }
+
+    /// Ends the old process, and returns whether that has obeyed.
+    fn stop_old(&mut self, id: usize, cause: &str) -> bool {
+        let old = self.processes[id].old.expect("only a new process has an old one");
+        let obeys = self.processes[old].is_alive && self.processes[old].machine.has_released();
+        if obeys {
+            self.note(old, format!("stopped by the {cause}"));
+            self.exit(old);
+        }
+        obeys
     }
 
     /// Exports the keys for a new process, or lets that process ask for an offer.
@@ -226,6 +269,11 @@ impl World {
         let has_locked_keys = old.are_keys_locked;
         let facts = OfferFacts { is_reloading, key_locks, has_locked_keys, can_share_links };
         if let Err(refusal) = old.machine.offer(facts) {
+            if refusal == OfferRefusal::OldProcessRuns && old.machine.carries_old_streams() {
+                // The offer is made again, for the same new process.
+                old.pending_export = Some(locks_at_export);
+                self.stop_old(id, "next upgrade");
+            }
             return self.note(id, format!("{refusal:?}"));
         }
         assert!(old.dialogue.is_none(), "two new processes take over");
@@ -289,11 +337,17 @@ impl World {
     /// while the answer may still come.
     fn ask_old_process(&mut self, id: usize, number: u8, times_out: bool) -> Option<bool> {
         let is_first_call = !std::mem::replace(&mut self.processes[id].has_asked, true);
+        // An earlier release does not ask.
+        let asks_to_keep = !self.one_in(4);
         let old = self.processes[id].old.expect("only a new process asks");
         let old = &mut self.processes[old];
         let dialogue = old.dialogue.as_mut().filter(|dialogue| dialogue.new == id);
         let Some(dialogue) = dialogue else { return Some(false) };
         dialogue.sent += u8::from(is_first_call);
+        if is_first_call && number == 2 && asks_to_keep && old.machine.has_released() {
+            old.machine.ask_to_keep_streams();
+            old.directed_by = Some(id);
+        }
         if dialogue.answered >= number {
             return Some(true);
         }
@@ -390,7 +444,21 @@ impl World {
 
     // ---------- the end, as `control_core` and `drain` perform it ----------
 
+    /// Lets an old process learn that the new process is stopping, or has exited.
+    fn follow_new_process(&mut self, id: usize) {
+        let Some(new) = self.processes[id].directed_by else { return };
+        let Process { is_alive, machine: new, .. } = self.processes[new];
+        let old = &mut self.processes[id];
+        if !is_alive {
+            old.directed_by = None;
+            old.machine.successor_exited();
+        } else if new.carries_old_streams() && !new.is_serving() {
+            old.machine.successor_finishes();
+        }
+    }
+
     fn advance_drain(&mut self, id: usize) {
+        self.follow_new_process(id);
         let machine = self.processes[id].machine;
         if !self.processes[id].is_alive || machine.is_serving() {
             return;
@@ -399,6 +467,11 @@ impl World {
         let is_drained = machine.drain_step() == DrainStep::Finished;
         if has_no_clients || is_drained || machine.command() == RunCommand::Stop {
             return self.exit(id);
+        }
+        let keeps_streams =
+            machine.drain_step() == DrainStep::MovingStreams && !machine.is_drain_step_overtaken();
+        if keeps_streams && self.are_streams_moving {
+            return;
         }
         let is_node = self.one_in(2);
         let facts = DrainFacts { is_node, other_nodes_serve: is_node && self.one_in(2) };
@@ -431,6 +504,7 @@ impl World {
             old,
             dialogue: None,
             has_asked: false,
+            directed_by: None,
         });
         let id = self.processes.len() - 1;
         self.events.push(format!("{id}: starts; old process: {old:?}"));

@@ -1,0 +1,138 @@
+//! The methods of the [`Vault`] that lock and wipe keys. A lock reaches every copy on this machine:
+//! if the old process of an upgrade has one, that process ends first.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustbalance_types::clock;
+use rustbalance_vault::{Locked, ServiceKeys};
+
+use super::{Vault, VaultError};
+use crate::command::ChangeKind;
+use crate::keys::stored_credentials;
+
+/// How much of the sealed keys a command removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyRemoval {
+    /// The open keys.
+    Lock,
+    /// Also the credentials of the time periods that are published.
+    LockAll,
+    /// Also the files.
+    Wipe,
+}
+
+/// Another process that may have copies of this process's keys.
+pub trait OtherKeyHolder: Send + Sync {
+    /// Makes sure that the process keeps nothing that `removal` takes from the addresses `onions`.
+    /// Returns whether that has succeeded. Blocks.
+    fn give_up_keys(&self, onions: Vec<String>, removal: KeyRemoval) -> bool;
+}
+
+impl Vault {
+    /// Drop from memory the keys that come from sealed files. Returns the locked services' names.
+    ///
+    /// `all` is the option `--all`, which stops publishing. It also drops the credentials of the
+    /// time periods that are published now, and removes all stored credentials.
+    ///
+    /// # Errors
+    /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
+    /// keys are locked despite the error.
+    pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
+        let locked = self.notify_and_lock(all, &|| {
+            self.observer.get().into_iter().for_each(|observer| observer.locked(false))
+        })?;
+        self.store_lock().map(|()| locked)
+    }
+
+    /// Store a node's lock. Without that, another node would open its keys after a restart.
+    pub(super) fn store_lock(&self) -> Result<(), VaultError> {
+        self.observer.get().map_or(Ok(()), |observer| observer.store()).map_err(VaultError::Left)
+    }
+
+    /// As [`Self::lock`], but calls `notify` in place of the observer, before the keys are dropped.
+    pub(super) fn notify_and_lock(
+        &self,
+        all: bool,
+        notify: &dyn Fn(),
+    ) -> Result<Vec<String>, VaultError> {
+        let mut locks = self.lock_count();
+        let removal = if all { KeyRemoval::LockAll } else { KeyRemoval::Lock };
+        let locked = self.drop_open_keys(&mut locks, removal, notify)?;
+        if all {
+            self.remove_files(&[]).map_err(VaultError::Left)?;
+        }
+        Ok(locked)
+    }
+
+    /// Drop the keys of sealed files from memory, and leave all files alone. `locks` is behind
+    /// the guard of [`Self::lock_count`].
+    fn drop_open_keys(
+        &self,
+        locks: &mut u64,
+        removal: KeyRemoval,
+        notify: &dyn Fn(),
+    ) -> Result<Vec<String>, VaultError> {
+        if !self.change_lock.allows(ChangeKind::KeyLock) {
+            return Err(VaultError::HandingOver);
+        }
+        let sealed = self.registry.all().into_iter().filter(|service| self.is_sealed(service));
+        let onions: Vec<String> = sealed.map(|service| service.onion.clone()).collect();
+        if !onions.is_empty() {
+            if self.old_process.get().is_some_and(|old| !old.give_up_keys(onions, removal)) {
+                return Err(VaultError::HandingOver);
+            }
+            notify();
+        }
+        let all = removal != KeyRemoval::Lock;
+        let may_use_stored = !all && *self.stored_periods.borrow() > 0;
+        let mut locked = Vec::new();
+        for service in self.registry.all() {
+            let keys = Arc::clone(&service.keys.borrow());
+            let (kind, since) = match &*keys {
+                ServiceKeys::Locked(earlier) => (earlier.kind, earlier.since),
+                keys_in_use if self.unlocker.has_opened(&keys) => {
+                    (keys_in_use.kind(), clock::wall())
+                }
+                _ => continue,
+            };
+            let address = keys.onion_address();
+            let stored = if may_use_stored {
+                stored_credentials::load(self.state_dir(), service.name(), address)
+            } else {
+                None
+            };
+            let keys = ServiceKeys::Locked(Locked { address, kind, since, all, stored });
+            service.set_keys(Arc::new(keys));
+            // While a service is reconfigured, the registry has its old and its new generation.
+            if !locked.iter().any(|name| name == service.name()) {
+                locked.push(service.name().to_owned());
+            }
+        }
+        if locked.is_empty() {
+            return Err(VaultError::NothingSealed);
+        }
+        *locks += 1;
+        self.unlocker.lock();
+        tracing::info!("the operator has locked the keys of {}", locked.join(", "));
+        Ok(locked)
+    }
+
+    /// Lock all sealed keys, and remove their files. Returns the removed paths.
+    ///
+    /// # Errors
+    /// [`VaultError`]; with [`VaultError::Left`] all other files were removed.
+    pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
+        let removed = self.notify_and_wipe(&|| {
+            self.observer.get().into_iter().for_each(|observer| observer.locked(true))
+        })?;
+        self.store_lock().map(|()| removed)
+    }
+
+    /// As [`Self::wipe`], but calls `notify` in place of the observer, before the keys are dropped.
+    pub(super) fn notify_and_wipe(&self, notify: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
+        let mut locks = self.lock_count();
+        let services = self.drop_open_keys(&mut locks, KeyRemoval::Wipe, notify)?;
+        self.remove_files(&services).map_err(VaultError::Left)
+    }
+}
