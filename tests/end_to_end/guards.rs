@@ -166,7 +166,7 @@ fn after_an_outage_the_primary_guards_serve_again() {
 }
 
 /// Proves that no address of a relay is dialled that `reachable_addrs` excludes, also when the
-/// allowed one fails or is slow, and through a proxy.
+/// allowed one fails or is slow, and through a proxy. By default, and with `*`, that is IPv6.
 #[test]
 fn only_reachable_addresses_of_relays_with_two_are_dialled() {
     if !nix::unistd::geteuid().is_root() {
@@ -175,20 +175,20 @@ fn only_reachable_addresses_of_relays_with_two_are_dialled() {
     // A fast lab, since authorities list an IPv6 address only after they have tested it.
     let options = LabOptions { ipv6: true, quiet: true, ..LabOptions::default() };
     let near = Lab::start(options).expect("a lab starts");
-    let start = |lab: &Lab, pattern: &str, more: &str| {
-        let turbo_lines = format!("[arti.path_rules]\nreachable_addrs = [{pattern:?}]\n{more}");
-        Service::start(lab, &Spec { instances: 1, turbo_lines, ..Spec::default() })
-    };
+    let spec =
+        |lines: &str| Spec { instances: 1, turbo_lines: lines.to_owned(), ..Spec::default() };
+    let start = |lab: &Lab, lines: &str| Service::start(lab, &spec(lines));
+    let only = |pattern: &str| format!("[arti.path_rules]\nreachable_addrs = [{pattern:?}]\n");
     let far = || near.far(Latency::default()).expect("root can make a namespace");
 
     // arti dials the IPv4 address first.
     let (lab, ipv6) = far();
-    drop(start(&lab, "[::]/0:*", ""));
+    drop(start(&lab, &only("[::]/0:*")));
     assert!(ipv6.dialled_addresses().iter().all(SocketAddr::is_ipv6), "{ipv6:?}");
 
     // The tunnel that carries IPv4 goes down.
     let (lab, ipv4) = far();
-    let service = start(&lab, "0.0.0.0/0:*", "");
+    let service = start(&lab, "");
     ipv4.refuse_ipv4();
     ipv4.dialled().iter().for_each(|relay| ipv4.block(relay));
     wait_until("all primary guards have failed", 60, || {
@@ -207,7 +207,7 @@ fn only_reachable_addresses_of_relays_with_two_are_dialled() {
     };
     let address = backend(move |from| proxy(from, &slow).unwrap_or_default());
     let address = address.expect("loopback has ports");
-    start(&near, "0.0.0.0/0:*", &format!("[arti.channel]\noutbound_proxy = \"http://{address}\""));
+    start(&near, &format!("{}[arti.channel]\noutbound_proxy = \"http://{address}\"", only("*:*")));
     let asked = asked.lock().expect("no thread panics");
     assert!(asked.iter().all(|relay| relay.starts_with("127.")), "{asked:?}");
 }

@@ -8,6 +8,8 @@ use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Far, Lab, Latency, skipped, wait_until};
 use support::over::OverAtLast;
+use support::program::Place;
+use support::running::Process;
 
 use crate::service::{Service, Spec, echo, echoes, reaches};
 use crate::upgrading::{process, serving, take_over, with_other_links};
@@ -118,4 +120,42 @@ fn an_upgrade_that_loses_a_guards_link_fails_before_a_second_one_opens() {
     take_over(&lab, &service);
     let later = far.reached().split_off(before.len());
     assert_eq!(BTreeSet::from_iter(&later).len(), later.len(), "{later:?}");
+}
+
+/// The process has no service, so the upgrade waits neither for a point nor for a descriptor.
+#[test]
+fn an_upgrade_after_which_no_guard_could_be_reached_fails() {
+    if !nix::unistd::geteuid().is_root() {
+        return skipped("a network namespace needs root");
+    }
+    let (lab, far) = crate::lab().0.far(Latency::ms(5, 0)).expect("root can make a namespace");
+    let place = Place::new();
+    let configure = |spec: &Spec| {
+        place.configure(&format!(
+            "state_dir = 'state'\n[control]\nlisten = 'unix:control.sock'\n\
+             cookie_file = 'cookie'\n[turbo]\ninstances = 1\n{}\n{}",
+            spec.turbo_lines,
+            lab.arti_toml()
+        ))
+    };
+    let mut command = lab.command(support::binary());
+    command.args(["run", "--config"]).arg(configure(&Spec::default()));
+    let process = Process::spawn(&place, command);
+    let has_guard = || {
+        let status = rustbalance_admin::client::status(&place.path("state/admin.sock")).ok()?;
+        let mut links = status.extension.links.iter();
+        links.any(|link| link.purpose.as_deref() == Some("guard")).then_some(status.process.pid)
+    };
+    let old = wait_until("a link to a guard", 90, has_guard).expect("it dials the guards");
+
+    // The open links go on, but they do not pass, and no other link opens.
+    far.refuse_ipv4();
+    configure(&with_other_links(&Spec::default()));
+    let mut upgrade = lab.command(support::binary());
+    let done = upgrade.args(["upgrade", "--socket"]).arg(place.path("state/admin.sock")).output();
+    let done = done.expect("the binary was built");
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert_eq!(done.status.code(), Some(1), "{said}\n{}", process.read("err"));
+    assert!(said.contains("no link to a guard") && said.contains("refused"), "{said}");
+    assert_eq!(has_guard(), Some(old), "{}", process.read("err"));
 }

@@ -103,17 +103,66 @@ fn a_firewall_that_refuses_is_named() {
     says_what_is_in_the_way(&mut Process::start(&place), "the connection is refused");
 }
 
-#[test]
-fn a_machine_without_a_route_is_told_so() {
-    // Arti's own list of relays: nothing leaves a namespace that has no link.
-    let place = place_with("instances = 1", "");
+/// The command, in a network namespace that has no link: nothing leaves it.
+fn without_routes(place: &Place, name: &str) -> Command {
     let binary = place.command(&[]).get_program().to_owned();
     let mut command = Command::new("unshare");
     command.current_dir(place.path("")).env("HOME", place.path(""));
     command.env_remove("XDG_STATE_HOME").env_remove("RUSTBALANCE_LOG").stdin(Stdio::null());
-    command.arg("--net").arg(binary).args(["run", "--config", "rustbalance.toml"]);
-    let mut process = Process::spawn(&place, command);
-    says_what_is_in_the_way(&mut process, "this machine has no route");
+    command.arg("--net").arg(binary).args([name, "--config", "rustbalance.toml"]);
+    command
+}
+
+const TUNNEL: &str =
+    "this machine has no route for IPv4: a tunnel may be down, and IPv6 would bypass it";
+const IPV6_LINE: &str = "reachable_addrs = [\"[::]/0:*\"]";
+
+/// Whether `text` warns of the tunnel, and only then names the line that allows IPv6.
+fn warns_before_it_names_ipv6(text: &str) -> bool {
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    text.split_once(IPV6_LINE).is_some_and(|(before, _)| before.contains(TUNNEL))
+}
+
+#[test]
+fn check_and_doctor_warn_of_a_tunnel_only_where_a_route_for_ipv4_is_needed_and_missing() {
+    let text = |output: std::process::Output| {
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("it writes UTF-8")
+    };
+    for name in ["check", "doctor"] {
+        for (arti, warns) in [
+            (String::new(), true),
+            ("[arti.path_rules]\nreachable_addrs = ['*:443']".to_owned(), true),
+            (format!("[arti.path_rules]\n{IPV6_LINE}"), false),
+            ("[arti.channel]\noutbound_proxy = 'socks5://[::1]:1'".to_owned(), false),
+        ] {
+            let place = place_with("instances = 1", &arti);
+            let output = without_routes(&place, name).output().expect("util-linux is installed");
+            assert!(name == "doctor" || output.status.success(), "{output:?}");
+            let said = text(output);
+            assert_eq!(warns_before_it_names_ipv6(&said), warns, "{name} {arti}: {said}");
+        }
+        let said = place("instances = 1").rustbalance(&[name, "--config", "rustbalance.toml"]);
+        assert!(!format!("{said:?}").contains("tunnel"), "{said:?}");
+    }
+}
+
+#[test]
+fn a_machine_that_may_use_ipv6_is_not_warned_of_it() {
+    let place = place_with("instances = 1", &format!("[arti.path_rules]\n{IPV6_LINE}"));
+    let mut process = Process::spawn(&place, without_routes(&place, "run"));
+    says_what_is_in_the_way(&mut process, "this machine has no route to them");
+}
+
+#[test]
+fn a_machine_without_a_route_is_told_so() {
+    // Arti's own list of relays.
+    let place = place_with("instances = 1", "");
+    let mut process = Process::spawn(&place, without_routes(&place, "run"));
+    says_what_is_in_the_way(&mut process, TUNNEL);
+    let status = place.rustbalance(&["status", "--socket", "state/admin.sock"]).out;
+    assert!(warns_before_it_names_ipv6(&status), "{status}");
+    let log = process.read("err").replace("\\\"", "\"");
+    assert!(warns_before_it_names_ipv6(&log), "{log}");
     let failed = |process: &Process<'_>| process.status()?["network"]["failed_total"].as_u64();
     let so_far = failed(&process);
     process.wait_for("it tries others", |process| (failed(process) > so_far).then_some(()));

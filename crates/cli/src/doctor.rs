@@ -84,6 +84,8 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
         Ok(text) => finding(Grade::Ok, "backend", text),
         Err(text) => finding(Grade::Warn, "backend", text),
     }));
+    let route = preflight::route_warning(&config);
+    findings.extend(route.map(|text| finding(Grade::Warn, "network", text)));
     let cluster = preflight::cluster_warning(&config, &problems);
     findings.extend(cluster.map(|text| finding(Grade::Fail, "cluster", text)));
     findings.extend(node_findings(&config));

@@ -13,6 +13,8 @@ pub enum ConnectOutcome {
     Connected,
     /// The kernel has no route to the relay.
     NoRoute,
+    /// As `NoRoute`, in a process that dials only IPv4 addresses and has no proxy.
+    NoIpv4Route,
     /// The relay refused the connection.
     Refused,
     /// The attempt timed out.
@@ -28,6 +30,8 @@ pub enum ConnectOutcome {
 pub struct Failures {
     /// No route to the relay.
     pub no_route: u64,
+    /// As `no_route`, in a process that dials only IPv4 addresses and has no proxy.
+    pub no_ipv4_route: u64,
     /// The connection was refused.
     pub refused: u64,
     /// The attempt timed out.
@@ -60,6 +64,7 @@ impl Attempts {
                 return;
             }
             ConnectOutcome::NoRoute => &mut failures.no_route,
+            ConnectOutcome::NoIpv4Route => &mut failures.no_ipv4_route,
             ConnectOutcome::Refused => &mut failures.refused,
             ConnectOutcome::TimedOut => &mut failures.silent,
             ConnectOutcome::Forbidden => &mut failures.forbidden,

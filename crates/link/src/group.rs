@@ -313,14 +313,10 @@ pub fn connect_attempts() -> Attempts {
     current_group().map(|group| group.attempts()).unwrap_or_default()
 }
 
-/// Lets the calling core's process connect only to the relay addresses that `allows` accepts,
-/// through `proxy` if one is given. Call this once, before any link opens. A second call has no
-/// effect.
-pub fn restrict_links(
-    allows: impl Fn(&SocketAddr) -> bool + Send + Sync + 'static,
-    proxy: Option<SocketAddr>,
-) {
+/// Lets the calling core's process connect only to the `reachable` addresses of relays. Call this
+/// once, before any link opens. A second call has no effect.
+pub fn restrict_links(reachable: ReachableAddrs) {
     if let Some(group) = current_group() {
-        let _ = group.reachable.set(ReachableAddrs { allows: Box::new(allows), proxy });
+        let _ = group.reachable.set(reachable);
     }
 }

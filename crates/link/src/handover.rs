@@ -36,6 +36,7 @@ use crate::first_hop::RelayIdentity;
 use crate::group::{current_group, open_links};
 use crate::limits;
 use crate::offer::OfferedLink;
+use crate::reachable::ReachableAddrs;
 use crate::registry::LinkRecord;
 use crate::replay::{Replay, replaying};
 use crate::shared::{LinkConnection, LinkPipe, LostGuardLink, SharedLink};
@@ -46,12 +47,14 @@ pub const VERSION: u32 = 1;
 
 /// How this process opens links. The importer compares each offered link with its own terms, and
 /// also the link's socket with one of its own (see [`socket_origin`]).
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct LinkTerms {
     /// The setting for padding. A relay keeps what was negotiated for the life of a link.
     pub padding: String,
     /// The addresses to which links are bound.
     pub sources: Vec<Ipv4Addr>,
+    /// The addresses to which links may lead.
+    pub reachable: ReachableAddrs,
 }
 
 /// The links that the importer has inherited from the exporter.
@@ -98,6 +101,10 @@ impl LinkTerms {
     fn refusal(&self, offer: &OfferedLink, tcp: &OwnedFd) -> Option<&'static str> {
         if !offer.padding.is_empty() && offer.padding != self.padding.as_bytes() {
             return Some("their padding differs");
+        }
+        // The exporter may be of a release for which the same `reachable_addrs` allows IPv6.
+        if self.reachable.check(offer.peer).is_err() {
+            return Some("one leads to an address that the new process does not dial");
         }
         match socket_origin::difference(tcp.as_fd(), offer.peer, &self.sources) {
             Ok(None) => None,

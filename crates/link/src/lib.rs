@@ -44,5 +44,6 @@ pub mod trusted_time;
 
 pub use self::attempts::{Attempts, Failures};
 pub use self::group::{CoreGroup, circuits_started, connect_attempts, open_links};
+pub use self::reachable::ReachableAddrs;
 pub use self::registry::LinkRecord;
 pub use self::rtcompat::CoreRuntime;

@@ -6,13 +6,17 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
 /// The relay addresses that this process may connect to.
-pub(crate) struct ReachableAddrs {
+#[derive(Clone)]
+pub struct ReachableAddrs {
     /// Returns whether an address of a relay is allowed.
-    pub(crate) allows: Box<dyn Fn(&SocketAddr) -> bool + Send + Sync>,
+    pub allows: Arc<dyn Fn(&SocketAddr) -> bool + Send + Sync>,
+    /// Whether any IPv6 address is allowed.
+    pub has_ipv6: bool,
     /// The address of the `outbound_proxy`, if one is configured.
-    pub(crate) proxy: Option<SocketAddr>,
+    pub proxy: Option<SocketAddr>,
 }
 
 impl std::fmt::Debug for ReachableAddrs {
@@ -22,6 +26,11 @@ impl std::fmt::Debug for ReachableAddrs {
 }
 
 impl ReachableAddrs {
+    /// Whether no relay can be reached unless this machine has a route for IPv4.
+    pub fn needs_ipv4_route(&self) -> bool {
+        !self.has_ipv6 && self.proxy.is_none()
+    }
+
     /// Whether `peer` is the `outbound_proxy`.
     pub(crate) fn is_proxy(&self, peer: SocketAddr) -> bool {
         self.proxy == Some(peer)
@@ -75,6 +84,7 @@ pub(crate) fn requested_address(message: &[u8]) -> Option<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use std::net::{Ipv6Addr, SocketAddr};
+    use std::sync::Arc;
 
     use super::{ReachableAddrs, requested_address};
 
@@ -100,7 +110,8 @@ mod tests {
 
     #[test]
     fn a_mapped_address_counts_as_ipv4() {
-        let only_ipv6 = ReachableAddrs { allows: Box::new(SocketAddr::is_ipv6), proxy: None };
+        let only_ipv6 =
+            ReachableAddrs { allows: Arc::new(SocketAddr::is_ipv6), has_ipv6: true, proxy: None };
         let allows = |text: &str| only_ipv6.check(text.parse().expect("an address")).is_ok();
         assert!(allows("[::1]:443") && !allows("[::ffff:192.0.2.1]:443"));
     }

@@ -19,6 +19,7 @@ pub(crate) mod admin_sockets;
 #[cfg(not(feature = "admin"))]
 #[path = "preflight/no_admin_sockets.rs"]
 pub(crate) mod admin_sockets;
+mod route;
 
 use std::collections::HashMap;
 use std::io;
@@ -42,6 +43,7 @@ use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
 use rustbalance_vault::{KeyError, Protection, memory};
 
+pub use self::route::route_warning;
 use crate::control_socket;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::handlers::missing_handlers;

@@ -5,6 +5,7 @@
 //!
 //! * arti's state is in RustBalance's state directory, so `storage.*` is refused.
 //! * Vanguards are `full` unless another mode is set: arti's `auto` means lite even for services.
+//! * Relays are dialled over IPv4, unless `path_rules.reachable_addrs` names IPv6.
 //! * No exit circuits are built preemptively, since there is no local client.
 //! * arti keeps trying to download a directory, however often that fails.
 //! * The circuit build timeout is fixed. If arti learned the timeout from build times, it would
@@ -16,10 +17,13 @@
 
 mod authorities;
 pub(crate) mod queues;
+mod reachable;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use arti_client::TorClientConfig;
+use rustbalance_link::ReachableAddrs;
 use rustbalance_types::{permissions, trusted_group};
 use tor_basic_utils::ByteQty;
 use tor_chanmgr::{ChannelConfig, ChannelConfigBuilder, ProxyProtocol};
@@ -31,6 +35,7 @@ use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::netstatus::NetParams;
 use tor_netdoc::types::policy::AddrPortPattern;
 
+pub use self::reachable::ReachablePatterns;
 use crate::limits;
 
 /// The keys and tables that apply only to streams to exit relays, which a service never opens.
@@ -90,8 +95,8 @@ pub struct ArtiSettings {
     pub(crate) channel: ChannelConfig,
     /// Whether circuits may end at private addresses (`address_filter.allow_local_addrs`).
     pub(crate) allows_local_addrs: bool,
-    /// Addresses that guards may have (`path_rules.reachable_addrs`).
-    reachable: Vec<AddrPortPattern>,
+    /// The addresses at which relays are dialled (`path_rules.reachable_addrs`).
+    pub(crate) reachable: ReachablePatterns,
     /// The memory quota for arti's queues of circuits and streams (`system.memory`).
     memory: tor_memquota::Config,
     /// Whether the user has set `system.memory`.
@@ -139,7 +144,7 @@ impl ArtiSettings {
             errors.push(refused_value(problem.to_owned()));
         }
         put_defaults(&mut table, state_dir);
-        match resolve(&table) {
+        match resolve(&table, ReachablePatterns::of(tables)) {
             Ok(settings) if errors.is_empty() => Ok(settings),
             Ok(_) => Err(errors),
             Err(more) => {
@@ -149,9 +154,23 @@ impl ArtiSettings {
         }
     }
 
-    /// Addresses that guards may have, as the user restricted them.
+    /// Returns the addresses at which relays are dialled.
     pub fn reachable(&self) -> &[AddrPortPattern] {
-        &self.reachable
+        self.reachable.in_force()
+    }
+
+    /// Returns [`Self::reachable`] and the proxy, in the form in which links check them.
+    pub fn reachable_addrs(&self) -> ReachableAddrs {
+        let proxy = self.channel.outbound_proxy().and_then(|proxy| match proxy {
+            ProxyProtocol::Socks { addr, .. } | ProxyProtocol::HttpConnect { addr, .. } => {
+                Some(*addr)
+            }
+            _ => None,
+        });
+        let patterns = self.reachable().to_vec();
+        let allows =
+            move |relay: &_| patterns.iter().any(|allowed| allowed.matches_sockaddr(relay));
+        ReachableAddrs { allows: Arc::new(allows), has_ipv6: self.reachable.has_ipv6(), proxy }
     }
 
     /// Lets another process hold the lock on arti's state. This process only reads the state until
@@ -325,6 +344,7 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
         put_default(table, &["storage", "permissions", "dangerously_trust_everyone"], true.into());
     }
     put_default(table, &["vanguards", "mode"], "full".into());
+    reachable::narrow_to_ipv4(table);
     // While the network is down the process should wait, so allow practically unlimited attempts.
     let attempts = i64::from(limits::DIRECTORY_ATTEMPTS_MAX).into();
     put_default(table, &["download_schedule", "retry_bootstrap", "attempts"], attempts);
@@ -356,7 +376,10 @@ fn refused_value(reason: String) -> ArtiSettingsError {
 }
 
 /// Let arti read and check the tables.
-fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> {
+fn resolve(
+    table: &toml::Table,
+    reachable: ReachablePatterns,
+) -> Result<ArtiSettings, Vec<ArtiSettingsError>> {
     let refused = |problem| vec![refused_value(problem)];
     // arti makes the same lookup while it reads its settings, and panics if the lookup fails.
     fs_mistrust::Mistrust::builder().build().map_err(|error| {
@@ -382,7 +405,6 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
         return Err(unknown);
     }
     let config = resolved.value;
-    let reachable = reachable_addresses(table);
     let (memory, memory_is_set) = queue_memory(table).map_err(|error| vec![error])?;
     let directory = config.dir_mgr_config().map_err(|error| refused(report(&error)))?;
     let override_net_params = directory.override_net_params;
@@ -426,16 +448,6 @@ fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), Art
     };
     let memory = builder.build().map_err(|error| refused_value(report(&error)))?;
     Ok((memory, configured.is_some()))
-}
-
-/// Returns the user's `path_rules.reachable_addrs`, which arti checks but does not expose.
-fn reachable_addresses(table: &toml::Table) -> Vec<AddrPortPattern> {
-    let listed = value_at(table, "path_rules.reachable_addrs").and_then(toml::Value::as_array);
-    let parse = |pattern: &toml::Value| pattern.as_str()?.parse().ok();
-    match listed {
-        Some(listed) => listed.iter().filter_map(parse).collect(),
-        None => vec![AddrPortPattern::new_all()],
-    }
 }
 
 /// Returns why `text` is not a valid `<56 characters>.onion`, or `None` if it is valid.

@@ -4,15 +4,27 @@
 //!
 //! [`crate::stack`] calls this module while it has no directory, and for the descriptor publisher
 //! while no link is open. DNS is never a cause, because links are opened to IP addresses.
+//!
+//! `check` and `doctor` make no connection, and call [`missing_route`] instead.
 
+use std::io::ErrorKind::{HostUnreachable, NetworkUnreachable};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use rustbalance_link::Failures;
 use rustbalance_link::trusted_time::ClockError;
 use tor_chanmgr::ConnBlockage;
 use tor_dirmgr::DirBlockage;
+use tor_linkspec::HasAddrs as _;
 
+use crate::config::ArtiSettings;
 use crate::limits::{BOOTSTRAP_STALL_SECONDS, DIRECTORY_KBIT_MIN};
+
+/// The warning comes before the setting, since a tunnel that is down looks like a machine that has
+/// only IPv6.
+const NO_IPV4_ROUTE: &str = "this machine has no route for IPv4: a tunnel may be down, and IPv6 \
+    would bypass it; check the network (ip route). Only if this machine has no IPv4 and needs no \
+    tunnel, write reachable_addrs = [\"[::]/0:*\"] in [arti.path_rules]";
 
 /// The problems that arti has reported while it fetches the directory.
 #[derive(Clone, Debug, Default)]
@@ -80,8 +92,9 @@ impl StallWatch {
 /// Returns a message that explains why no relay can be reached, based on the most frequent kind of
 /// failure. Returns `None` if no connection has failed since the last one that succeeded.
 pub fn unreachable(failures: Failures) -> Option<String> {
-    let Failures { no_route, refused, silent, forbidden, other } = failures;
+    let Failures { no_route, no_ipv4_route, refused, silent, forbidden, other } = failures;
     let causes = [
+        (no_ipv4_route, NO_IPV4_ROUTE),
         (no_route, "this machine has no route to them; check that its network is up (ip route)"),
         (
             forbidden,
@@ -105,6 +118,24 @@ pub fn unreachable(failures: Failures) -> Option<String> {
         causes.iter().map(|(count, _)| *count).max().filter(|highest_count| *highest_count > 0)?;
     let (_, cause) = causes.iter().find(|(count, _)| *count == highest_count)?;
     Some(format!("no Tor relay can be reached: {cause}"))
+}
+
+/// Returns a message if links need a route for IPv4, and the kernel has none to any of the relays
+/// that are known without a directory. `source` is the links' source address. Sends no packet.
+pub fn missing_route(settings: &ArtiSettings, source: Option<Ipv4Addr>) -> Option<String> {
+    let reachable = Some(settings.reachable_addrs()).filter(|addrs| addrs.needs_ipv4_route())?;
+    let network = settings.config().dir_mgr_config().ok()?.network;
+    let relays = network.fallback_caches().iter().flat_map(|cache| cache.addrs());
+    let relays: Vec<SocketAddr> = relays.filter(|relay| (reachable.allows)(relay)).collect();
+    let socket = UdpSocket::bind((source.unwrap_or(Ipv4Addr::UNSPECIFIED), 0)).ok()?;
+    // Connecting a datagram socket only looks the route up.
+    let lacks_route = |relay: &&SocketAddr| {
+        let error = socket.connect(relay).err();
+        error.is_some_and(|error| matches!(error.kind(), NetworkUnreachable | HostUnreachable))
+    };
+    let no_ipv4_route = relays.iter().take_while(lacks_route).count();
+    let failures = Failures { no_ipv4_route: no_ipv4_route as u64, ..Failures::default() };
+    unreachable(failures).filter(|_| no_ipv4_route == relays.len())
 }
 
 /// Returns a message that explains why there is no directory; `None` if no cause is known.
@@ -167,6 +198,7 @@ mod tests {
             );
         };
         says(Failures { no_route: 1, ..none }, "no route");
+        says(Failures { no_ipv4_route: 1, ..none }, "a tunnel may be down");
         says(Failures { no_route: 2, refused: 3, ..none }, "refused");
         says(Failures { silent: 5, refused: 3, ..none }, "nothing answers");
         says(Failures { forbidden: 1, refused: 1, ..none }, "forbids");

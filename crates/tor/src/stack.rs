@@ -283,6 +283,11 @@ impl TorStack {
         network::unreachable(connect_attempts().failures)
     }
 
+    /// Whether a link to a guard is open, or opens within seconds. Dials the guards if needed.
+    pub async fn reaches_guard(&self) -> bool {
+        self.managers.guards.access().await.is_some()
+    }
+
     /// The network's directory: current consensus, parameters, and events when they change.
     pub fn directory(&self) -> Arc<dyn NetDirProvider> {
         Arc::clone(&self.directory)

@@ -57,7 +57,11 @@ fn storage_is_ours() {
 #[test]
 fn a_restriction_of_guards_is_known_to_us_as_well() {
     let free = check("").expect("no table is a fine table");
-    assert_eq!(free.reachable(), ["*:*".parse().expect("a pattern")]);
+    assert_eq!(free.reachable(), ["0.0.0.0/0:*".parse().expect("a pattern")]);
+    let both = check("[path_rules]\nreachable_addrs = [\"*:443\", \"[::]/0:80\"]");
+    let both = both.expect("they are patterns").reachable_addrs();
+    let allows = |text: &str| (both.allows)(&text.parse().expect("an address"));
+    assert!(allows("192.0.2.1:443") && allows("[2001:db8::1]:80") && !allows("[2001:db8::1]:443"));
     let bound = check("[path_rules]\nreachable_addrs = [\"192.0.2.0/24:443\"]");
     let bound = bound.expect("it is a pattern");
     assert_eq!(bound.reachable(), ["192.0.2.0/24:443".parse().expect("a pattern")]);

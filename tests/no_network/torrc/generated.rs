@@ -52,7 +52,7 @@ const OF_PROCESS: &[Spellings] = &[
 /// The protections that an import refuses, by the names in tor's dump.
 const PROTECTIONS: &[Spellings] = &[
     ("PublishHidServDescriptors|PublishHid", "0|1", "no"),
-    ("ClientUseIPv6", "0|1", "auto"),
+    ("ClientUseIPv4", "0|1", "auto"),
     ("FascistFirewall|Fascist", "0|1", "00"),
     ("DisableNetwork", "0|1", "0 0"),
     ("NumEntryGuards|NumHelperNodes|NumEntryNodes", "0|00|2", "x"),

@@ -27,7 +27,7 @@ fn a_protection_that_would_be_lost_is_an_error_until_it_is_given_up_by_name() {
         "OutboundBindAddress [::1]",
         "ReachableAddresses *:443",
         "FascistFirewall 1",
-        "ClientUseIPv6 0",
+        "ClientUseIPv4 0",
         "DirAuthority hunter2",
         "PublishHidServDescriptors 0",
         "AccountingMax 5 GBytes",
@@ -69,13 +69,20 @@ fn a_line_without_a_value_drops_no_protection() {
     for (lines, in_force) in [
         ("PublishHidServDescriptors", "PublishHidServDescriptors 0"),
         ("/PublishHidServDescriptors 1", "PublishHidServDescriptors 0"),
-        ("ClientUseIPv6 1\nClientUseIPv6 \"\"", "ClientUseIPv6 0"),
+        ("ClientUseIPv4 1\nClientUseIPv4 \"\"", "ClientUseIPv4 0"),
         ("ExcludeNodes {de}\nExcludeNodes", "ExcludeNodes {de}"),
     ] {
         assert_refused(&place, &format!("{SERVICE}{lines}\n"), "keep tor");
         let dump = tor(&place, &["--dump-config", "short"]).expect("tor takes the lines");
         assert!(dump.contains(in_force), "{dump}");
     }
+}
+
+#[test]
+fn a_torrc_without_ipv6_needs_no_setting() {
+    let place = place();
+    let found = assert_read_as_by_tor(&place, &format!("{SERVICE}ClientUseIPv6 0\n"));
+    assert_eq!(found, tables(&place, SERVICE));
 }
 
 #[test]

@@ -26,7 +26,7 @@ use crate::shared::tests::{RelayStream, VERSIONS, echo, exchange, link_to, numbe
 use crate::shared::{LinkPipe, SharedLink};
 use crate::stream::LinkStream;
 use crate::tls::tests::SUITES;
-use crate::{CoreRuntime, limits, replay};
+use crate::{CoreRuntime, ReachableAddrs, limits, replay};
 
 const RELAY: [u8; 32] = [9; 32];
 /// Longer than a link's certificate lasts.
@@ -70,7 +70,8 @@ async fn first_process(
 }
 
 fn terms(padding: &str) -> LinkTerms {
-    LinkTerms { padding: padding.to_owned(), sources: Vec::new() }
+    let reachable = ReachableAddrs { allows: Arc::new(|_| true), has_ipv6: true, proxy: None };
+    LinkTerms { padding: padding.to_owned(), sources: Vec::new(), reachable }
 }
 
 async fn offered() -> UnixStream {
@@ -106,6 +107,21 @@ async fn until_alone(link: &SharedLink) {
     while link.with_connection(|open| open.has_guest()).expect("the link is open") {
         sleep(Duration::from_millis(1)).await;
     }
+}
+
+#[test]
+fn a_link_to_an_address_that_the_next_process_does_not_dial_stays_behind() {
+    on_ring(|| async {
+        let (_link, mut pipe, _destroyed) = first_process(SUITES[0]).await;
+        let mut terms = terms("reduced");
+        terms.reachable.allows = Arc::new(std::net::SocketAddr::is_ipv6);
+        let stream = offered().await;
+        let refusal = terms.check_offers(&stream).expect("the offers are whole");
+        assert!(refusal.is_some_and(|reason| reason.contains("does not dial")), "{refusal:?}");
+        let inherited = InheritedLinks::receive(offered().await, &terms).await;
+        assert!(inherited.expect("the offers are whole").links.is_empty());
+        round_trip(&mut pipe, 100, 1).await;
+    });
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::attempts::{ConnectOutcome, outcome};
 use crate::group::CoreGroup;
+use crate::reachable::ReachableAddrs;
 
 /// A connection attempt in progress. Its outcome is recorded when it is dropped.
 pub(super) struct Attempt {
@@ -29,7 +30,12 @@ impl Attempt {
     }
 
     pub(super) fn end<T>(mut self, result: &io::Result<T>) {
-        self.outcome = result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected);
+        let reachable = self.group.as_ref().and_then(|group| group.reachable.get());
+        let needs_ipv4 = reachable.is_some_and(ReachableAddrs::needs_ipv4_route);
+        self.outcome = match result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected) {
+            ConnectOutcome::NoRoute if needs_ipv4 => ConnectOutcome::NoIpv4Route,
+            other => other,
+        };
     }
 }
 

@@ -42,8 +42,6 @@ pub(crate) struct LifecycleMachine {
 /// The new process's knowledge of the old process of an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct OldProcessState {
-    /// Whether the old process allows a take-over by a process that cannot publish yet.
-    allows_standby: bool,
     has_exited: bool,
 }
 
@@ -64,10 +62,9 @@ impl LifecycleMachine {
         }
     }
 
-    /// Returns the machine of a new process that has got an old process's offer. With
-    /// `allows_standby`, the new process takes over even if it gets no introduction point.
-    pub(crate) fn taking_over(allows_standby: bool) -> LifecycleMachine {
-        let old_process = Some(OldProcessState { allows_standby, has_exited: false });
+    /// Returns the machine of a new process that has got an old process's offer.
+    pub(crate) fn taking_over() -> LifecycleMachine {
+        let old_process = Some(OldProcessState { has_exited: false });
         LifecycleMachine { old_process, ..LifecycleMachine::new() }
     }
 
@@ -88,7 +85,7 @@ impl LifecycleMachine {
         if step != self.start {
             return &[];
         }
-        let Some(OldProcessState { allows_standby, has_exited }) = self.old_process else {
+        let Some(OldProcessState { has_exited }) = self.old_process else {
             self.start = if step == Step::Cores { Step::Directory } else { Step::Finished };
             return &[];
         };
@@ -97,7 +94,6 @@ impl LifecycleMachine {
             (Step::Links, Done) => (Step::Directory, &[]),
             // The links have ended with the old process, so this process opens its own.
             (Step::Links, Failed) if has_exited => (Step::Directory, &[]),
-            (Step::Directory, Done) if allows_standby => (Step::Points, &[]),
             (Step::Directory, Done) => (Step::FirstPoint, &[]),
             (Step::FirstPoint, Done) => (Step::Points, &[]),
             (Step::Points, Done) => (Step::AskForStateDir, &[]),

@@ -10,7 +10,6 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
 
 use super::context::ProcessContext;
-use super::machine::LifecycleMachine;
 use crate::added::CheckedService;
 
 pub(crate) type Predecessor = Infallible;
@@ -37,10 +36,6 @@ pub(crate) fn find_predecessor(
 }
 
 pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
-    match *predecessor {}
-}
-
-pub(crate) fn machine_for(predecessor: &Predecessor) -> LifecycleMachine {
     match *predecessor {}
 }
 

@@ -367,7 +367,7 @@ mod tests {
         let at = directory.path();
         let process = process(at);
         let unused = process.registry.common().state_dir.join("points/unused");
-        for state in [LifecycleMachine::taking_over(false), LifecycleMachine::new()] {
+        for state in [LifecycleMachine::taking_over(), LifecycleMachine::new()] {
             process.lifecycle.update(|machine| *machine = state);
             std::fs::create_dir_all(&unused).expect("there is room");
             process.set_services(vec![options(at, "a", "a", 3)]).expect("the process serves");

@@ -158,7 +158,8 @@ pub(crate) fn prepare(
     }
     let daemons = 1..=options.daemons.instances;
     daemons::make_directories(state_dir.path(), daemons).map_err(StartError::Daemons)?;
-    let machine = predecessor.map_or_else(LifecycleMachine::new, upgrade::machine_for);
+    let machine =
+        predecessor.map_or_else(LifecycleMachine::new, |_| LifecycleMachine::taking_over());
     let lifecycle = Lifecycle::new(machine);
     let control_keys = extension.control.clone();
     let components = make_components(&state_dir, &mut options, wanted, extension, &lifecycle)?;

@@ -14,7 +14,7 @@ pub(crate) enum StartStep {
     Links,
     /// Load the Tor directory.
     Directory,
-    /// Wait for the first introduction point, which shows that this process can serve.
+    /// Wait for a guard and the first introduction point, which show that this process can serve.
     FirstPoint,
     /// Wait for the other points. Each late point would cause another round of uploads.
     Points,

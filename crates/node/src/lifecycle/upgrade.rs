@@ -35,7 +35,6 @@ use rustbalance_vault::control_port;
 pub(crate) use self::hand_over::HandOverHandler;
 pub(crate) use self::revocations::send_clients;
 pub(crate) use self::take_over::TakeOver;
-use super::machine::LifecycleMachine;
 use crate::added::{CheckedService, ServiceDefinition};
 
 /// Finds the process that listens on this configuration's admin socket, and gets its offer. The old
@@ -64,11 +63,6 @@ pub(crate) fn find_predecessor(
 /// Returns the names of the services that the old process serves.
 pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
     &predecessor.offer.services
-}
-
-/// Returns the state in which the new process begins.
-pub(crate) fn machine_for(predecessor: &Predecessor) -> LifecycleMachine {
-    LifecycleMachine::taking_over(predecessor.offer.stands_by)
 }
 
 /// Gets the services that were added to the old process at run time, and checks them against this

@@ -25,7 +25,8 @@ use crate::limits;
 /// Earlier releases compare the text too, so it cannot grow. The importing process checks every
 /// other property on the offered link itself: see [`handover::LinkTerms`].
 pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> Option<String> {
-    let reachable: Vec<String> = arti.reachable().iter().map(ToString::to_string).collect();
+    let reachable: Vec<String> =
+        arti.reachable.as_written().iter().map(ToString::to_string).collect();
     let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();
     arti.channel.outbound_proxy().is_none().then(|| {
         format!(

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustbalance_link::CoreRuntime;
+use rustbalance_link::group::restrict_links;
 use rustbalance_link::rtcompat::without_spawning;
-use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy, ProxyProtocol};
+use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy};
 use tor_circmgr::CircMgr;
 use tor_guardmgr::{GuardMgr, VanguardConfig, VanguardMode};
 use tor_netdir::NetDirProvider;
@@ -49,7 +50,7 @@ impl Managers {
     ) -> Result<Managers, StackError> {
         let runtime = CoreRuntime;
         let config = settings.config();
-        restrict_links(settings);
+        restrict_links(settings.reachable_addrs());
         let params = NetParameters::from_map(&settings.override_net_params);
         let chanmgr = ChanMgr::new(
             runtime,
@@ -179,15 +180,4 @@ pub(super) fn open_state(
         return Err(StackError::Locked { path: state_dir(number) });
     }
     Ok(state)
-}
-
-/// Let the process open links only to the addresses of `path_rules.reachable_addrs`.
-fn restrict_links(settings: &ArtiSettings) {
-    let proxy = settings.channel.outbound_proxy().and_then(|proxy| match proxy {
-        ProxyProtocol::Socks { addr, .. } | ProxyProtocol::HttpConnect { addr, .. } => Some(*addr),
-        _ => None,
-    });
-    let patterns = settings.reachable().to_vec();
-    let allows = move |relay: &_| patterns.iter().any(|pattern| pattern.matches_sockaddr(relay));
-    rustbalance_link::group::restrict_links(allows, proxy);
 }

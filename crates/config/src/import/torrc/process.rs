@@ -94,7 +94,8 @@ const RULES: &[(&[&str], TorrcRule)] = &[
     (&[SOURCE, SOURCE_OF_LINKS], Source),
     (&["ReachableAddresses", "ReachableORAddresses"], Refused(List, REACHABLE_REASON)),
     (&["FascistFirewall"], Refused(Switch(false), REACHABLE_REASON)),
-    (&["ClientUseIPv4", "ClientUseIPv6"], Refused(Switch(true), REACHABLE_REASON)),
+    (&["ClientUseIPv4"], Refused(Switch(true), REACHABLE_REASON)),
+    (&["ClientUseIPv6"], Noted("nothing: only reachable_addrs in [arti.path_rules] allows IPv6")),
     (&["DirAuthority", "AlternateDirAuthority"], Refused(List, PRIVATE_NETWORK_REASON)),
     (&["TestingTorNetwork"], Refused(Switch(false), PRIVATE_NETWORK_REASON)),
     (
@@ -161,8 +162,8 @@ const RULES: &[(&[&str], TorrcRule)] = &[
 ];
 
 /// The reason for refusing options that restrict the reachable addresses.
-const REACHABLE_REASON: &str = "RustBalance would dial guards at any address, unless \
-    reachable_addrs in [arti.path_rules] lists some";
+const REACHABLE_REASON: &str = "RustBalance would dial guards at any IPv4 address, unless \
+    reachable_addrs in [arti.path_rules] lists others";
 
 /// The reason for refusing options that select a private Tor network.
 const PRIVATE_NETWORK_REASON: &str = "RustBalance would publish on the public Tor network, unless \

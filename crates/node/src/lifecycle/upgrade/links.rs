@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_admin::client::AskError;
+use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::upgrade::Predecessor;
 use rustbalance_link::handover::{self, InheritedLinks, LinkTerms};
 use rustbalance_link::stream::DialHold;
@@ -78,7 +78,18 @@ pub(super) fn find_old_process(
 }
 
 fn link_terms(arti: &ArtiSettings, sources: &[Ipv4Addr]) -> LinkTerms {
-    LinkTerms { padding: arti.padding().to_owned(), sources: sources.to_vec() }
+    LinkTerms {
+        padding: arti.padding().to_owned(),
+        sources: sources.to_vec(),
+        reachable: arti.reachable_addrs(),
+    }
+}
+
+/// Whether the process at the admin socket `path` has a link to a guard. Also true if it does not
+/// answer. Blocks.
+pub(super) fn has_guard_link(path: &Path) -> bool {
+    let Ok(status) = client::status(path) else { return true };
+    status.extension.links.iter().any(|link| link.purpose.as_deref() == Some("guard"))
 }
 
 impl LentLinks {

@@ -11,11 +11,11 @@ use futures::future::join_all;
 use rustbalance_admin::revocations::{DrainCommand, OldProcess};
 use rustbalance_admin::upgrade::{Predecessor, Successor};
 use rustbalance_components::clients;
-use rustbalance_tor::GuardShare;
+use rustbalance_tor::{GuardShare, network};
 use rustbalance_types::{circuit_number, clock};
 use tokio::time::{sleep, timeout};
 
-use super::links::BorrowedLinks;
+use super::links::{self, BorrowedLinks};
 use super::{commands, old_streams, ration, revocations};
 use crate::added::AddedService;
 use crate::lifecycle::context::ProcessContext;
@@ -33,6 +33,8 @@ type TakeOverResult = Result<(), String>;
 pub(crate) struct TakeOver {
     process: Arc<ProcessContext>,
     links: BorrowedLinks,
+    /// Whether the old process had a link to a guard when the upgrade began.
+    old_had_guard: bool,
     /// The connection that carries revocations to the old process. It closes when that process
     /// exits.
     pub(crate) old_process: Option<Arc<OldProcess>>,
@@ -54,7 +56,9 @@ impl TakeOver {
             old_streams::include_in_locks(old_process, process);
         }
         commands::inherit(process);
-        TakeOver { process: Arc::clone(process), links: BorrowedLinks::new(options), old_process }
+        let old_had_guard = options.admin_socket.as_deref().is_some_and(links::has_guard_link);
+        let links = BorrowedLinks::new(options);
+        TakeOver { process: Arc::clone(process), links, old_had_guard, old_process }
     }
 
     /// Runs the upgrade, once the data cores run. Returns only if this process has to give up, with
@@ -98,7 +102,7 @@ impl TakeOver {
 
     async fn perform(&self, step: StartStep, dialogue: &mut Successor) -> TakeOverResult {
         match step {
-            StartStep::FirstPoint => self.wait_for_first_point().await?,
+            StartStep::FirstPoint => self.wait_for_first_point(dialogue).await?,
             StartStep::Points => self.wait_for_points().await?,
             StartStep::AskForStateDir => {
                 self.links.wait_while_guard_lost().await;
@@ -243,28 +247,46 @@ impl TakeOver {
         borrowed.map_err(|error| format!("cannot get the links of the old process: {error}"))
     }
 
-    /// Waits until some instance has an introduction point. Returns at once if none needs one.
-    async fn wait_for_first_point(&self) -> TakeOverResult {
+    /// Waits until some instance has an introduction point, unless none needs one or the old
+    /// process allows a take-over without. In any case waits for a link to a guard, if the old
+    /// process has one that does not pass.
+    async fn wait_for_first_point(&self, dialogue: &Successor) -> TakeOverResult {
         let Components { registry, stacks, cores, .. } = &self.process.components;
         let has_point = || {
             let services = registry.all();
             let holders: Vec<_> =
                 services.iter().flat_map(|shared| shared.service.point_holders()).collect();
-            holders.is_empty() || holders.iter().any(|local| !local.points().is_empty())
+            dialogue.offer.stands_by
+                || holders.is_empty()
+                || holders.iter().any(|local| !local.points().is_empty())
+        };
+        let is_ready = async {
+            while self.old_had_guard && !dialogue.shares_links() && !self.reaches_guard().await {
+                sleep(POLL_INTERVAL).await;
+            }
+            poll_until(has_point).await;
         };
         let seconds = limits::HANDOVER_FIRST_POINT_SECONDS_MAX;
-        if timeout(Duration::from_secs(seconds), poll_until(has_point)).await.is_ok() {
+        if timeout(Duration::from_secs(seconds), is_ready).await.is_ok() {
             return Ok(());
         }
         let is_refused = stacks.running().any(|stack| stack.creates_refused_total() > 0);
         let cause = if is_refused {
             "the guards refuse circuits"
         } else if cores.group.links().iter().all(|link| link.first_hop().relay.is_none()) {
-            "no guard is reachable"
+            let cause = network::unreachable(cores.group.attempts().failures);
+            &cause.unwrap_or_else(|| "no guard is reachable".to_owned())
         } else {
             "no relay has answered"
         };
-        Err(format!("no introduction point within {seconds} s: {cause}; the old process goes on"))
+        let missing = if has_point() { "link to a guard" } else { "introduction point" };
+        Err(format!("no {missing} within {seconds} s: {cause}; the old process goes on"))
+    }
+
+    /// Whether any stack reaches a guard.
+    async fn reaches_guard(&self) -> bool {
+        let stacks = Vec::from_iter(self.process.components.stacks.running());
+        join_all(stacks.iter().map(|stack| stack.reaches_guard())).await.contains(&true)
     }
 
     /// Waits until each instance has a point, and the rate limit delays no circuit. If there are

@@ -259,7 +259,6 @@ impl World {
         }
         let is_reloading = self.one_in(10);
         let can_share_links = self.one_in(2);
-        let allows_standby = self.one_in(4);
         let old = &mut self.processes[id];
         let key_locks = old.key_locks;
         let Some(locks_at_export) = old.pending_export.take() else {
@@ -282,7 +281,7 @@ impl World {
         if self.processes[id].old.is_some() {
             self.note(id, "second upgrade");
         }
-        let new = self.add_process(LifecycleMachine::taking_over(allows_standby), Some(id));
+        let new = self.add_process(LifecycleMachine::taking_over(), Some(id));
         self.processes[id].dialogue =
             Some(Dialogue { new, sent: 0, answered: 0, has_timed_out: false });
     }
