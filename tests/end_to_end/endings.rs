@@ -121,9 +121,9 @@ fn a_listeners_stream_is_reset_when_its_backend_resets_or_the_process_stops() {
 /// Reads to the end at 40 kB/s, and answers each piece. Returns the number of bytes.
 fn read_slowly(mut connection: impl Read + Write) -> io::Result<usize> {
     let mut total = 0;
-    while let length @ 1.. = connection.read(&mut [0; 4000])? {
+    while let length @ 1.. = connection.read(&mut [0; 40_000])? {
         total += length;
-        std::thread::sleep(Duration::from_millis(100));
+        support::rough::last_for(1);
         connection.write_all(b"ok")?;
     }
     Ok(total)

@@ -40,7 +40,13 @@ fn the_configuration_of_a_service_gives_a_probe_no_links_of_its_own_unless_it_is
     let place = Place::new();
     configure(&place, "probed.toml");
     let mut process = Process::spawn(&place, place.command(&["run", "--config", "probed.toml"]));
-    assert_no_directory(&probe(&place, "probed.toml", &[]));
+    let foreign = probe(&place, "probed.toml", &[]);
+    assert_refused(&foreign);
+    assert!(foreign.err.contains("does not serve that address"), "{foreign:?}");
+    let status = process.wait_for("it answers", |process| process.status());
+    let own = status["services"][0]["onion"].as_str().expect("the service has an address");
+    let said = place.rustbalance(&["probe", own, "--timeout", "1", "--config", "probed.toml"]);
+    assert!(said.code == 1 && said.out.contains("; directory: "), "{said:?}");
     process.signal(Signal::SIGTERM);
     process.end();
     assert_refused(&probe(&place, "probed.toml", &[]));

@@ -8,6 +8,7 @@ mod backends;
 mod full_disk;
 mod name_service;
 mod packaging;
+mod paths;
 mod refusals;
 mod sealed;
 mod seccomp;

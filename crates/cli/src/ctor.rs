@@ -75,9 +75,6 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
             .map_err(|error| failed(format!("cannot read {}: {error}", file.display())))?,
         None => String::new(),
     };
-    if let Some(problem) = config.proxy_problem(&torrc_extra) {
-        return Err(config_error(vec![format!("--torrc-extra: {problem}")]));
-    }
     let cpus = match &config.turbo.cores {
         Some(cores) => cores.clone(),
         None => rustbalance_host::cpus::available_topology().order().to_vec(),
@@ -96,6 +93,9 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     let report = generate(&config, keys, &request).map_err(|error| match error {
         GenerateError::Config(errors) => {
             config_error(errors.iter().map(ToString::to_string).collect())
+        }
+        GenerateError::Proxy(_) | GenerateError::DefaultTor { .. } => {
+            config_error(vec![error.to_string()])
         }
         error => failed(error.to_string()),
     })?;

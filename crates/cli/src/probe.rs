@@ -54,11 +54,11 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
                 _ => fail(EXIT_FAILED, &error),
             })
         }
-        ProbeRoute::Standalone { arti, state_dir } => {
-            let entered = ServiceUser::needed_for(&state_dir).enter();
+        ProbeRoute::Standalone(config) => {
+            let entered = ServiceUser::needed_for(&config.state_dir).enter();
             entered.map_err(|error| fail(EXIT_FAILED, error_text(error)))?;
             process::prepare();
-            let report = standalone_probe::run(&arti, &state_dir, &target, client_key);
+            let report = standalone_probe::run(&config, &target, client_key);
             report.map_err(|error| {
                 let status = if error.is_transient() { EXIT_FAILED } else { EXIT_CONFIG };
                 fail(status, &error)

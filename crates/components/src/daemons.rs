@@ -50,7 +50,7 @@ pub struct DaemonOptions {
     pub cpus: Vec<usize>,
     /// The path of tor.
     pub binary: PathBuf,
-    /// The operator's extra lines for every daemon's torrc.
+    /// The last lines of every daemon's torrc: see [`Config::torrc_lines`].
     pub extra: String,
 }
 
@@ -75,7 +75,7 @@ pub fn check(config: &Config) -> Vec<String> {
 }
 
 /// Finds the tor binary, and reads the operator's extra torrc lines. Returns the binary's path and
-/// those lines.
+/// the last lines of each torrc.
 fn locate_files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
     let Ctor { instances, binary, extra_torrc } = &config.ctor;
     if *instances == 0 {
@@ -98,11 +98,12 @@ fn locate_files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
             String::new()
         }),
     };
-    if errors.is_empty()
-        && let Some(problem) = config.proxy_problem(&extra)
-    {
-        errors.push(format!("ctor.extra_torrc: {problem}"));
-    }
+    let extra = config.torrc_lines(&extra).unwrap_or_else(|problem| {
+        if errors.is_empty() {
+            errors.push(format!("ctor.extra_torrc: {problem}"));
+        }
+        extra
+    });
     match found {
         Some(binary) if errors.is_empty() => Ok((binary, extra)),
         _ => Err(errors),

@@ -33,7 +33,7 @@ use rustbalance_vault::{KeyError, MasterKey, file};
 
 pub use self::haproxy::HaproxyError;
 use self::layout::Layout;
-use crate::{Config, Service, limits};
+use crate::{Config, ProxyMissing, Service, limits};
 
 /// The options of `rustbalance ctor generate`.
 #[derive(Clone, Debug)]
@@ -71,6 +71,18 @@ pub enum GenerateError {
     /// HAProxy cannot serve some ports of the configuration. There is one error for each of them.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Config(Vec<HaproxyError>),
+    /// The daemons would bypass the configuration's proxy.
+    #[error("--torrc-extra: {0}")]
+    Proxy(#[from] ProxyMissing),
+    /// On Debian, the publisher would bypass a setting for links.
+    #[error(
+        "OnionBalance would publish through tor@default, which does not obey {key}; generate the \
+         files without --debian"
+    )]
+    DefaultTor {
+        /// The setting.
+        key: &'static str,
+    },
     /// The output directory is not empty.
     #[error("{path} is not empty, and existing files are never overwritten; name a new directory")]
     NotEmpty {
@@ -136,11 +148,13 @@ pub fn generate(
     let daemon_cpus = assign_cpus(request);
     let root = check_directory(&request.directory)?;
     let layout = Layout { root, debian: request.debian };
-    let extra_torrc = request.extra.as_str();
+    if let Some(key) = config.link_restriction().filter(|_| request.debian) {
+        return Err(GenerateError::DefaultTor { key });
+    }
+    let extra_torrc = &config.torrc_lines(&request.extra)?;
     let setup = ClassicSetup { layout, services: &config.services, daemon_cpus, extra_torrc };
     setup.check_sockets()?;
     let mut warnings = daemon_count_warnings(request, setup.daemon_cpus.len());
-    warnings.extend(config.proxy_problem(&request.extra));
     for service in config.services.iter().filter(|service| service.settings.pow.enabled) {
         warnings.push(format!(
             "service \"{}\": there is no proof of work, as OnionBalance cannot publish a puzzle",

@@ -22,6 +22,7 @@ pub mod capacity;
 mod characters;
 pub mod checked;
 pub mod compat;
+mod daemon_links;
 mod declaration;
 pub mod explain;
 pub mod full;
@@ -55,6 +56,7 @@ mod tests;
 pub use rustbalance_types::config_error as problem;
 
 pub use self::checked::{Hydra, HydraMode};
+pub use self::daemon_links::ProxyMissing;
 pub use self::full::FullConfig;
 pub use self::problem::{ConfigError, Problem};
 pub use self::settings::{

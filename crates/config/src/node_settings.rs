@@ -4,6 +4,7 @@
 //! checks them against the same list, [`CARRIED`], and writes them to its own file. They never hold
 //! a secret, the path of a key, or a setting that describes a machine.
 
+use rustbalance_tor::config::ReachablePatterns;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
@@ -62,6 +63,10 @@ pub struct NodeSettings {
     has_proxy: bool,
     /// Whether the signer has `reachable_addrs`.
     has_reachable_addrs: bool,
+    /// Whether the signer has `source_addresses`. A release that lacks this field refuses a ticket
+    /// that has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_source_addresses: bool,
 }
 
 /// Why a machine does not take a ticket's settings.
@@ -106,7 +111,8 @@ impl NodeSettings {
             tables,
             private: private.map(|settings| settings.name.clone()).collect(),
             has_proxy: has_proxy(&config.arti),
-            has_reachable_addrs: has_reachable_addrs(&config),
+            has_reachable_addrs: ReachablePatterns::of(&config.arti).is_set(),
+            has_source_addresses: !config.turbo.source_addresses.is_empty(),
         })
     }
 
@@ -120,8 +126,11 @@ impl NodeSettings {
         if self.has_proxy && !has_proxy(&local.arti) {
             return Err(NodeSettingsError::Unrestricted("[arti.channel] outbound_proxy"));
         }
-        if self.has_reachable_addrs && !has_reachable_addrs(local) {
+        if self.has_reachable_addrs && !ReachablePatterns::of(&local.arti).is_set() {
             return Err(NodeSettingsError::Unrestricted("[arti.path_rules] reachable_addrs"));
+        }
+        if self.has_source_addresses && local.turbo.source_addresses.is_empty() {
+            return Err(NodeSettingsError::Unrestricted("[turbo] source_addresses"));
         }
         let mut tables = self.tables.clone();
         for service in services_mut(&mut tables) {
@@ -140,10 +149,6 @@ impl NodeSettings {
 fn services_mut(tables: &mut Table) -> impl Iterator<Item = &mut Table> {
     let services = tables.get_mut("service").and_then(Value::as_array_mut);
     services.into_iter().flatten().filter_map(Value::as_table_mut)
-}
-
-fn has_reachable_addrs(config: &Config) -> bool {
-    config.arti.get("path_rules").is_some_and(|rules| rules.get("reachable_addrs").is_some())
 }
 
 /// Returns the declaration of the key `name`, if a ticket carries that key.

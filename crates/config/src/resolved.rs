@@ -63,7 +63,14 @@ impl ServiceExtension {
         // Every field is named, so a new key does not compile until it is passed on.
         let Self { hostname_file, intro_instances, tor_line_ports: _, checks: _ } = self;
         let declared = Declared::default();
-        ResolvedService { settings, ports, circuit_limits, hostname_file, intro_instances, declared }
+        ResolvedService {
+            settings,
+            ports,
+            circuit_limits,
+            hostname_file,
+            intro_instances,
+            declared,
+        }
     }
 
     /// Joins the keys of one port range with the other keys of the same range.

@@ -138,7 +138,7 @@ impl Torrc {
             service.write(&mut text)?;
         }
         if !self.extra.trim().is_empty() {
-            let _ = writeln!(text, "\n# The operator's own lines.\n{}", self.extra.trim_end());
+            let _ = writeln!(text, "\n# The operator's settings.\n{}", self.extra.trim_end());
         }
         Ok(text)
     }
@@ -291,7 +291,7 @@ mod tests {
              HiddenServiceEnableIntroDoSRatePerSec 25\n\
              HiddenServiceEnableIntroDoSBurstPerSec 200\nHiddenServiceMaxStreams 100\n\
              HiddenServiceMaxStreamsCloseCircuit 1\n\n\
-             # The operator's own lines.\nHeartbeatPeriod 1 hour\n"
+             # The operator's settings.\nHeartbeatPeriod 1 hour\n"
         );
     }
 

@@ -5,9 +5,11 @@
 //! uses the same guards. The Tor state of a service is never read or written.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use rustbalance_config::Config;
 use rustbalance_link::CoreGroup;
 use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
 use rustbalance_runtime::{self as runtime, CoreId, Driver};
@@ -22,19 +24,18 @@ use crate::limits;
 /// The probe's own directory, below the state directory.
 const DIRECTORY: &str = "probe";
 
-/// Visits `target` with the settings of the table `[arti]`. Blocks. The caller has installed a TLS
-/// provider.
+/// Visits `target` with the `[arti]` tables and the first source address of `config`. Blocks. The
+/// caller has installed a TLS provider.
 ///
 /// # Errors
 /// [`Error`], if the probe could not begin.
 pub fn run(
-    arti: &toml::Table,
-    state_dir: &Path,
+    config: &Config,
     target: &ProbeTarget,
     client_key: Option<SecretBytes<32>>,
 ) -> Result<ProbeReport, Error> {
-    let directory = state_dir.join(DIRECTORY);
-    let mut tables = arti.clone();
+    let directory = config.state_dir.join(DIRECTORY);
+    let mut tables = config.arti.clone();
     // Tor's clients use the lite mode; RustBalance's default is meant for a service.
     tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "lite" }.into());
     let settings = ArtiSettings::check(&tables, &directory)
@@ -45,7 +46,9 @@ pub fn run(
     let failed = |text| Error::new(ErrorKind::Other, vec![text]).transient();
     let driver =
         Driver::new().map_err(|error| failed(format!("cannot start the probe: {error}")))?;
-    let report = driver.block_on(visit(&settings, target, client_key).boxed_local());
+    let group = CoreGroup::new();
+    group.set_sources(config.turbo.source_addresses.clone());
+    let report = driver.block_on(visit(group, &settings, target, client_key).boxed_local());
     runtime::blocking::wait_for_disk();
     report.map_err(|error| failed(error.to_string()))
 }
@@ -73,13 +76,14 @@ fn lock(directory: &Path, wait_max: Duration) -> Result<StateDir, Error> {
 }
 
 async fn visit(
+    group: Arc<CoreGroup>,
     settings: &ArtiSettings,
     target: &ProbeTarget,
     client_key: Option<SecretBytes<32>>,
 ) -> Result<ProbeReport, StackError> {
     let began = clock::now();
     // Only a data core can own links, so the probe's only thread registers as data core 0.
-    CoreGroup::new().enter(CoreId::data(0));
+    group.enter(CoreId::data(0));
     let stack = TorStack::new(settings, GuardPlan::new(1, 0), None)?;
     let bootstrapped = bootstrap(&stack, target.time_limit()).boxed_local().await;
     // Store the guards now, so that a probe that is interrupted keeps them.

@@ -76,13 +76,13 @@ pub(crate) struct Side {
 
 /// The bytes that a stream has taken, and that have not reached their side yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Backlog {
+pub(crate) struct StreamBacklog {
     pub(crate) upload_bytes: usize,
     pub(crate) answer_bytes: usize,
 }
 
 /// What decides the end of one stream.
-pub(crate) struct Ending {
+pub(crate) struct StreamEnding {
     pub(crate) client: Side,
     pub(crate) backend: Side,
     uploaded_bytes: usize,
@@ -147,11 +147,11 @@ impl Side {
     }
 }
 
-impl Ending {
+impl StreamEnding {
     /// Begins to follow a stream, and makes a reset the default end of its `backend`.
-    pub(crate) fn new(backend: Option<BorrowedFd<'_>>, timeouts: IdleTimeouts) -> Ending {
+    pub(crate) fn new(backend: Option<BorrowedFd<'_>>, timeouts: IdleTimeouts) -> StreamEnding {
         backend.into_iter().for_each(reset_on_close);
-        Ending {
+        StreamEnding {
             client: Side::default(),
             backend: Side::default(),
             uploaded_bytes: 0,
@@ -196,7 +196,7 @@ impl Ending {
         &mut self,
         cx: &mut Context<'_>,
         is_half_closed: bool,
-        mut backlog: impl FnMut() -> Backlog,
+        mut backlog: impl FnMut() -> StreamBacklog,
     ) -> Poll<StreamOutcome> {
         let timeout = if is_half_closed { Some(self.half_close()) } else { self.timeouts.idle };
         if self.timer.as_ref().map(IdleTimer::timeout) != timeout {
@@ -207,7 +207,7 @@ impl Ending {
         let Some(timer) = &mut self.timer else { return Poll::Pending };
         loop {
             ready!(timer.poll(cx));
-            let Backlog { upload_bytes, answer_bytes } = backlog();
+            let StreamBacklog { upload_bytes, answer_bytes } = backlog();
             let bytes = upload_bytes + answer_bytes;
             let stalls = match self.stall {
                 Some((before, stalls)) if bytes >= before => stalls + 1,

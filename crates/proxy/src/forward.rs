@@ -25,7 +25,7 @@ use rustbalance_runtime::kernel_socket::KernelSocket;
 use crate::buffers::Buffer;
 use crate::circuit::Circuit;
 use crate::delivery::{end_on_close, wait_for_delivery};
-use crate::ending::{Backlog, Ending, Side, StreamOutcome};
+use crate::ending::{Side, StreamBacklog, StreamEnding, StreamOutcome};
 use crate::gate::GateRefusal;
 use crate::idle::IdleTimeouts;
 use crate::limits;
@@ -33,7 +33,7 @@ use crate::meter::Meter;
 use crate::pipes::LentPipe;
 
 /// A socket, and what is known of its peer.
-type Peer<'a> = (&'a KernelSocket, &'a mut Side);
+type SocketSide<'a> = (&'a KernelSocket, &'a mut Side);
 
 /// One direction of a stream.
 #[derive(Default)]
@@ -58,8 +58,8 @@ impl ForwardDirection {
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        (source, source_side): Peer<'_>,
-        (sink, sink_side): Peer<'_>,
+        (source, source_side): SocketSide<'_>,
+        (sink, sink_side): SocketSide<'_>,
         received_bytes: &mut usize,
     ) -> Poll<()> {
         for _ in 0..limits::RELAY_TURNS_MAX {
@@ -189,7 +189,7 @@ struct Forward {
     /// From the backend to the client.
     outward: ForwardDirection,
     meter: Meter,
-    ending: Ending,
+    ending: StreamEnding,
 }
 
 /// Carry bytes both ways until both sides are done. The backend gets `preface` (a PROXY header)
@@ -203,7 +203,7 @@ pub(crate) async fn forward(
     timeouts: IdleTimeouts,
 ) {
     let mut forward = Forward {
-        ending: Ending::new(Some(backend.as_fd()), timeouts),
+        ending: StreamEnding::new(Some(backend.as_fd()), timeouts),
         client,
         backend,
         inward: ForwardDirection { held: preface, ..ForwardDirection::default() },
@@ -229,7 +229,7 @@ impl Forward {
     /// Forward bytes in both directions; ready when the stream has ended, or exceeds a limit.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, GateRefusal>> {
         self.carry(cx)?;
-        let Ending { client, backend, .. } = &self.ending;
+        let StreamEnding { client, backend, .. } = &self.ending;
         let is_inward_done = self.inward.is_closed || backend.refuses();
         let has_answer_stopped = self.ending.is_discarding_over() && !self.outward.is_closed;
         if client.has_failed() || (is_inward_done && has_answer_stopped) {
@@ -243,7 +243,7 @@ impl Forward {
         }
         let is_half_closed = !client.is_open() || !backend.is_open();
         let has_client_left = client.refuses();
-        let backlog = || Backlog {
+        let backlog = || StreamBacklog {
             upload_bytes: self.backend.unsent(),
             answer_bytes: if has_client_left { 0 } else { self.client.unsent() },
         };
@@ -254,7 +254,7 @@ impl Forward {
     fn carry(&mut self, cx: &mut Context<'_>) -> Result<(), GateRefusal> {
         let mut from_client = 0;
         let mut to_client = 0;
-        let Ending { client, backend, .. } = &mut self.ending;
+        let StreamEnding { client, backend, .. } = &mut self.ending;
         // The directions record in `ending` why they are ready.
         if !backend.refuses() {
             let source = (&self.client, &mut *client);

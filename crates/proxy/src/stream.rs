@@ -42,7 +42,7 @@ use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 
 use crate::buffers::Buffer;
 use crate::delivery::end_on_close;
-use crate::ending::{Backlog, Ending, Side, StreamOutcome};
+use crate::ending::{Side, StreamBacklog, StreamEnding, StreamOutcome};
 use crate::gate::GateRefusal;
 use crate::idle::IdleTimeouts;
 use crate::limits;
@@ -122,7 +122,7 @@ struct Relay<C, R, W> {
     outward: Direction,
     /// Whether the client's writer holds bytes that were not flushed.
     unflushed: bool,
-    ending: Ending,
+    ending: StreamEnding,
     receive_buffer: ReceiveBuffer,
 }
 
@@ -147,7 +147,7 @@ pub(crate) async fn run(
     timeouts: IdleTimeouts,
 ) -> StreamOutcome {
     let mut relay = Relay {
-        ending: Ending::new(backend_write.socket(), timeouts),
+        ending: StreamEnding::new(backend_write.socket(), timeouts),
         client,
         backend_read,
         backend_write,
@@ -182,7 +182,7 @@ impl<C: ClientStream, R: BackendRead, W: BackendWrite> Relay<C, R, W> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, GateRefusal>> {
         let is_inward_done = self.poll_inward(cx)?.is_ready();
         let is_outward_done = self.poll_outward(cx)?.is_ready();
-        let Ending { client, backend, .. } = &self.ending;
+        let StreamEnding { client, backend, .. } = &self.ending;
         let has_answer_stopped = self.ending.is_discarding_over() && !is_outward_done;
         if is_inward_done && (client.has_failed() || has_answer_stopped) {
             return Poll::Ready(Ok(StreamOutcome::ClientGone));
@@ -202,7 +202,10 @@ impl<C: ClientStream, R: BackendRead, W: BackendWrite> Relay<C, R, W> {
         let has_waiting_bytes = self.inward.held.is_some() || (is_half_closed && !is_inward_done);
         let backlog = || {
             let in_kernel = self.backend_write.socket().map_or(0, undelivered_bytes);
-            Backlog { upload_bytes: in_kernel + usize::from(has_waiting_bytes), answer_bytes: 0 }
+            StreamBacklog {
+                upload_bytes: in_kernel + usize::from(has_waiting_bytes),
+                answer_bytes: 0,
+            }
         };
         self.ending.poll_timeout(cx, is_half_closed, backlog).map(Ok)
     }

@@ -82,8 +82,8 @@ pub(crate) const BACKEND_UNSENT_BYTES_MAX: u32 = 2 * SOCKET_OUTGOING_BYTES_MAX a
 /// The same for a TCP socket that bytes are spliced to: half of it has room for a whole pipe.
 pub const SPLICED_UNSENT_BYTES_MAX: u32 = 512 * 1024;
 
-/// A download's receive buffer has room for the bytes that its client takes in this many round trips
-/// to the backend. The kernel offers about half of a buffer, so one that is too small can double.
+/// A download's receive buffer has room for what its client takes in this many round trips to the
+/// backend. The kernel offers about half of a buffer, so one that is too small can double.
 pub(crate) const RECEIVE_BUFFER_ROUND_TRIPS: f64 = 4.0;
 
 /// The least time over which the rate of a download is measured for that.

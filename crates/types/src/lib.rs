@@ -15,7 +15,7 @@
 //! | permissions | `permissions` (a feature), [`trusted_group`], [`mounts`] |
 //! | the cryptography of TLS | `tls` (a feature) |
 //! | time, locks | [`clock`], [`timers`], [`sync`] |
-//! | large slices | [`copy`] |
+//! | large slices, addresses | [`copy`], [`ip`] |
 
 pub mod allowance;
 pub mod bounded_file;
@@ -28,6 +28,7 @@ pub mod counters;
 pub mod disk_space;
 pub mod file_version;
 pub mod histogram;
+pub mod ip;
 pub mod limits;
 pub mod link_status;
 pub mod log_book;

@@ -48,7 +48,7 @@ fn a_far_backends_buffers_close_no_download_and_hold_none_back() {
             stream.read_exact(&mut vec![0; START_BYTES]).expect("the download begins");
             viewers.push(scope.spawn(move || {
                 for _ in 0..SLOW_SECONDS {
-                    std::thread::sleep(Duration::from_secs(1));
+                    support::rough::last_for(1);
                     stream.read_exact(&mut [0; SLOW_BYTES])?;
                 }
                 std::io::Result::Ok(stream)
@@ -57,7 +57,7 @@ fn a_far_backends_buffers_close_no_download_and_hold_none_back() {
         while !viewers.iter().all(|viewer| viewer.is_finished()) {
             let bytes = service.status()["sockets_bytes"].as_u64().expect("the status has it");
             sockets_bytes_max = sockets_bytes_max.max(bytes);
-            std::thread::sleep(Duration::from_secs(1));
+            support::rough::last_for(1);
         }
         let memory = service.status()["memory"].clone();
         let closed = &memory["circuits_closed_bytes_total"];

@@ -29,8 +29,8 @@ const PLACEHOLDER_SERVICE: &str = "\n[[service]]\n[[service.port]]\nvirtual = 80
 pub(super) enum ProbeRoute {
     /// The links of the process with this admin socket.
     Process(PathBuf),
-    /// The probe's own links, with these `[arti]` tables, and with its guards below `state_dir`.
-    Standalone { arti: toml::Table, state_dir: PathBuf },
+    /// The probe's own links, by these settings, and with its guards below their `state_dir`.
+    Standalone(Box<Config>),
     /// The machine has a service, and the command line does not say what to use.
     Undecided,
 }
@@ -40,9 +40,9 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
     if let Some(socket) = &args.process.socket {
         return Ok(ProbeRoute::Process(socket.clone()));
     }
-    let standalone = |config: Config| ProbeRoute::Standalone {
-        arti: config.arti,
-        state_dir: args.state_dir.clone().unwrap_or(config.state_dir),
+    let standalone = |mut config: Config| {
+        config.state_dir = args.state_dir.clone().unwrap_or(config.state_dir);
+        ProbeRoute::Standalone(Box::new(config))
     };
     let probe_file = load_probe_file(&args.process)?;
     let has_no_service = probe_file.is_some();

@@ -7,7 +7,7 @@ use rustbalance_tor::config::without_effect;
 use super::checker::Checker;
 use crate::keys::RawConfig;
 use crate::problem::Problem;
-use crate::settings::{Config, Service, has_proxy};
+use crate::settings::{Service, has_proxy};
 
 /// Returns a warning for each `[arti]` key that has no effect, for each override of a circuit
 /// build timeout parameter (`cbt*`), and for each override that lifts a protection.
@@ -68,21 +68,4 @@ pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) ->
     let key = "arti.address_filter.allow_onion_addrs";
     let reason = "the key is false, but a backend is an onion service";
     Some(Problem::nowhere(key, reason, "remove the key, or that backend"))
-}
-
-impl Config {
-    /// Returns a problem if arti connects to relays through a proxy, but the C tor daemons would
-    /// not. `torrc` has the extra lines that the operator adds to the daemons' configuration.
-    #[doc(hidden)]
-    pub fn proxy_problem(&self, torrc: &str) -> Option<String> {
-        let proxy = self.arti.get("channel")?.get("outbound_proxy")?.as_str()?;
-        let is_proxy = |option: &str| {
-            let proxy_options = ["Socks4Proxy", "Socks5Proxy", "HTTPSProxy", "TCPProxy"];
-            proxy_options.iter().any(|name| name.eq_ignore_ascii_case(option))
-        };
-        let mut options = torrc.lines().filter_map(|line| line.split_whitespace().next());
-        let problem = "C tor does not read [arti.channel] outbound_proxy, and would dial guards \
-                       directly; write Socks5Proxy, Socks4Proxy or HTTPSProxy into this file";
-        (!proxy.trim().is_empty() && !options.any(is_proxy)).then(|| problem.to_owned())
-    }
 }

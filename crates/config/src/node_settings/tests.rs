@@ -61,7 +61,8 @@ fn no_secret_and_no_path_of_a_key_is_carried() {
 
 #[test]
 fn a_machine_needs_its_own_restrictions_where_the_signer_has_some() {
-    for table in [PROXY, "[arti.path_rules]\nreachable_addrs = ['0.0.0.0/0:*']"] {
+    let reachable = "[arti.path_rules]\nreachable_addrs = ['0.0.0.0/0:*']";
+    for table in [PROXY, reachable, "[turbo]\nsource_addresses = ['127.0.0.2']"] {
         let settings = settings(&format!("{NODE}{table}"));
         let refused = settings.tables_for(&load(FRESH));
         assert!(matches!(refused, Err(NodeSettingsError::Unrestricted(_))), "{refused:?}");

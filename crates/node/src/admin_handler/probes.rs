@@ -1,5 +1,6 @@
 //! Makes the probes that the admin socket asks for, on the control core. A probe uses the first Tor
-//! stack, and so the process's own links, guards and vanguards.
+//! stack, and so the process's own links, guards and vanguards. So it visits only the process's own
+//! services: a foreign one could have this process build circuits to relays of its choice.
 //!
 //! ```text
 //!   a connection's task --- ProbeJob ---> ProbeQueue::run, beside the admin socket's listener
@@ -22,6 +23,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::limits;
 use crate::wiring::Components;
+
+/// Why an address is not probed that the process does not serve.
+const FOREIGN: &str = "this process does not serve that address, and keeps its guards from \
+    foreign services; probe it from another machine, or with --standalone, which shows this \
+    machine to further guards";
 
 /// A request for a probe.
 struct ProbeJob {
@@ -63,13 +69,17 @@ impl ProbeQueue {
                 Some(()) = running.next() => continue,
                 else => return,
             };
-            if running.len() < limits::ADMIN_PROBES_MAX {
-                running.push(answer(components, job).boxed_local());
+            let onion = job.target.address.onion.to_string();
+            let refusal = if components.registry.generations(&onion).is_empty() {
+                FOREIGN.to_owned()
+            } else if running.len() >= limits::ADMIN_PROBES_MAX {
+                format!("{} probes are running; try again later", running.len())
             } else {
-                let text = format!("{} probes are running; try again later", running.len());
-                // The connection may have ended.
-                let _ = job.reply.send(Err(ProbeRefused(text)));
-            }
+                running.push(answer(components, job).boxed_local());
+                continue;
+            };
+            // The connection may have ended.
+            let _ = job.reply.send(Err(ProbeRefused(refusal)));
         }
     }
 }
@@ -77,7 +87,7 @@ impl ProbeQueue {
 /// Makes one probe, and sends its report.
 async fn answer(components: &Components, job: ProbeJob) {
     let ProbeJob { target, client_key, reply } = job;
-    // A probe parses what a foreign service sends. A panic in that must not end the control core.
+    // A probe parses what relays send. A panic in that must not end the control core.
     let probing = AssertUnwindSafe(visit(components, &target, client_key).boxed_local());
     let report = probing.catch_unwind().await;
     // The connection may have ended.
@@ -99,8 +109,7 @@ async fn visit(
         Ok(pool) => pool,
         Err(error) => return probe::without_directory(target, began, error.to_string()),
     };
-    // This process holds keys, so it does not compile a foreign service's proof-of-work puzzle to
-    // machine code.
+    // This process holds keys, so it compiles no puzzle from the network to machine code.
     let options = ProbeOptions { client_key, may_compile: false, began };
     probe::run(&pool, target, options).boxed_local().await
 }

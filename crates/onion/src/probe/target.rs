@@ -29,7 +29,8 @@ pub struct ProbeTarget {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ProbeAddress {
-    pub(super) onion: OnionAddress,
+    /// The service.
+    pub onion: OnionAddress,
     pub(super) port: u16,
 }
 

@@ -1,7 +1,8 @@
 //! The rendezvous point that a client has chosen, and whether a circuit can end there.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
+use rustbalance_types::ip;
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
 use tor_linkspec::{EncodedLinkSpec, HasAddrs as _, LinkSpec, OwnedCircTarget};
 use tor_llcrypto::pk::curve25519;
@@ -44,21 +45,8 @@ impl RendezvousPoint {
     }
 }
 
-/// Whether an address is public, by the rules of C tor's `tor_addr_is_internal`.
 fn is_public(address: SocketAddr) -> bool {
-    let is_private = match address.ip().to_canonical() {
-        IpAddr::V4(ip) => {
-            // "This network" (RFC 1122), and the shared address space of RFC 6598.
-            let is_special = matches!(ip.octets(), [0, ..] | [100, 64..=127, ..]);
-            is_special || ip.is_private() || ip.is_loopback() || ip.is_link_local()
-        }
-        IpAddr::V6(ip) => {
-            // Link-local and site-local: fe80::/10 and fec0::/10.
-            let is_scoped = ip.segments()[0] & 0xff80 == 0xfe80;
-            is_scoped || ip.is_unique_local() || ip.is_loopback() || ip.is_unspecified()
-        }
-    };
-    !is_private && address.port() != 0
+    !ip::is_internal(address.ip()) && address.port() != 0
 }
 
 #[cfg(test)]
