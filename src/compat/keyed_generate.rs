@@ -52,6 +52,9 @@ pub fn generate(config: &Config, request: &GenerateRequest) -> Result<Generated,
         CurrentError::Config(problems) => {
             GenerateError::Config(problems.iter().map(ToString::to_string).collect())
         }
+        CurrentError::Proxy(_) | CurrentError::DefaultTor { .. } => {
+            GenerateError::Config(vec![error.to_string()])
+        }
         CurrentError::NotEmpty { path } => GenerateError::NotEmpty { path },
         CurrentError::Open { path } => GenerateError::Open { path },
         CurrentError::Torrc(error) => error.into(),

@@ -24,7 +24,7 @@ use rustbalance_types::stream::EndReason;
 
 use crate::delivery::{Undelivered, discard_unread, reset_on_close, wait_for_delivery};
 use crate::idle::{IdleTimeouts, IdleTimer};
-use crate::limits;
+use crate::{idle_limit, limits};
 
 /// How a stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,6 +199,7 @@ impl StreamEnding {
         mut backlog: impl FnMut() -> StreamBacklog,
     ) -> Poll<StreamOutcome> {
         let timeout = if is_half_closed { Some(self.half_close()) } else { self.timeouts.idle };
+        let timeout = idle_limit::bound(timeout);
         if self.timer.as_ref().map(IdleTimer::timeout) != timeout {
             self.timer = timeout.map(IdleTimer::new);
             self.stall = None;
@@ -237,6 +238,9 @@ impl StreamEnding {
         backend: Option<BorrowedFd<'_>>,
     ) -> Option<Cut> {
         let cut = self.cut(outcome);
+        if cut == Some(Cut::Timeout) {
+            idle_limit::note_timeout();
+        }
         let Some(backend) = backend.filter(|_| self.client.state != SourceState::Open) else {
             return cut;
         };
