@@ -19,6 +19,7 @@
 pub mod client;
 pub mod compat;
 mod deprecated_lines;
+mod drain_command;
 pub mod http;
 pub mod metrics;
 pub mod onionbalance;

@@ -41,8 +41,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
-pub use self::drain::DrainCommand;
 use super::client::connect;
+pub use super::drain_command::DrainCommand;
 use super::requests::{BackendRequest, VerdictRequest};
 use super::upgrade::write_line;
 use super::{CircuitId, StatusSource};
@@ -96,7 +96,7 @@ pub(super) async fn serve(
     source: &dyn StatusSource,
 ) -> io::Result<()> {
     write_line(&mut write, &Greeting { next_serial: circuit_number::peek_next() }).await?;
-    let mut successor = drain::SuccessorWatch::new(source);
+    let mut successor = drain::SuccessorWatch::new(source.succession());
     loop {
         let mut line = String::new();
         if (&mut read).take(limits::REVOCATION_BYTES_MAX).read_line(&mut line).await? == 0 {

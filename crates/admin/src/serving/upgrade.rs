@@ -43,7 +43,7 @@ use tokio::io::{
 };
 
 use super::client::{AskError, connect, explain};
-use super::revocations::DrainCommand;
+use super::drain_command::DrainCommand;
 use crate::limits;
 
 /// Why the old process refuses a request of the new process, its successor. The message is sent to

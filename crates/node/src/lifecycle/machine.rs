@@ -232,8 +232,8 @@ impl LifecycleMachine {
         if facts.is_reloading {
             return Err(OfferRefusal::Reloading);
         }
-        // The count is cleared, so that only this attempt is refused. The next attempt gets the keys
-        // that are open then.
+        // The count is cleared, so that only this attempt is refused. The next attempt gets the
+        // keys that are open then.
         if self.key_locks_at_export.take_if(|locks| *locks != facts.key_locks).is_some() {
             return Err(OfferRefusal::LockedSinceExport);
         }

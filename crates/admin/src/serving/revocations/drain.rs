@@ -1,8 +1,5 @@
-//! The commands with which the new process of an upgrade directs the old process's drain.
-//!
-//! An old process keeps its streams beyond `drain_s` only after [`DrainCommand::KeepStreams`], and
-//! only while that connection is open. So it never serves for long without a new process that
-//! passes the operator's commands on.
+//! Sends each [`DrainCommand`] over the connection for revocations, and notices that
+//! connection's end.
 
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
@@ -10,63 +7,23 @@ use std::time::Duration;
 
 use nix::sys::socket::{MsgFlags, send};
 use rustbalance_types::clock;
-use serde::{Deserialize, Serialize};
 
-use super::{OldProcess, Revocation, Unreached};
-use crate::{StatusSource, limits};
+use super::{DrainCommand, OldProcess, Revocation, Unreached};
+use crate::limits;
+use crate::serving::upgrade::Succession;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// A command of the new process about the old process's drain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DrainCommand {
-    /// Keep each stream for as long as it moves bytes. Comes before `{"handover":"published"}`.
-    KeepStreams,
-    /// Serve the further streams of an address with other ports, backends and circuit limits.
-    Configure {
-        /// The address.
-        onion: String,
-        /// A [`rustbalance_proxy::ProxySettings`].
-        settings: serde_json::Value,
-    },
-    /// Remove every service but these.
-    Retain {
-        /// The addresses that stay.
-        onions: Vec<String>,
-        /// Whether a removed service refuses new streams and finishes its open ones. Otherwise it
-        /// serves for `drain_s`.
-        finishes_streams: bool,
-    },
-    /// Answer whether the process has keys that a lock is about to drop.
-    HoldsKeys {
-        /// The addresses whose keys are locked.
-        onions: Vec<String>,
-        /// Whether the credentials of the current time periods count too.
-        all: bool,
-    },
-    /// End within `drain_s`, as after SIGTERM.
-    Finish,
-    /// End now.
-    Stop {
-        /// The reason, for the log.
-        cause: String,
-    },
-    /// Never sent: the connection that has brought [`DrainCommand::KeepStreams`] has closed.
-    #[serde(skip)]
-    SuccessorEnded,
-}
 
 /// In the old process: reports [`DrainCommand::SuccessorEnded`] when it is dropped with the
 /// connection.
 pub(super) struct SuccessorWatch<'a> {
-    source: &'a dyn StatusSource,
+    old: Option<&'a dyn Succession>,
     has_asked_to_keep: bool,
 }
 
 impl SuccessorWatch<'_> {
-    pub(super) fn new(source: &dyn StatusSource) -> SuccessorWatch<'_> {
-        SuccessorWatch { source, has_asked_to_keep: false }
+    pub(super) fn new(old: Option<&dyn Succession>) -> SuccessorWatch<'_> {
+        SuccessorWatch { old, has_asked_to_keep: false }
     }
 
     pub(super) fn note(&mut self, line: &Revocation) {
@@ -76,7 +33,7 @@ impl SuccessorWatch<'_> {
 
 impl Drop for SuccessorWatch<'_> {
     fn drop(&mut self) {
-        if let Some(old) = self.source.succession().filter(|_| self.has_asked_to_keep) {
+        if let Some(old) = self.old.filter(|_| self.has_asked_to_keep) {
             old.command_drain(DrainCommand::SuccessorEnded);
         }
     }

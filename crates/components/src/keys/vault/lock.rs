@@ -7,27 +7,9 @@ use std::sync::Arc;
 use rustbalance_types::clock;
 use rustbalance_vault::{Locked, ServiceKeys};
 
-use super::{Vault, VaultError};
+use super::{KeyRemoval, Vault, VaultError};
 use crate::command::ChangeKind;
 use crate::keys::stored_credentials;
-
-/// How much of the sealed keys a command removes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyRemoval {
-    /// The open keys.
-    Lock,
-    /// Also the credentials of the time periods that are published.
-    LockAll,
-    /// Also the files.
-    Wipe,
-}
-
-/// Another process that may have copies of this process's keys.
-pub trait OtherKeyHolder: Send + Sync {
-    /// Makes sure that the process keeps nothing that `removal` takes from the addresses `onions`.
-    /// Returns whether that has succeeded. Blocks.
-    fn give_up_keys(&self, onions: Vec<String>, removal: KeyRemoval) -> bool;
-}
 
 impl Vault {
     /// Drop from memory the keys that come from sealed files. Returns the locked services' names.
