@@ -99,7 +99,7 @@ fn a_private_service_arrives_private_and_the_join_can_be_repeated() {
     assert!(answer.code == 1 && answer.err.contains("start `rustbalance run"), "{answer:?}");
     assert!(answer.out.contains("main, port 80: the built-in page"), "{answer:?}");
     let written = config(&new);
-    assert!(written.contains("# During a stop") && written.contains(NO_NETWORK), "{written}");
+    assert!(written.contains("# The onion service") && written.contains(NO_NETWORK), "{written}");
 
     let mut process = Process::start(&new);
     assert!(does(&new, &join).contains("the master key is stored"));

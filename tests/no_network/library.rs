@@ -92,7 +92,8 @@ fn each_thing_that_an_operator_has_to_mend_has_its_kind() {
     let running = spawn(&place).expect("no network is needed");
     assert_eq!(refusal(&place).kind(), ErrorKind::AlreadyRunning);
 
-    let empty = ConfigBuilder::new(place.path("state")).build_full().expect("no service is needed");
+    let empty = ConfigBuilder::new(place.path("state")).arti(config.arti.clone());
+    let empty = empty.build_full().expect("no service is needed");
     let error = running.reconfigure(&empty, drop).expect_err("the last service would go");
     assert_eq!(error.problems(), ["no service would be left"]);
     assert_eq!((error.kind(), error.is_transient()), (ErrorKind::Config, false));

@@ -38,9 +38,9 @@ fn generate(place: &Place, more: &[&str]) -> support::program::Answer {
     place.rustbalance(&[&["ctor", "generate", "--config", "rustbalance.toml"], more].concat())
 }
 
-/// Returns the files named `torrc` that lie below `directory`.
+/// Returns the torrc files that lie below `directory`.
 fn torrcs(directory: &Path) -> Vec<String> {
-    let found = answer(Command::new("find").arg(directory).args(["-name", "*torrc"]));
+    let found = answer(Command::new("find").arg(directory).args(["-name", "torrc*"]));
     found.out.lines().map(str::to_owned).collect()
 }
 
@@ -103,9 +103,10 @@ fn a_name_without_a_dot_leads_to_no_public_address() {
     command.arg(support::binary()).args(RUN).env_remove("JOURNAL_STREAM");
     let mut process = Process::spawn(&place, command);
     let backends = process.wait_for("all names are looked up", |process| {
-        let backends = process.status()?["services"][0]["backends"].clone();
+        let status = rustbalance_admin::client::status(&place.path("state/admin.sock")).ok()?;
+        let backends = serde_json::json!(status)["services"][0]["backends"].take();
         let is_refused = process.read("err").contains("has no dot");
-        let are_found = backends[1]["addresses"] != 0 && backends[2]["addresses"] != 0;
+        let are_found = backends[1]["state"] == "up" && backends[2]["state"] == "up";
         (is_refused && are_found).then_some(backends)
     });
     let counts = [0, 1, 2].map(|index| backends[index]["addresses"].as_u64());
