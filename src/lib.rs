@@ -87,8 +87,6 @@
 //! The crates named `rustbalance-*` are this library's parts, and their interfaces may change in
 //! any release.
 
-mod compat;
-
 #[doc(inline)]
 pub use rustbalance_admin::status::{
     FullStatus, ServiceState, ServiceStatus, ServiceStatusExtension, ServingLevel, ServingStatus,
@@ -146,24 +144,3 @@ pub mod status {
     #[doc(inline)]
     pub use rustbalance_types::histogram::{Durations, Percentiles};
 }
-
-/// The types that hold most fields of [`FullConfig`] and [`FullStatus`].
-///
-/// A program reads these fields through `FullConfig` and `FullStatus`, and need not name the types.
-/// The types here never gain a field, so that a program that builds or matches them keeps
-/// compiling. The fields of later releases are in `FullConfig` and `FullStatus` alone.
-pub mod parts {
-    #[doc(inline)]
-    pub use rustbalance_admin::status::ProcessStatus;
-    #[doc(inline)]
-    pub use rustbalance_config::Config;
-}
-
-// Programs for earlier releases use the names below. A new program needs none of them.
-#[doc(hidden)]
-pub use rustbalance_node::{LaunchError, install_crypto};
-
-#[doc(hidden)]
-pub use self::compat::*;
-#[doc(hidden)]
-pub use self::parts::{Config, ProcessStatus};

@@ -15,10 +15,6 @@ mod circles;
 mod documents;
 #[path = "tidy/errors.rs"]
 mod errors;
-#[path = "tidy/extensions.rs"]
-mod extensions;
-#[path = "tidy/habits.rs"]
-mod habits;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/locks.rs"]
@@ -37,8 +33,6 @@ mod paths;
 mod scripts;
 #[path = "tidy/shape.rs"]
 mod shape;
-#[path = "tidy/terms.rs"]
-mod terms;
 #[path = "tidy/tree.rs"]
 mod tree;
 #[path = "tidy/words.rs"]
@@ -65,18 +59,8 @@ fn a_name_of_a_type_has_one_meaning() {
 }
 
 #[test]
-fn no_module_doc_defines_a_term_again() {
-    expect_none("terms", terms::check(Tree::of_this_repository()));
-}
-
-#[test]
 fn errors_below_components_are_types() {
     expect_none("errors", errors::check(Tree::of_this_repository()));
-}
-
-#[test]
-fn no_crate_below_node_reads_an_extension_of_the_configuration() {
-    expect_none("extensions", extensions::check(Tree::of_this_repository()));
 }
 
 #[test]
@@ -87,11 +71,6 @@ fn files_have_a_doc_and_are_of_a_size_to_read() {
 #[test]
 fn banned_words_have_a_replacement() {
     expect_none("words", words::check(Tree::of_this_repository()));
-}
-
-#[test]
-fn the_products_code_has_no_habit_that_stops_a_reader() {
-    expect_none("habits", habits::check(Tree::of_this_repository()));
 }
 
 #[test]

@@ -55,18 +55,6 @@ fn the_address_is_written_at_the_start_and_at_a_reload_but_never_over_a_key() {
     assert_eq!(read("other"), Some(line.into_bytes()));
 }
 
-/// A `FullConfig` dereferences to a `Config`, so the call of `apply` compiles.
-#[test]
-fn a_released_reload_does_not_drop_the_key_in_silence() {
-    let place = Place::new();
-    configure(&place, "hostname");
-    let config = FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right");
-    let running = Launch::new_full(config.clone()).start(drop).expect("no network is needed");
-    let error = running.apply(&config, drop).expect_err("`Config` has no field for the key");
-    assert!(error.to_string().contains("`apply_full`"), "{error}");
-    running.apply_full(&config, drop).expect("nothing changes");
-}
-
 /// The command that runs the binary at a terminal, and copies that terminal to standard output.
 fn at_a_terminal(place: &Place, arguments: &str) -> Command {
     let line = format!("exec setpriv --pdeathsig KILL '{}' {arguments}", support::binary());

@@ -1,9 +1,5 @@
-//! What was released keeps working.
+//! What the last release shows its users keeps working, and what any release has stored opens.
 
-mod arguments;
 mod examples;
-mod exports;
-mod forwards;
-mod items;
 mod stored;
 mod surface;

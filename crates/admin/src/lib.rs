@@ -21,8 +21,6 @@
 //!   key.
 //! - Keys are *sealed* if their file is encrypted, and *unsealed* if their file is not encrypted.
 //!   To *lock* sealed keys is to wipe the decrypted keys from memory.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod clients;
 pub mod limits;

@@ -13,11 +13,8 @@
 //!
 //! A request's length and duration and the number of connections are bounded. The server runs on
 //! the control core.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod client;
-pub mod compat;
 mod deprecated_lines;
 mod drain_command;
 pub mod http;

@@ -6,8 +6,6 @@
 //! or have `#[serde(default)]`, so that such a status still parses.
 //!
 //! An instance is *local* if it runs in this process, and otherwise *external*.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod capacity;
 mod cluster;

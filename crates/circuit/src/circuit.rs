@@ -4,8 +4,6 @@
 //! [`Client`]: the state of the virtual hop. The cells for the client wait in a queue. The engine
 //! moves the cells of several circuits into a *batch*, encrypts them together, and sends them on
 //! the link to the guard.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;

@@ -12,8 +12,6 @@
 //! [`Engine::has_cells`] is true, it takes a batch of cells with [`Engine::transmit`], and sends
 //! it. Streams' cells are encrypted only in that call. So a link that accepts no cells blocks the
 //! streams' writes, and a circuit's cells never change their order.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod answers;
 mod build;

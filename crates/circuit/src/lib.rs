@@ -12,8 +12,6 @@
 //! with a client's circuit, and carries the client's streams. If a client or relay breaks the
 //! protocol, the engine closes only that circuit, with a [`CloseCause`]. `rustbalance_tor::engine`
 //! drives the engine and does its I/O.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod answer;
 mod buffer;

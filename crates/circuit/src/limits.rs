@@ -3,8 +3,6 @@
 //! Each circuit queues its outgoing cells. When its link has room, the engine takes cells from the
 //! link's circuits round-robin, and encrypts them as one *batch*. A *writer* or *reader* is the
 //! caller that writes to a stream or reads from it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

@@ -2,10 +2,6 @@
 //!
 //! Each subcommand has one file in `args/`. `main` calls the parser here first, so a wrong command
 //! line exits with 64 ([`EXIT_USAGE`]) before anything else is done.
-//!
-//! The `pub` types here belong to the library's released API, so they must not gain a field or a
-//! variant. To extend such a type, make it `pub(crate)`, and put a copy of its released definition
-//! into [`crate::compat`].
 
 mod admin;
 mod admission;

@@ -1,7 +1,5 @@
 //! `rustbalance backend`: lists the backends of the running process, and stops or resumes sending
 //! new streams to one of them.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,7 +1,5 @@
 //! `rustbalance circuit`: lists the busiest circuits of clients, closes one, or gives it a verdict.
 //! The verdict selects the backends for the circuit's streams.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! A node is *published* (in the status: `named`) while the descriptors list its introduction
 //! points.
-//!
-//! Terms: `docs/concepts.md`.
 
 #[cfg(feature = "cluster")]
 mod setup;

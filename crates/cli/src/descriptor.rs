@@ -3,8 +3,6 @@
 //!
 //! A descriptor lists introduction points of several instances. A service has an *alarm* if another
 //! process seems to publish with the service's key.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::io::Write as _;
 use std::process::ExitCode;

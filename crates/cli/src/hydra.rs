@@ -1,7 +1,5 @@
 //! `rustbalance hydra`: shows the state of Hydra, which detects floods of introductions, and swaps
 //! an instance on the operator's command.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::path::Path;

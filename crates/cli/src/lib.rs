@@ -13,7 +13,6 @@
 //! | `package` | finds the package's configuration and state directories |
 //! | `service_user` | makes root the service's user before it works in the state directory |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
-//! | [`compat`] | argument types of earlier releases, for the library's public API only |
 //!
 //! The exit codes are 0 (success), 1 (failure), 64 (wrong command line) and 78 (wrong
 //! configuration). The last two come from `sysexits.h`.
@@ -27,7 +26,6 @@ mod check;
 pub mod circuit;
 mod client;
 mod cluster;
-pub mod compat;
 pub mod completions;
 mod configuration;
 pub mod ctor;

@@ -13,8 +13,6 @@
 //!   by connecting to the member's address and asking for it.
 //! * The vaults, which hold the nodes' service keys, send each other status reports. A vault trusts
 //!   a report only if it has itself connected to the sender's stored address to get the report.
-//!
-//! Terms: `docs/concepts.md`.
 
 use crate::protocol::Request;
 use crate::protocol::vault::VaultCall;

@@ -4,8 +4,6 @@
 //! The input is the members' status reports. A member without a connection to Tor reports
 //! [`Unable::Offline`] and no points. A member that cannot serve clients for another reason reports
 //! its points, with [`Served::percent`] set to 0. This module does no I/O.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,8 +7,6 @@
 //! The log stores a command as JSON text, which is parsed only when the command is applied. So a
 //! member of an earlier version can store and replicate a command that it does not know. It skips
 //! that command when it applies the log.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -2,8 +2,6 @@
 //!
 //! The nodes whose introduction points are published are chosen separately, in
 //! [`rustbalance_policy::roulette`].
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeSet;
 

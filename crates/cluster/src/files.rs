@@ -8,8 +8,6 @@
 //!
 //! A new machine needs a ticket to join a cluster. With `cluster.json`, a restarted process rejoins
 //! without a ticket.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod membership_file;
 

@@ -3,8 +3,6 @@
 //!
 //! Called by `fuzz/` and by the tests that replay its corpora. Each entry point panics when an
 //! invariant is broken, and returns whether the input was accepted. None opens a socket or a file.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::pin::Pin;
 use std::sync::LazyLock;

@@ -6,8 +6,6 @@
 //!   also locks and wipes the keys of all nodes.
 //!
 //! This file has the types that both modules use.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod join;
 pub mod vault;

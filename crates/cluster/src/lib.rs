@@ -25,8 +25,6 @@
 //! | Where is a key handed to a restarted node? | `build_hand_over` in `keys/vault/exchange.rs` |
 //!
 //! `components::cluster` connects this crate to the running services.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod access;
 #[doc(hidden)]
@@ -34,7 +32,6 @@ pub mod blocking;
 mod candidates;
 mod changes;
 pub mod command;
-mod compat;
 #[cfg(test)]
 mod distance;
 pub mod draw;

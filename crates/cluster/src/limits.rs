@@ -3,8 +3,6 @@
 //! * The members replicate their shared state through a Raft log, whose entries are *commands*.
 //! * The *publish permit* is the publisher's permission to upload descriptors.
 //! * A *link* is a TLS connection between machines. A *frame* is a message on a link.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;

@@ -18,8 +18,6 @@
 //! Each process has a random *token*, which distinguishes it from other processes with the same
 //! key. On a link between members, the connecting side sends its token as the TLS server name. A
 //! frame has no field for the token, and earlier releases ignore the server name.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -6,8 +6,6 @@
 //! `Command::Admit`, and answers with the new member's ID and the list of members. The new member
 //! then sends `Request::Ready`. The leader replicates the log to the new member, and makes it a
 //! voter if there are not enough voters yet.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) mod answers;
 pub mod granted_keys;

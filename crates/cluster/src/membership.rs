@@ -11,8 +11,6 @@
 //! | member | the machine restarts, or loses contact with the other nodes | rediscovery |
 //! | rediscovery | the machine rejoins or refounds the cluster | member |
 //! | member, rediscovery | the machine leaves, or is evicted | outside |
-//!
-//! Terms: `docs/concepts.md`.
 
 mod eviction;
 mod storage;

@@ -9,8 +9,6 @@
 //! | the Raft leader | picks the next publisher at random, and commits [`Command::Assign`] |
 //! | the publisher | renews its lease by committing [`Command::Renew`] |
 //! | the publisher | records descriptors with [`Command::Publish`] before it uploads them |
-//!
-//! Terms: `docs/concepts.md`.
 
 mod leader;
 mod missing_publisher;

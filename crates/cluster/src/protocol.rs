@@ -2,8 +2,6 @@
 //!
 //! A machine in *rediscovery* was a member, and searches for the others. The names of fields and
 //! variants appear in the messages, and so must not change.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) mod key_request;
 pub(crate) mod shared_points;

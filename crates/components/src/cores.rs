@@ -3,8 +3,6 @@
 //!
 //! When a data core starts, it gets its driver here, and then reports that it is up. The control
 //! core waits until all data cores are up. The status document shows their drivers.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -16,8 +16,6 @@
 //! A machine that has one dead port and one that works keeps its clients and half its share, unless
 //! another machine serves every port. If all instances that have points would give up their share,
 //! all keep it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

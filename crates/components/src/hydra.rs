@@ -8,8 +8,6 @@
 //! | point holder | an instance that keeps introduction points, published or on standby |
 //! | named | published: of an instance (`Role::Named`), or of this node in a cluster |
 //! | selected | of a node: chosen by its cluster to have its points published |
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -16,8 +16,6 @@
 //! | [`command`], [`change_lock`] | the stage of shutdown; the lock for changing services |
 //!
 //! The crate `node` creates the components, and runs their loops on the control core.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod admission;
 pub mod bootstrap;

@@ -7,8 +7,6 @@
 //!
 //! A *configured* service is in the configuration. An *added* service is not: it was created at run
 //! time. [`ServiceRegistry::add`] puts services of both kinds into the registry.
-//!
-//! Terms: `docs/concepts.md`.
 
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;

@@ -5,8 +5,6 @@
 //!
 //! Guards limit how fast one address may open circuits. While another process on this machine uses
 //! the same guards, this module also holds this process's *share* of that limit.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

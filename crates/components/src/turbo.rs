@@ -9,8 +9,6 @@
 //! points. A surplus instance first *drains*: it is dropped from the descriptors. Once clients get
 //! the new descriptors, it *leaves*: its introduction points close. It is removed after its last
 //! client has gone.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod daemons;
 

@@ -13,8 +13,6 @@
 //!
 //! All files go into one new directory that other users cannot read, and no existing file is
 //! overwritten. All checks are made before the first file is written.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod haproxy;
 mod layout;

@@ -21,7 +21,6 @@ pub mod builder;
 pub mod capacity;
 mod characters;
 pub mod checked;
-pub mod compat;
 mod daemon_links;
 mod declaration;
 pub mod explain;

@@ -4,8 +4,6 @@
 //! Names in backticks, such as `queue_max`, are keys of the configuration file.
 //!
 //! A *remote* instance is a C tor on another machine.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_onion::limits::*;

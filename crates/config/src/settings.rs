@@ -6,8 +6,6 @@
 //! |---|---|
 //! | credentials | the keys for publishing in some time periods, without the master key |
 //! | sealed key | an encrypted key file |
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

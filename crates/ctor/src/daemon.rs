@@ -16,8 +16,6 @@
 //!
 //! In an *upgrade*, a new RustBalance process takes over while the old one still runs. The new
 //! process starts its daemon only after the old process has ended its own.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::convert::Infallible;
 use std::fs::{DirBuilder, File, TryLockError};

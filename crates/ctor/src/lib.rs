@@ -14,8 +14,6 @@
 //! write torrc files. Both callers say which onion services a daemon carries. This crate does not
 //! use arti, parse descriptors or connect to backends. The files that it writes contain no secret:
 //! tor generates the instances' keys itself, and never gets a service's master key.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod control;
 pub mod daemon;

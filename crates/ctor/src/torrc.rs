@@ -7,8 +7,6 @@
 //!
 //! In a torrc, `"` begins a C string, and outside of such a string `#` begins a comment. A value
 //! that tor would misread is therefore written as a C string, as tor itself would write it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -5,8 +5,6 @@
 //! cpusets and `taskset`) and the CPU time that its cgroup grants (`cpu.max`). With four or more
 //! CPUs the control core has a CPU to itself; with fewer it shares the first data core's CPU.
 //! [`Topology`] decides in which order the CPUs are assigned.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::path::Path;
 

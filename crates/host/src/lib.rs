@@ -7,10 +7,7 @@
 //! | [`topology`], [`cpus`], [`sizing`] | decide how many instances to start, and on which CPUs |
 //! | [`tune`] | compares the kernel's settings with `tuning/*.toml`, and changes them |
 //! | [`doctor`] | finds problems that would affect a service on this machine |
-//!
-//! Terms: `docs/concepts.md`.
 
-pub mod compat;
 pub mod cpus;
 pub mod doctor;
 pub mod limits;

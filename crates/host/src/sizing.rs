@@ -3,8 +3,6 @@
 //!
 //! The inputs are the configuration's `[turbo]` section, the machine's CPUs, and the operator's
 //! override of the number, which `rustbalance turbo` stores in the state directory.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod choice;
 

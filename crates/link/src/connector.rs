@@ -1,8 +1,6 @@
 //! Implements arti's TLS traits for a link. [`Connector`] does the TLS handshake and puts the
 //! connection into a [`SharedLink`], which arti shares with RustBalance's own circuit code. arti
 //! gets a [`LinkPipe`], a plaintext stream that carries only arti's cells.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::borrow::Cow;
 use std::io;

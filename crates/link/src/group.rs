@@ -5,8 +5,6 @@
 //! `rustbalance_node` creates an empty group. Each core's thread enters the group once when it
 //! starts. From then on the free functions of this crate, such as [`open_links`], find the group in
 //! a thread-local variable. On a thread that is not a core they find no group, and so no links.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};

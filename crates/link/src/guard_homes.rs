@@ -7,8 +7,6 @@
 //!
 //! Homes are computed at each call, so they follow the links and the serving cores. `onion` sends a
 //! new client to a home, and `tor` builds a guard's stems there.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::cell::LazyCell;
 

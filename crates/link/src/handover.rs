@@ -14,8 +14,6 @@
 //! `rustbalance_node` calls these steps. They act on the links of the whole process, and must be
 //! called on a *core*, one of RustBalance's executor threads. A process may have several stacks,
 //! and each link belongs to one.
-//!
-//! Terms: `docs/concepts.md`.
 
 #[cfg(test)]
 mod tests;

@@ -14,8 +14,6 @@
 //! [`multiplexer`] and [`tls::RecordLayer`] do no I/O; [`shared`] connects them to the socket.
 //! [`handover`] passes open links to another process. [`stream`] opens the sockets, and
 //! [`registry`] and [`group`] have the state of all links of the process.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod attempts;
 mod connector;

@@ -3,8 +3,6 @@
 //! arti shares a link with RustBalance's circuit engines, one on each core. An engine gives the
 //! link its outgoing cells in *batches*. In a [hand-over](crate::handover), one process (the
 //! *exporter*) offers its links to another (the *importer*), and for a while both use them.
-//!
-//! Terms: `docs/concepts.md`.
 
 use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_types::limits::INSTANCES_MAX;

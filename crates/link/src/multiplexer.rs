@@ -6,8 +6,6 @@
 //! apart. An ID belongs to the party that sent its CREATE, until a DESTROY in either direction. A
 //! CREATE for an ID in use is not sent, and is answered locally with DESTROY. Received cells
 //! without an owner go to arti, which also does the link's handshake.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod framing;
 mod handover;

@@ -12,8 +12,6 @@
 //! `#[track_caller]`, and arti's `SpawnExt::spawn` passes its caller's location on. This works only
 //! with the pinned version of arti. If another version breaks it, the test
 //! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod expiry_task;
 

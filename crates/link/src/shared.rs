@@ -16,8 +16,6 @@
 //!
 //! In a [hand-over](crate::handover), a process *inherits* the links of another one. It first sends
 //! its cells through that process, and later takes over each link's socket and TLS state.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod budget;
 mod connection;

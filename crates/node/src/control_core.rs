@@ -4,8 +4,6 @@
 //!
 //! The control core cannot stall the data cores: it shares queues and atomics with them, but no
 //! lock that is held across an await.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod add_onion;
 pub(crate) mod calls;

@@ -6,8 +6,6 @@
 //!
 //! Circuits are built through a Tor stack. The core either runs a stack of its own, or uses the
 //! stack of another core.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;

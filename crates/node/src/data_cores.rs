@@ -3,8 +3,6 @@
 //!
 //! The module `start` starts the first threads. Turbo, which changes the number of instances at run
 //! time, starts more through [`InstanceThreads`].
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -30,7 +30,6 @@ mod admin_handler;
 mod admin_handler;
 pub mod capacity;
 mod commands;
-mod compat;
 mod control_core;
 mod control_socket;
 mod data_core;
@@ -59,7 +58,6 @@ pub use rustbalance_components::keys::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
 pub use self::added::{AddedService, NewService, ServiceError};
-pub use self::compat::{LaunchError, install_crypto, start};
 pub use self::error::{Error, ErrorKind};
 pub use self::events::{Event, Events};
 pub use self::launch::Launch;

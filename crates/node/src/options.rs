@@ -1,8 +1,6 @@
 //! Defines [`Options`], the input of [`crate::start`]. [`crate::Launch`] computes the options from
 //! a configuration, so all values are already checked and resolved for this machine. It passes the
 //! services beside the options, because [`ServiceOptions`] cannot hold every key of a service.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -25,8 +25,6 @@
 //! | [`Listeners`] | the `[[listen]]` sockets | `start`, `reload`, `lifecycle`; control core |
 //! | [`Memory`] | the memory budget, and whether memory is short | control core |
 //! | [`Vault`] | the key files, and which keys are locked | control core; admin handler |
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

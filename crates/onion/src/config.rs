@@ -1,7 +1,5 @@
 //! The settings of an onion service. The crate `config` reads them from the configuration, and
 //! validates them.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -4,8 +4,6 @@
 //! which the blinded key has signed. As in C tor, all descriptors of a period have the same signing
 //! key. A descriptor lists at most [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the
 //! whole descriptor above that. See rend-spec-v3, section 2.4.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod auth_clients;
 pub(crate) mod download;

@@ -12,8 +12,6 @@
 //! | points and state of an external instance | control core | control core, status |
 //!
 //! Each change that clients could notice wakes the publisher.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod accepted_points;
 mod cluster_terms;

@@ -6,8 +6,6 @@
 //! uses.
 //!
 //! A *slot* keeps one introduction point established. A lingering point has left its slot.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

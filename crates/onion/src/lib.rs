@@ -29,11 +29,8 @@
 //! points, and the service's master key signs the one descriptor for all instances. [External
 //! instances](external) report points with keys of their own; the publisher merges those points
 //! like all others.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod admission;
-pub mod compat;
 pub mod config;
 pub mod defence;
 pub mod descriptor;

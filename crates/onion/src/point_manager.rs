@@ -32,8 +32,6 @@
 //! A slot reports to the service's instance table, from which descriptors are built. It reports
 //! when its point comes up, and when the first attempt to re-establish a lost point has failed. No
 //! slot waits for another, so the service can become ready while some slots still fail.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod establishment;
 mod inherited_points;

@@ -24,8 +24,6 @@
 //! external instances come first, from 0. The number of a removed instance is reused. A client
 //! circuit's id still stays unique: it consists of the instance's number and a serial number, and a
 //! process never reuses a serial number.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Weak};

@@ -2,8 +2,6 @@
 //! of work. They are plain values, and contain no type of arti.
 //!
 //! A *live* time period is one for which descriptors are published now.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Instant, SystemTime};
 

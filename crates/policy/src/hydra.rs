@@ -11,8 +11,6 @@
 //!
 //! The crate `components` runs these steps. Hydra's swaps of whole nodes are decided in
 //! [`crate::roulette`].
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod detector;
 pub mod peers;

@@ -11,8 +11,6 @@
 //! Each state machine takes time and randomness as arguments, so a test drives it with a list of
 //! events. The crate `components` runs Hydra and Turbo, and a cluster's leader runs Roulette.
 //! Roulette does not choose the node that uploads the descriptors; `cluster::draw` does that.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod hydra;
 pub mod limits;

@@ -1,8 +1,6 @@
 //! The limits and defaults of this crate, and the relations between them.
 //!
 //! The *baseline* is an instance's usual rate of introductions.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_types::limits::*;
 

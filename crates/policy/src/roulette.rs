@@ -13,8 +13,6 @@
 //!
 //! A standby also replaces a published machine that cannot serve. [`failures`] decides when, and
 //! `standbys` which standby. Such a replacement may be a machine of the last epoch.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub mod events;
 pub mod failures;

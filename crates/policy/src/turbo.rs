@@ -3,8 +3,6 @@
 //!
 //! An instance is removed in three steps: [`TurboStep::Drain`], [`TurboStep::Leave`] and
 //! [`TurboStep::Remove`].
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::cmp::Reverse;
 

@@ -1,8 +1,6 @@
 //! One backend, as the configuration and the operator name it: its addresses, the operator's
 //! command, and its counters. A stream takes a [`BackendSlot`] at one [`Endpoint`], and connects
 //! through it. A backend is up while one of its endpoints is.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::io;
 use std::net::SocketAddr;

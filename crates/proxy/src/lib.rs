@@ -37,15 +37,12 @@
 //!
 //! Two reasons are avoided: clients report EXITPOLICY as "not allowed by ruleset", and abandon the
 //! circuit after INTERNAL.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod activity;
 mod backend;
 pub mod buffers;
 mod check_record;
 mod circuit;
-mod compat;
 pub mod config;
 mod delivery;
 mod ending;

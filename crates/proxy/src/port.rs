@@ -12,8 +12,6 @@
 //!
 //! When the best backends are all at their connection limit, the stream waits. The last quarter of
 //! each limit is reserved: a *greedy* circuit, which holds several slots already, gets none of it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::io;
 use std::sync::Arc;

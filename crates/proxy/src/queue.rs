@@ -23,8 +23,6 @@
 //!
 //! A woken stream that finds every backend still full keeps the next turn. New streams queue behind
 //! the waiting ones even if a slot is free.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

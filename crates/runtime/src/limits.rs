@@ -8,8 +8,6 @@
 //!
 //! A *piece* is a vector in which one socket queues received bytes. The socket's *reader* is the
 //! task that consumes these bytes.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_types::limits::*;
 

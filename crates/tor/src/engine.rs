@@ -11,8 +11,6 @@
 //! | [`NativeCircuit`], [`NativeStream`] | circuit, stream | are the handles that other tasks use |
 //!
 //! This module is not part of the library's public interface.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod build;
 mod circuit;

@@ -21,8 +21,6 @@
 //! * The time of a build counts against no relay if our link to the guard was congested.
 //!
 //! Except for [`StackHealth`], nothing here does I/O or reads a clock.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod build_timeout;
 mod guards;

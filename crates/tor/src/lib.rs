@@ -8,14 +8,11 @@
 //! `rustbalance_onion` gets its circuits to introduction points and HSDirs from [`circuits`], and
 //! its rendezvous circuits from the circuit [`engine`]. Nothing here depends on the code of our
 //! onion services.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod advance_builds;
 pub mod attempts;
 pub mod circuits;
 mod classes;
-mod compat;
 pub mod config;
 mod direct;
 mod directory;

@@ -6,8 +6,6 @@
 //!   point.
 //! * Two processes that have links to the same guards each get a *share* of the guards' rate limit.
 //!   [`crate::GuardShare`] names the four shares.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) use rustbalance_link::limits::{GUARD_ANSWER_MS_MAX, REFUSED_SLOW_SECONDS};
 pub(crate) use rustbalance_types::limits::*;

@@ -29,10 +29,6 @@ use crate::health::StackHealth;
 use crate::limits;
 use crate::turns::{GuardAllowance, GuardShare, Purpose, Turn, Turns};
 
-#[doc(hidden)]
-#[deprecated = "use `CircuitLaunchError` and `CountedCircuit`"]
-pub use self::{CircuitLaunchError as LaunchError, CountedCircuit as OpenCircuit};
-
 /// Why a request for a circuit has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CircuitLaunchError {

@@ -19,8 +19,6 @@
 //! ([`GuardPlan::directory`]). Instead [`RelayShare::apply`] updates the manager whenever the
 //! directory changes. An idle stack then costs almost no CPU time, and a manager gets each new
 //! directory together with the filter that was built from it.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) mod kept_guards;
 mod patterns;

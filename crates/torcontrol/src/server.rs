@@ -4,8 +4,6 @@
 //!
 //! A server can *pause* its connections and export their state. The server of another process then
 //! *adopts* and resumes them.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -5,8 +5,6 @@
 //! Stacks with different source addresses share one guard set. With `[turbo] bandwidth_mbit` the
 //! relays are *weighted*: small ones get fewer clients. docs/reference/capacity.md has the model of
 //! the rates.
-//!
-//! Terms: `docs/concepts.md`.
 
 /// The guards of a set that are in use (`guard-n-primary-guards-to-use` on the public network).
 const GUARDS_PER_SET: u32 = 2;

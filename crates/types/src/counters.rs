@@ -6,8 +6,6 @@
 //! All are relaxed atomics, since no decision needs two of them to be consistent. The counters of
 //! two instances never share a cache line. A gauge such as `streams_open` is decremented when its
 //! [`OpenGuard`] is dropped, so no code path can forget to do so.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

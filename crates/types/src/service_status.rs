@@ -3,8 +3,6 @@
 //! them.
 //!
 //! A *live* time period is one for which descriptors are published now.
-//!
-//! Terms: `docs/concepts.md`.
 
 use serde::{Deserialize, Serialize};
 

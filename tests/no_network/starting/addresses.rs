@@ -3,8 +3,7 @@
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 
 use nix::sys::signal::Signal;
-use rustbalance_config::Config;
-use rustbalance_node::{Launch, LaunchError};
+use rustbalance::{FullConfig, Launch};
 
 use super::{NO_NETWORK, Place, Process, RUN};
 
@@ -79,11 +78,9 @@ fn a_private_service_is_refused_by_every_way_to_its_key_until_it_is_declared_pub
     configure(&place, "");
     let generated = place.rustbalance(&["ctor", "generate", "--config", "rustbalance.toml", "out"]);
     assert!(generated.code == 78 && generated.err.contains("one.auth"), "{generated:?}");
-    let config = Config::load(&place.path("rustbalance.toml")).expect("its text is right");
-    let Err(LaunchError::Config(errors)) = Launch::new(config).start(drop) else {
-        panic!("the library does not refuse it");
-    };
-    assert!(errors[0].contains("one.auth"), "{errors:?}");
+    let config = FullConfig::load(&place.path("rustbalance.toml")).expect("its text is right");
+    let error = Launch::new_full(config).spawn(drop).err().expect("the library refuses it");
+    assert!(error.problems()[0].contains("one.auth"), "{error}");
 }
 
 #[test]

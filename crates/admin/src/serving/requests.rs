@@ -4,8 +4,6 @@
 //! *Sealed* keys are stored encrypted, and have to be unlocked before use. The setting
 //! `[vault] unlock` says how they are unlocked if a request has no passphrase. A field or JSON key
 //! named `order` holds the operator's command.
-//!
-//! Terms: `docs/concepts.md`.
 
 use crate::{BackendCommand, CircuitId, SecretText, Verdict};
 

@@ -27,8 +27,6 @@
 //!
 //! If the connection ends before `published`, or the dialogue takes too long, the upgrade has
 //! failed, and the old process resumes normal operation.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::os::unix::net::UnixStream;

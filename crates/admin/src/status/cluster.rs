@@ -1,6 +1,4 @@
 //! The part of the status document that describes the cluster.
-//!
-//! Terms: `docs/concepts.md`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,4 @@
 //! The parts of the status document that describe two defences, Hydra and Roulette.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub use rustbalance_policy::hydra::HydraState;
 use serde::{Deserialize, Serialize};

@@ -8,8 +8,6 @@
 //!
 //! Control cells and those of sparse circuits are *urgent*; the others are *bulk*. A link that has
 //! no room for bulk can still take a batch of urgent cells.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

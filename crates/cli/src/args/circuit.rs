@@ -1,6 +1,4 @@
 //! The arguments and help text of `rustbalance circuit`.
-//!
-//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 use rustbalance_admin::limits::{LISTED_CIRCUITS_DEFAULT, LISTED_CIRCUITS_MAX};

@@ -2,8 +2,6 @@
 //!
 //! A node is *published* while its introduction points are in the service's descriptor.
 //! *Credentials* let a node publish for some time periods without the master key.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::net::SocketAddr;
 use std::os::fd::RawFd;

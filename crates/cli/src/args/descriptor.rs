@@ -1,8 +1,6 @@
 //! The arguments and help text of `rustbalance descriptor`.
 //!
 //! One descriptor lists points of several instances.
-//!
-//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 

@@ -1,6 +1,4 @@
 //! The arguments and help text of `rustbalance hydra`.
-//!
-//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 

@@ -1,8 +1,6 @@
 //! The arguments and help text of `rustbalance turbo`.
 //!
 //! This command changes the number of instances at run time.
-//!
-//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 

@@ -3,8 +3,6 @@
 //! A *sealed* key is encrypted on disk; it is *open* while its decrypted form is in memory, and
 //! *locked* otherwise. *Credentials* are derived from a master key, and suffice to publish for some
 //! time periods.
-//!
-//! Terms: `docs/concepts.md`.
 
 use clap::{Args, Subcommand};
 

@@ -8,8 +8,6 @@
 //! Keys are never in a ticket, in the Raft log or in a snapshot. Only the node that made a ticket
 //! gives keys for it, and only to a peer that has authenticated as the machine named in the ticket.
 //! So a member without keys gains none by making a ticket or by writing to the log.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::fmt;
 use std::sync::Arc;

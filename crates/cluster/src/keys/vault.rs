@@ -23,8 +23,6 @@
 //! A report is trusted only if it answers a call to the admitted address. So a copy of the
 //! machine's disk can call other nodes from elsewhere, but gets no keys. This module does not use
 //! the Raft log: it works without a majority, and a member cannot get keys by writing to the log.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod advice;
 mod commands;

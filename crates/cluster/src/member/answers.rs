@@ -3,8 +3,6 @@
 //!
 //! A *wrong frame* is an invalid or misaddressed message. It closes its link, and is counted.
 //! [`LinkError::Astray`] is the error for a misaddressed message.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

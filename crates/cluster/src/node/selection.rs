@@ -9,8 +9,6 @@
 //!
 //! The leader polls the `Scheduler`, which decides on all these changes, and commits its
 //! decisions.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};

@@ -4,8 +4,6 @@
 //! *Sealed* means encrypted, either in a file or to the public key in a request.
 //!
 //! All times are in milliseconds since the Unix epoch.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

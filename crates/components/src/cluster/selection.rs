@@ -5,8 +5,6 @@
 //! flooded node for a standby.
 //!
 //! A selection or a descriptor *names* the nodes whose points it lists.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

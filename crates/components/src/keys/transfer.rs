@@ -10,8 +10,6 @@
 //! their files. If the sender's key file is sealed (encrypted), the receiver stores the master key
 //! sealed too, and keeps credentials in memory only. A service whose own sealed master key is
 //! locked *borrows* credentials: it stays locked, and keeps them in memory beside it.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod error;
 mod files;

@@ -3,8 +3,6 @@
 //! `cluster`.
 //!
 //! An `At<T>` is one *entry* of the file: a value with its key and line number.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

@@ -6,8 +6,6 @@
 //! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
 //! prints. The doc comments are copied into the example configuration and the reference
 //! documentation. [`crate::declaration::table`] describes the full syntax.
-//!
-//! Terms: `docs/concepts.md`.
 
 use rustbalance_policy::hydra::HydraMode;
 

@@ -7,8 +7,6 @@
 //!
 //! If a doc comment starts with an empty line, the example configuration shows the key under the
 //! comment of the preceding key.
-//!
-//! Terms: `docs/concepts.md`.
 
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_proxy::config::{OverLimit, Rate};

@@ -6,8 +6,6 @@
 //!
 //! Some thresholds come from [`tune::wanted_number`]. They are the values that `rustbalance tune`
 //! recommends.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -3,8 +3,6 @@
 //!
 //! The choice is kept in `turbo.json` in the state directory, so it survives restarts and upgrades.
 //! It stops applying when the configured number changes.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::io;
 use std::path::{Path, PathBuf};

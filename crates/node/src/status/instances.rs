@@ -1,7 +1,5 @@
 //! The status of a service's instances. A *local* instance runs in this process. An *external*
 //! instance is a managed C tor daemon, a remote onion service, or another node of the cluster.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -19,8 +19,6 @@
 //! queue, so a forged solution costs the service no more than an introduction without a solution
 //! does. A solution for a seed that this process does not know counts as effort 0. So a node that
 //! lacks the period's keys, or has a wrong clock, still serves clients.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod control;
 mod effort;

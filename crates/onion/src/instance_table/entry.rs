@@ -1,8 +1,6 @@
 //! The identity of one in-process instance, and how far its removal has got.
 //! [`Instances`](crate::Instances) owns the list of entries, and other components only read them.
 //! The exception is the number of ready stems, which the cores write.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

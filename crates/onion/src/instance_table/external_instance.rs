@@ -3,8 +3,6 @@
 //!
 //! [`crate::external`] describes the states of an external instance, and where its points come
 //! from.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! The methods of [`InstanceTable`] for *external* instances: C tor daemons, remote machines and
 //! other nodes whose introduction points this process publishes. Also collects this machine's own
 //! points, for reporting to other nodes.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;

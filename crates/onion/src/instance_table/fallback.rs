@@ -14,8 +14,6 @@
 //! | standbys that take no clients | no other machine has points |
 //!
 //! With this order, an outage of all backends reveals no standby to an attacker.
-//!
-//! Terms: `docs/concepts.md`.
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 

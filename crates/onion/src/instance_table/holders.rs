@@ -6,8 +6,6 @@
 //! introductions and serves clients like any other. A holder stays a holder until it is removed, or
 //! until it stands by and fewer standbys are wanted. As soon as it starts to drain, an additional
 //! holder is chosen to succeed it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -1,6 +1,4 @@
 //! The state of one in-process instance of a service that other cores can read.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,8 +1,6 @@
 //! The methods of [`InstanceTable`] that decide which introduction points are published. They
 //! select instances and machines for the descriptors, and *retire* points: a retired point is
 //! replaced, and still answers for a grace period.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -2,8 +2,6 @@
 //! introductions, rounded up. It is above 1 only if the default leaves some instances without
 //! points. A holder's backlog, its floor in Hydra and the introductions that its points serve are
 //! multiplied by it, so that the machine bears the same load as with points on every instance.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -17,8 +17,6 @@
 //! The publisher runs the `writer`, which saves the points to disk (`files`).
 //!
 //! Data cores take the store's lock, which is never held during I/O.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod claim;
 mod files;

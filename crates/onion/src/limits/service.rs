@@ -1,6 +1,4 @@
 //! Limits of a service's introduction points, rendezvous, descriptors and authorized clients.
-//!
-//! Terms: `docs/concepts.md`.
 
 use super::{
     CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, DOCUMENTS_PER_PERIOD_MAX,

@@ -4,8 +4,6 @@
 //! During a reload, the old generation of a service runs beside the new one. A *claim* is a
 //! generation's handle on a stored point, with the point's keys and relay. A *slot* holds one of
 //! the points that an instance publishes. A lingering point has no slot.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -1,8 +1,6 @@
 //! Re-establishes the stored introduction points that no slot takes over after a reload or a
 //! restart. A *slot* holds one of the points that an instance publishes. A point has no slot if it
 //! was already replaced, or if its slot or its instance no longer exists. Such a point lingers.
-//!
-//! Terms: `docs/concepts.md`.
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

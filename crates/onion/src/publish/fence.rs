@@ -13,8 +13,6 @@
 //!
 //! The [`Fence`] keeps a machine that has lost the permit from uploading, even if that machine has
 //! not noticed the loss yet. The crate `components` implements the trait.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -29,8 +29,6 @@
 //! with the time, the state of Tor's network and an rng; `apply` is synchronous and returns the
 //! actions to carry out. No other part of the publisher reads a clock or builds a circuit, so a
 //! test can drive days of publishing by events.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod action;
 mod announcement;

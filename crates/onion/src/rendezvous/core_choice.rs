@@ -16,8 +16,6 @@
 //! loaded instance of its stack takes its place, so that later downloads use all cores. And if the
 //! relays are weighted, the client's stack is drawn by weight, and the list above has only that
 //! stack's instances. Neither ready stems nor load then change the shares of the guards.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
 //! The operator's requests to check which descriptor each HSDir stores. The handler of admin
 //! commands adds a request, and the publisher runs the check.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -16,8 +16,6 @@
 //! Each reason is set and cleared independently of the others; the process has the permit while
 //! none is set. The publisher reads all reasons, and reports them in the status and the log. To add
 //! a reason, add a variant of [`Reason`], and set it where the condition is detected.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

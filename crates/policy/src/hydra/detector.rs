@@ -5,8 +5,6 @@
 //!
 //! Many clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
 //! handles. `components::hydra` polls one [`Detector`] for each instance.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -4,8 +4,6 @@
 //!
 //! The cluster's *selection* is the set of nodes whose introduction points are published. The
 //! publishing node announces each round in the cluster's Raft log.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -4,8 +4,6 @@
 //! A replaced instance goes through these roles: `Named` (published), `Replaced` (its points still
 //! answer), `Closed` (its points are closed), `Standby` (it has fresh points). While one instance
 //! has the role `Replaced`, no other swap begins.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};

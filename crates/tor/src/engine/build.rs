@@ -1,8 +1,6 @@
 //! Builds one stem on a core's engine. The builder extends the circuit hop by hop, along the path
 //! that the planner has chosen. `stems.rs` calls it, and adds the last hop. The one-hop circuits of
 //! single onion mode are built here too.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

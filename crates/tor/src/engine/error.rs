@@ -2,8 +2,6 @@
 //!
 //! The engine builds a circuit in two steps. First it builds a stem. Then it extends the stem to
 //! its rendezvous or introduction point.
-//!
-//! Terms: `docs/concepts.md`.
 
 use rustbalance_circuit::{BuildError, CloseCause};
 

@@ -12,8 +12,6 @@
 //! new client is handed to the home of a randomly drawn guard, unless that core is busy (ADR 0028).
 //! Guards of unequal [weight](crate::classes) are drawn without that preference, so their shares do
 //! not depend on the cores that the clients get.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,5 @@
 //! A core's handle to a link. All circuits that the core's circuit engine has on the link share one
 //! handle. Dropping it detaches the engine from the link.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

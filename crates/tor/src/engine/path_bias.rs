@@ -5,8 +5,6 @@
 //! But relays that are down or overloaded cause the same failures, and clients can overload relays.
 //! So a low success rate only causes a warning in the log, and the guard is kept. Failures at the
 //! rendezvous point are not counted, because the client chooses that relay.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

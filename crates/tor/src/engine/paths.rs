@@ -11,8 +11,6 @@
 //! L2 and L3 are vanguards of the second and third layer. The rule in the last column also applies
 //! to the rendezvous or introduction point. arti scans all relays each time it needs a middle hop;
 //! this module scans them only once for each new directory.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

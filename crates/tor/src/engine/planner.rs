@@ -4,8 +4,6 @@
 //! stack's [health](crate::health) ranks them. A guard is reported to arti as failed only if no
 //! link to it opens. Failures that clients can cause, such as late or refused circuits, are not
 //! reported.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

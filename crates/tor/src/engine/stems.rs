@@ -24,8 +24,6 @@
 //!
 //! A build on a congested link says nothing about the relays, so its time does not enlarge the
 //! pool. While new clients pass a guard over, its stems stay in the pool, unused and uncounted.
-//!
-//! Terms: `docs/concepts.md`.
 
 pub(crate) mod sizing;
 

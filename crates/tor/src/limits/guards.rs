@@ -1,8 +1,6 @@
 //! The limits and timeouts for choosing and dialling guards, and for judging failed circuits.
 //!
 //! A *probe* is the task that dials guards in rounds while no link to a primary guard is open.
-//!
-//! Terms: `docs/concepts.md`.
 
 /// How long a probe waits for one link to open. It equals arti's timeout for one connection
 /// attempt. A request for a circuit also waits this long for the probe, and then fails.

@@ -1,8 +1,6 @@
 //! The limits by which [`crate::health`] judges guards and vanguards. A relay that is *passed over*
 //! gets no other circuit while a better relay is available. The *usual time* is the median build
 //! time through a guard.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::ops::Range;
 

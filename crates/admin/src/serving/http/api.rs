@@ -9,8 +9,6 @@
 //!
 //! The OpenAPI document is generated from the handlers and their doc comments; [`document`] adds
 //! the parts that cannot be derived.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod document;
 mod hydra;

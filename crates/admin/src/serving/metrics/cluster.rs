@@ -1,8 +1,6 @@
 //! Metrics of the cluster, as this node knows it. A process that is not a node omits them.
 //!
 //! A node's keys are *open* if the node can sign descriptors.
-//!
-//! Terms: `docs/concepts.md`.
 
 use super::family::{Family, counter, gauge, seconds};
 use super::services::{HYDRA_STATES, coarse_timestamp};

@@ -2,8 +2,6 @@
 //!
 //! An instance's label is `instance_id`, not `instance`, because Prometheus itself adds the label
 //! `instance` to every sample that it scrapes.
-//!
-//! Terms: `docs/concepts.md`.
 
 use super::family::{Family, counter, gauge, histogram, info};
 use crate::status::view::{instances_of, variant_name};

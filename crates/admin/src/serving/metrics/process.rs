@@ -1,7 +1,5 @@
 //! Metrics of the process as a whole: the number of in-process instances (Turbo), the connections
 //! to the Tor network, name look-ups, the disk and memory.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeSet;
 

@@ -8,8 +8,6 @@
 //!   admitted the sender. If the sender has a grant, that grant must name the same address.
 //! * A wipe cannot be undone, so its sender must also have a grant for every service's master key.
 //! * An unlock must be signed by the master key.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -11,8 +11,6 @@
 //! A *strict* node has `[vault] rejoin = "approve"`. An *informed* node knows of all evictions of
 //! machines from the cluster. If any node is strict, or if the sender of keys is not informed, the
 //! operator has to approve the hand-over.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,6 @@
 //! Converts the torrc options that say how tor connects to relays: through which proxy, and from
 //! which source address. They become `[arti.channel] outbound_proxy` and
 //! `[turbo] source_addresses`. Called by `process`.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

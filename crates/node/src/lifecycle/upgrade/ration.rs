@@ -4,8 +4,6 @@
 //! *allowance* is the number of circuits that the guard would still accept in a burst; it refills
 //! at a fixed rate. Both sides of the upgrade use this module to divide the allowance between the
 //! two processes, and to limit each Tor stack to its process's *share*.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,8 +9,6 @@
 //! Hydra swaps a flooded instance for a standby. A renewal and a swap never run at once: after a
 //! swap, the points of the other instances are renewed only if the flood continues, and during a
 //! renewal Hydra swaps nothing.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -2,8 +2,6 @@
 //!
 //! An instance has a fixed number of *slots*, each for one point that descriptors may list. A point
 //! that has left its slot lingers for a while.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, Weak};

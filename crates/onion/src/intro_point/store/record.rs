@@ -13,8 +13,6 @@
 //! | 4 | the number of introductions after which the point is replaced |
 //! | 32, 32 | [`RecordTerms`] |
 //! | 4 | the load factor of the replay cache; 0, as in the padding of a shorter record, means 1 |
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::Duration;
 

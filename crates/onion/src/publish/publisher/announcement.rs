@@ -1,7 +1,5 @@
 //! In a cluster, the publisher announces each round to the other nodes before it uploads the round.
 //! These types are the request, its result and its progress.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::Instant;
 

@@ -6,8 +6,6 @@
 //! (`publish_right`) uploads.
 //!
 //! A time period is *live* while descriptors are published for it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -2,8 +2,6 @@
 //! newest descriptors. The methods here begin such checks, and act on their results.
 //!
 //! A *question* is the download of a descriptor from one HSDir, and an *answer* is its result.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -5,8 +5,6 @@
 //! the period's *credentials*, the keys that sign its descriptors. After a period has ended, its
 //! subcredential is kept, because the data cores need it for clients that still have an old
 //! descriptor.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

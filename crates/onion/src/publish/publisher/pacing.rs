@@ -10,8 +10,6 @@
 //! | `access` | the proof-of-work effort or the authorized clients have changed | 4 |
 //!
 //! This module takes the time as an argument, so that a test can drive it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

@@ -18,8 +18,6 @@
 //!
 //! A publisher that has the permit anyway uses only the last row. It so notices a minority that has
 //! published and then died.
-//!
-//! Terms: `docs/concepts.md`.
 
 mod findings;
 

@@ -3,8 +3,6 @@
 //! The publisher may build newer descriptors (a new round) during that wait. It then replaces the
 //! waiting upload with the new round's upload to the same HSDir. So one circuit is enough for both
 //! rounds, and the HSDir keeps its place in the queue.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

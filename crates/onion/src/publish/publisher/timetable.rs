@@ -6,8 +6,6 @@
 //! urgent changes, such as a lost instance or new introduction points.
 //!
 //! This module takes the time as an argument, so that a test can drive it.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, Instant};
 

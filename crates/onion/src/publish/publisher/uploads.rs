@@ -1,8 +1,6 @@
 //! The publisher's methods for rounds. These methods build the rounds, start the uploads that are
 //! due, and handle the results. In a cluster the publisher has a `fence`, through which it
 //! announces each round to the other nodes first.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -6,8 +6,6 @@
 //! [`RendezvousCircuit::join_client`]. Either our native circuit engine or arti builds the circuit.
 //!
 //! See rend-spec-v3, sections 3.3 and 4.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::sync::Arc;
 

@@ -1,8 +1,6 @@
 //! The API handler for a swap that the operator requests.
 //!
 //! Swaps belong to Hydra.
-//!
-//! Terms: `docs/concepts.md`.
 
 use axum::Json;
 use axum::extract::State;

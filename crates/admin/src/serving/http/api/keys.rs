@@ -2,8 +2,6 @@
 //! admin socket accepts these requests: the argument [`LocalRequest`] refuses all others.
 //!
 //! In names and paths, *order* means command.
-//!
-//! Terms: `docs/concepts.md`.
 
 use axum::Json;
 use axum::extract::State;

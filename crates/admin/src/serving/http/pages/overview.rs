@@ -2,8 +2,6 @@
 //! state, and each node with its condition and its last hour.
 //!
 //! A node is *published* if the descriptors list its introduction points.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,6 +1,4 @@
 //! Renders the dashboard's section for each service: its instances, descriptors, keys and backends.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::time::SystemTime;
 

@@ -1,7 +1,5 @@
 //! Renders the dashboard's Turbo section. The section has a form that switches Turbo on or off and
 //! sets the number of instances, a status line for each service, and the process's capacity.
-//!
-//! Terms: `docs/concepts.md`.
 
 use std::collections::BTreeMap;
 
