@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_cluster::command::FencingToken;
 use rustbalance_cluster::link::ClusterId;
-use rustbalance_components::cluster::Cluster;
+use rustbalance_node::cluster::Cluster;
 use rustbalance_types::clock::SimulatedClocks;
 use tokio::runtime::{self, Handle};
 use tokio::sync::Notify;

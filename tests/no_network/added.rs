@@ -144,7 +144,7 @@ async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
     let arti = tables.remove("arti").expect("the text has this table");
     let config = ConfigBuilder::new(place.path("state")).instances(1).set("arti", arti);
     let launch = Launch::new_full(config.build_full().expect("no service is needed"));
-    let running = launch.start(drop).expect("no network is needed");
+    let running = launch.spawn(drop).expect("no network is needed");
     let new = |port: PortBuilder| NewService::new(ServiceBuilder::new("mirror").port(port));
     let hello = || new(PortBuilder::new(80).set("hello", true));
 

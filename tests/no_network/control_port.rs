@@ -266,7 +266,7 @@ fn an_embedding_program_refuses_a_reload_and_closes_a_connection_without_a_login
     let address = format!("127.0.0.1:{}", free_port().expect("loopback has room"));
     configure_at(&place, &address, &password_line());
     let config = FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right");
-    let _running = Launch::new_full(config).start(drop).expect("no network is needed");
+    let _running = Launch::new_full(config).spawn(drop).expect("no network is needed");
     let mut controller = Controller::logged_in(&address, LOGIN);
     assert_eq!(Controller::connect(&address).rest(), "");
     assert_eq!(controller.ask("SIGNAL RELOAD"), "552 Unrecognized signal code \"RELOAD\"\r\n");

@@ -4,7 +4,6 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
-use rustbalance::{FullConfig, Launch};
 use serde_json::Value;
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;

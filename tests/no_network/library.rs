@@ -9,9 +9,7 @@ use std::error::Error as _;
 use std::io;
 use std::process::Command;
 
-use rustbalance::{
-    ConfigBuilder, Error, ErrorKind, FullConfig, Launch, LaunchError, Notice, Running,
-};
+use rustbalance::{ConfigBuilder, Error, ErrorKind, FullConfig, Launch, Notice, Running};
 use support::occupied_address;
 use support::program::{NO_NETWORK, Place};
 
@@ -46,8 +44,6 @@ fn an_address_in_use_is_transient_and_has_the_systems_error_as_its_source() {
     let (_listener, listen) = occupied_address();
     configure(&place, "hello = true", &listen);
     let at_start = refusal(&place);
-    let released = Launch::new_full(load(&place)).start(drop).err();
-    assert!(matches!(released, Some(LaunchError::Failed(text)) if text == at_start.to_string()));
 
     let with_listener = load(&place);
     configure(&place, "hello = true", "");
@@ -71,8 +67,6 @@ fn a_refused_start_lists_its_permanent_problems_and_no_transient_one() {
     let [first, second] = error.problems() else { panic!("one for each handler: {error}") };
     assert!(first.contains("shop") && second.contains("wiki"), "{error}");
     assert_eq!(error.to_string(), format!("{first}\n{second}"));
-    let released = Launch::new_full(load(&place)).start(drop).err();
-    assert!(matches!(released, Some(LaunchError::Config(texts)) if texts == error.problems()));
 }
 
 #[test]

@@ -40,11 +40,11 @@ fn start(place: &Place, names: &[&str]) -> Running {
          [turbo]\ninstances = 1\n{NO_NETWORK}"
     ));
     let config = FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right");
-    Launch::new_full(config).start(drop).expect("no network is needed")
+    Launch::new_full(config).spawn(drop).expect("no network is needed")
 }
 
 fn states(running: &Running) -> Vec<KeysState> {
-    running.status().services.iter().map(|service| service.vault.state).collect()
+    running.full_status().process.services.iter().map(|service| service.vault.state).collect()
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub struct Spec {
     pub top_lines: String,
     /// The process's group, by which a packet filter knows it.
     pub group: Option<u32>,
-    /// A planned fault (see `components::fault`), whenever it is started.
+    /// A planned fault (see `node::fault`), whenever it is started.
     pub fault: Option<String>,
     /// Another binary than the one that is tested, such as an earlier release.
     pub binary: Option<String>,

@@ -1,4 +1,4 @@
-//! Errors below `components` are types that name the situation, not mere texts: the caller can tell
+//! Errors below `node` are types that name the situation, not mere texts: the caller can tell
 //! what happened, and the text stands in one place.
 
 use crate::Findings;
@@ -7,7 +7,7 @@ use crate::tree::{File, Tree};
 use crate::words::is_test;
 
 /// Beginnings of the paths where a text is enough: errors end here, as sentences for the operator.
-const MAY_BE_TEXTS: &[&str] = &["src/", "crates/cli/", "crates/node/", "crates/components/"];
+const MAY_BE_TEXTS: &[&str] = &["src/", "crates/cli/", "crates/node/"];
 
 /// Error types that are mere texts, without blanks.
 const TEXTS: &[&str] = &["String", "Vec<String>", "&str", "&'staticstr"];

@@ -181,7 +181,7 @@ pub(crate) enum CliCommand {
 }
 
 /// Returns the definition of the command line, with all its help.
-pub(crate) fn command() -> clap::Command {
+pub fn command() -> clap::Command {
     help::complete(Cli::command())
 }
 

@@ -2,7 +2,6 @@
 //! end check limits that depend on each other.
 
 pub(crate) use rustbalance_admin::limits::*;
-pub(crate) use rustbalance_components::limits::*;
 pub(crate) use rustbalance_config::limits::*;
 pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_node::limits::*;

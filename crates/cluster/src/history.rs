@@ -1,5 +1,5 @@
 //! Observes the replicated selection, and keeps each draw, swap and replacement as an event.
-//! `components::cluster` polls one [`SelectionHistory`] for the life of the process, logs the new
+//! `node::cluster` polls one [`SelectionHistory`] for the life of the process, logs the new
 //! events, and puts the recent ones into the status.
 //!
 //! Times and reasons come from the state's records (`changes`). A change without a record was

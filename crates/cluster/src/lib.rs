@@ -24,7 +24,7 @@
 //! | Where is a key handed to a joining node? | `hand_out` in [`keys::join`] |
 //! | Where is a key handed to a restarted node? | `build_hand_over` in `keys/vault/exchange.rs` |
 //!
-//! `components::cluster` connects this crate to the running services.
+//! `node::cluster` connects this crate to the running services.
 
 mod access;
 #[doc(hidden)]

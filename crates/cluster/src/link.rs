@@ -353,10 +353,7 @@ impl Link {
     }
 
     /// Runs the server's side of the handshake. Accepts a peer with any key.
-    pub(crate) async fn accept_on(
-        stream: PeerSocket,
-        identity: &Identity,
-    ) -> Result<Link, LinkError> {
+    pub(crate) async fn accept(stream: PeerSocket, identity: &Identity) -> Result<Link, LinkError> {
         let key = Arc::clone(&identity.key);
         let config = ServerConfig::builder_with_provider(Arc::new(tls::provider()))
             .with_protocol_versions(&[&version::TLS13])
@@ -522,7 +519,9 @@ pub(crate) mod tests {
             let (ours, theirs) = (identity(1), identity(2));
             let server = async {
                 let (stream, _) = listener.accept().await.expect("it comes");
-                let mut link = Link::accept(stream, &theirs).await.expect("a handshake");
+                let mut link = Link::accept(crate::socket::from_tcp(stream), &theirs)
+                    .await
+                    .expect("a handshake");
                 assert_eq!(link.peer(), ours.public());
                 let (route, text): (Route, String) = link.read().await.expect("a valid frame");
                 link.write(route, &format!("{text}!")).await.expect("it reads");
@@ -544,7 +543,7 @@ pub(crate) mod tests {
             let address = listener.local_addr().expect("it is bound").to_string();
             let server = async {
                 let (stream, _) = listener.accept().await.expect("it comes");
-                drop(Link::accept(stream, &identity(3)).await);
+                drop(Link::accept(crate::socket::from_tcp(stream), &identity(3)).await);
             };
             let ours = identity(1);
             let client = Link::connect(&address, &ours, identity(2).public());
@@ -564,7 +563,7 @@ pub(crate) mod tests {
             };
             let server = async {
                 let (stream, _) = listener.accept().await.expect("it comes");
-                Link::accept(stream, &identity(2)).await
+                Link::accept(crate::socket::from_tcp(stream), &identity(2)).await
             };
             let (_stream, linked) = futures::future::join(noise, server).await;
             assert!(matches!(linked, Err(LinkError::Io(_))));

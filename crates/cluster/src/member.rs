@@ -287,7 +287,7 @@ impl Member {
     }
 
     /// Founds a cluster with this machine as its only member. Accepts other machines on `listener`.
-    pub(crate) async fn found_on(
+    pub(crate) async fn found(
         host: Host,
         founding: Founding,
         listener: LinkListener,
@@ -323,7 +323,7 @@ impl Member {
     }
 
     /// Joins a cluster through one of `endpoints`. `listener` is bound to this machine's address.
-    pub(crate) async fn join_on(
+    pub(crate) async fn join(
         host: Host,
         endpoints: &[PeerEndpoint],
         listener: LinkListener,

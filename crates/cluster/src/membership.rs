@@ -1,5 +1,5 @@
 //! Keeps this machine in its cluster, and carries out the operator's `cluster` commands.
-//! `components::cluster` runs it.
+//! `node::cluster` runs it.
 //!
 //! The machine becomes a new member, with a new ID, after each restart and each time it has lost
 //! contact with the other nodes. In between it is in *rediscovery*: it searches for those nodes. If
@@ -195,7 +195,7 @@ impl Membership {
     /// # Errors
     /// [`CommandError`] if the machine cannot continue.
     #[doc(hidden)]
-    pub async fn run_on(&self, listener: &LinkListener) -> Result<(), CommandError> {
+    pub async fn run(&self, listener: &LinkListener) -> Result<(), CommandError> {
         // Load the rounds here and not in `new`. When `new` runs, this machine's previous process
         // may still be writing the file.
         let stored = Rounds::load(&self.state_dir);
@@ -297,14 +297,13 @@ impl Membership {
                 return Err(CommandError::Lost);
             }
             MembershipCommand::Found => {
-                Member::found_on(self.host.clone(), Founding::default(), Arc::clone(listener))
-                    .await?
+                Member::found(self.host.clone(), Founding::default(), Arc::clone(listener)).await?
             }
             MembershipCommand::Refound => {
                 let before = self.file.get()?.ok_or(CommandError::Outside)?;
                 let me = self.identity();
                 let founding = founding_without_absent(&before, |entry| entry.machine == me);
-                Member::found_on(self.host.clone(), founding, Arc::clone(listener)).await?
+                Member::found(self.host.clone(), founding, Arc::clone(listener)).await?
             }
             MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
             MembershipCommand::Forget => {
@@ -327,7 +326,7 @@ impl Membership {
         let mut host = self.host.clone();
         host.arrival.ticket = Some(ticket);
         host.arrival.services = host.keeper.services();
-        Member::join_on(host, &endpoints, Arc::clone(listener)).await
+        Member::join(host, &endpoints, Arc::clone(listener)).await
     }
 
     /// Run this member until it ends.

@@ -147,7 +147,7 @@ pub(crate) async fn rediscover_on(
         };
         match step {
             Step::Join(endpoint) => {
-                match Member::join_on(host.clone(), &[endpoint], Arc::clone(listener)).await {
+                match Member::join(host.clone(), &[endpoint], Arc::clone(listener)).await {
                     Ok(member) => return Ok(member),
                     Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
                     Err(MemberError::NotLetIn(why)) if logged_refusal.as_ref() != Some(&why) => {
@@ -158,7 +158,7 @@ pub(crate) async fn rediscover_on(
                 }
             }
             Step::Found(founding) => {
-                return Member::found_on(host.clone(), founding, Arc::clone(listener)).await;
+                return Member::found(host.clone(), founding, Arc::clone(listener)).await;
             }
             Step::StayOutside => return Err(Rejection::Stranger.into()),
         }
@@ -353,7 +353,7 @@ async fn answer_link(
     moves: &MovedAddresses,
     own_answer: MeetAnswer,
 ) -> Result<(), LinkError> {
-    let mut link = Link::accept_on(stream, &host.identity).await?;
+    let mut link = Link::accept(stream, &host.identity).await?;
     if !known.contains(&link.peer()) {
         return Err(LinkError::Astray);
     }

@@ -7,7 +7,7 @@
 //!
 //! The daemon runs an instance of every service, as an OnionBalance backend does: an onion service
 //! with its own address, whose introduction points are published under the service's address. The
-//! daemon itself publishes no descriptor. The crate `components` calls [`run`], receives the
+//! daemon itself publishes no descriptor. The crate `node` calls [`run`], receives the
 //! instances' descriptors as reports, and passes their introduction points on to the code that
 //! publishes the service's descriptor.
 //!

@@ -19,10 +19,10 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
-use rustbalance_components::change_lock::ChangeLock;
-use rustbalance_components::command::{ChangeKind, RunCommand};
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_components::served;
+use crate::change_lock::ChangeLock;
+use crate::command::{ChangeKind, RunCommand};
+use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::served;
 use rustbalance_config::FullConfig;
 use rustbalance_config::resolved::{Declared, ResolvedService};
 use rustbalance_onion::FileMask;
@@ -107,7 +107,7 @@ impl ServiceDefinition {
         let (service, extension) =
             config.check_added(&self.table, &self.base).map_err(|error| invalid(&error))?;
         let mut problems = missing_handlers(&service, handlers);
-        problems.extend(rustbalance_components::clients::directory_problem(&service));
+        problems.extend(crate::clients::directory_problem(&service));
         if config.vault.requires_memory && key.protection() == Protection::Plain {
             problems.push("[vault] memory = \"require\", but no more memory can be locked".into());
         }

@@ -17,6 +17,9 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::keys::vault::{Vault, VaultError, on_own_thread};
+use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::{admission, circuits};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::probe::ProbeRefused;
@@ -35,9 +38,6 @@ use rustbalance_admin::{
     ReloadAnswer, StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused,
     VaultAnswer, VaultCommand, VaultRefused, VerdictRequest, onionbalance,
 };
-use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_components::{admission, circuits};
 use rustbalance_onion::probe::ProbeReport;
 use rustbalance_onion::service::clients::ExportedClients;
 use rustbalance_onion::status::DescriptorStatus as Published;

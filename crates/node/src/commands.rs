@@ -6,13 +6,13 @@ mod tickets;
 
 use std::sync::Arc;
 
+use crate::clients;
+use crate::command::ChangeKind;
+use crate::keys::vault::on_own_thread;
 use futures::future::BoxFuture;
 use rustbalance_admin::{
     ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer, ClusterCommand, ClusterRefused,
 };
-use rustbalance_components::clients;
-use rustbalance_components::command::ChangeKind;
-use rustbalance_components::keys::vault::on_own_thread;
 
 use crate::lifecycle::upgrade::{OldProcess, send_clients};
 use crate::wiring::Components;

@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::command::ChangeKind;
+use crate::keys::vault::on_own_thread;
+use crate::registry::ServiceShared;
+use crate::{clients, link_ports, outages};
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, maybe_done};
-use rustbalance_components::command::ChangeKind;
-use rustbalance_components::keys::vault::on_own_thread;
-use rustbalance_components::registry::ServiceShared;
-use rustbalance_components::{clients, link_ports, outages};
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
 use rustbalance_tor::{OnionClient, TorStack};
 use rustbalance_types::clock;
@@ -78,7 +78,7 @@ impl ControlCore {
         }
         let serve = || {
             #[cfg(feature = "fault-injection")]
-            rustbalance_components::fault::inject_into_control_core();
+            crate::fault::inject_into_control_core();
             match Driver::new() {
                 Ok(driver) => driver.block_on(self.serve(predecessor, calls)),
                 Err(error) => Err(format!("cannot start the control core: {error}")),

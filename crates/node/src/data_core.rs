@@ -14,14 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::cores::Cores;
+use crate::command::RunCommand;
+use crate::cores::Cores;
 #[cfg(feature = "fault-injection")]
-use rustbalance_components::fault::inject_into_data_core;
-use rustbalance_components::list_tasks::for_each;
-use rustbalance_components::listeners::Listeners;
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_components::stacks::Stacks;
+use crate::fault::inject_into_data_core;
+use crate::list_tasks::for_each;
+use crate::listeners::Listeners;
+use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::stacks::Stacks;
 use rustbalance_link::LinkRecord;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, Service, SessionStream};

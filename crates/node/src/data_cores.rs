@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::thread::JoinHandle;
 
-use rustbalance_components::turbo::{AddError, InstanceThreads};
+use crate::turbo::{AddError, InstanceThreads};
 use rustbalance_host::cpus::Plan;
 use rustbalance_runtime::pinning;
 use rustbalance_types::sync::Mutex;

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rustbalance_components::daemons::DaemonOptions;
-use rustbalance_components::keys::vault::{SealedKeysContext, sources};
-use rustbalance_components::memory::MemoryBudget;
+use crate::daemons::DaemonOptions;
+use crate::keys::vault::{SealedKeysContext, sources};
+use crate::memory::MemoryBudget;
 use rustbalance_config::{Config, FullConfig};
 use rustbalance_host::cpus::Plan;
 use rustbalance_host::sizing::{plan, turbo_options};

@@ -1,5 +1,4 @@
-//! Assembles the parts of the crate `components` into a running process. This crate starts the
-//! threads, reloads the configuration, and carries out upgrades.
+//! A running process: its components with their loops, its threads, and its life cycle.
 //!
 //! | module | job |
 //! |---|---|
@@ -28,33 +27,65 @@ mod admin_handler;
 #[cfg(not(feature = "admin"))]
 #[path = "no_admin_handler.rs"]
 mod admin_handler;
+pub mod admission;
+pub mod bootstrap;
 pub mod capacity;
+pub mod change_lock;
+pub mod circuits;
+pub mod clients;
+#[cfg(feature = "cluster")]
+pub mod cluster;
+#[cfg(not(feature = "cluster"))]
+#[path = "no_cluster.rs"]
+pub mod cluster;
+pub mod command;
 mod commands;
 mod control_core;
 mod control_socket;
+pub mod cores;
+pub mod daemons;
 mod data_core;
 mod data_cores;
 mod error;
 mod events;
+#[cfg(feature = "fault-injection")]
+pub mod fault;
 mod handlers;
+pub mod health;
+pub mod hostname_files;
+pub mod hydra;
+pub mod keys;
 pub mod launch;
 mod lifecycle;
 pub mod limits;
+pub mod link_ports;
+pub mod list_tasks;
+pub mod listeners;
+pub mod memory;
 mod notice;
+pub mod onion_clients;
 pub mod options;
+pub mod outages;
 pub mod preflight;
 mod progress;
 mod provided_keys;
+pub mod recent;
+pub mod registry;
 mod reload_queue;
 mod running;
+pub mod served;
+pub mod serving;
+pub mod stacks;
 pub mod standalone_probe;
 pub mod state_files;
 mod status;
+pub mod test_circuits;
 mod test_client;
+pub mod turbo;
 mod wiring;
 
-pub use rustbalance_components::change_lock::ChangeError;
-pub use rustbalance_components::keys::vault::VaultError;
+pub use self::change_lock::ChangeError;
+pub use self::keys::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
 pub use self::added::{AddedService, NewService, ServiceError};

@@ -32,8 +32,8 @@ pub(crate) mod upgrade;
 #[path = "lifecycle/no_upgrade.rs"]
 pub(crate) mod upgrade;
 
-use rustbalance_components::change_lock::ChangeLock;
-use rustbalance_components::command::RunCommand;
+use crate::change_lock::ChangeLock;
+use crate::command::RunCommand;
 use tokio::sync::watch;
 
 use self::machine::LifecycleMachine;

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use rustbalance_components::circuits;
+use crate::circuits;
 use rustbalance_types::stream::CircuitId;
 
 use crate::lifecycle::context::ProcessContext;

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_components::daemons::DaemonOptions;
-use rustbalance_components::keys::receiving::ReceivingService;
-use rustbalance_components::memory::MemoryBudget;
+use crate::daemons::DaemonOptions;
+use crate::keys::receiving::ReceivingService;
+use crate::memory::MemoryBudget;
 use rustbalance_config::full::ConfigExtension;
 use rustbalance_config::resolved::ResolvedService;
 use rustbalance_config::{Cluster, Hydra};
@@ -141,34 +141,11 @@ impl WantedServices {
     }
 }
 
-impl Options {
-    /// Takes the services out of a program's options. Keys that these lack get their defaults.
-    pub(crate) fn take_services(&mut self) -> WantedServices {
-        let extension = ConfigExtension::default();
-        let keyed = self.services.drain(..).map(|service| service.resolve(&extension));
-        let receiving = self.cluster.1.drain(..).map(|service| service.resolve(&extension));
-        WantedServices { keyed: keyed.collect(), receiving: receiving.collect() }
-    }
-}
-
 impl ServiceOptions {
     /// Returns the service with its whole configuration.
     pub(crate) fn resolve(self, extension: &ConfigExtension) -> KeyedService {
         let extension = extension.service(&self.settings.name);
         let resolved = extension.resolve(self.settings, self.ports, self.circuit_limits);
         KeyedService { resolved, keys: self.keys }
-    }
-}
-
-impl FromCluster {
-    /// Returns the service with its whole configuration.
-    fn resolve(self, extension: &ConfigExtension) -> ReceivingService {
-        let extension = extension.service(&self.settings.name);
-        ReceivingService {
-            resolved: extension.resolve(self.settings, self.ports, self.circuit_limits),
-            key_file: self.key_file,
-            credentials_file: self.credentials_file,
-            warn_before: self.warn_before,
-        }
     }
 }

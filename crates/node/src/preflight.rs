@@ -25,9 +25,9 @@ use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
-use rustbalance_components::keys::vault::{address_file, address_of, source};
-use rustbalance_components::registry::revisions_file;
-use rustbalance_components::{clients, cluster, daemons, served};
+use crate::keys::vault::{address_file, address_of, source};
+use crate::registry::revisions_file;
+use crate::{clients, cluster, daemons, served};
 use rustbalance_config::resolved::Declared;
 use rustbalance_config::{CircuitEngine, Config, FullConfig, InstanceCount, Service};
 use rustbalance_host::sizing::{configured_data_cores, turbo_options};

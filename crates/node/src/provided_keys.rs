@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_components::keys::vault::{address_file, read_address, source};
+use crate::keys::vault::{address_file, read_address, source};
 use rustbalance_config::Config;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{MasterKey, Protection};

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::admission;
+use crate::change_lock::ChangeError;
+use crate::circuits;
 use futures::channel::oneshot;
 use rustbalance_admin::status::{FullStatus, TurboStatus};
 use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, TrafficRefused};
 use rustbalance_admin::{TurboCommand, TurboRefused};
-use rustbalance_components::admission;
-use rustbalance_components::change_lock::ChangeError;
-use rustbalance_components::circuits;
 use rustbalance_config::{FullConfig, restart};
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;

@@ -7,9 +7,9 @@
 use std::io;
 use std::path::Path;
 
-use rustbalance_components::keys::stored_credentials;
-use rustbalance_components::keys::vault::address_file;
-use rustbalance_components::registry::revisions_file;
+use crate::keys::stored_credentials;
+use crate::keys::vault::address_file;
+use crate::registry::revisions_file;
 use rustbalance_config::Config;
 use rustbalance_host::sizing::choice;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};

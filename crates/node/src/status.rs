@@ -13,16 +13,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::admission;
+use crate::bootstrap::Bootstrap;
+use crate::cores::Cores;
+use crate::registry::ServiceShared;
+use crate::stacks::Stacks;
 use rustbalance_admin::status::{
     BackendStatus, ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus,
     DiskStatus, FullStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus,
     ServiceStatusExtension, ServingStatus, VaultStatus, VerificationStatus,
 };
-use rustbalance_components::admission;
-use rustbalance_components::bootstrap::Bootstrap;
-use rustbalance_components::cores::Cores;
-use rustbalance_components::registry::ServiceShared;
-use rustbalance_components::stacks::Stacks;
 use rustbalance_link::group::SpawnKind;
 use rustbalance_link::trusted_time::{self, ClockError};
 use rustbalance_onion::service::clients::auth_lines;

@@ -6,11 +6,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use crate::command::RunCommand;
+use crate::registry::ServiceRegistry;
+use crate::test_circuits::TestCircuits;
 use async_trait::async_trait;
 use futures::io::{AsyncRead, AsyncWrite};
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::registry::ServiceRegistry;
-use rustbalance_components::test_circuits::TestCircuits;
 use rustbalance_proxy::handoff::Handoff;
 use rustbalance_runtime as runtime;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};

@@ -28,21 +28,21 @@
 
 use std::sync::Arc;
 
-use rustbalance_components::bootstrap::Bootstrap;
-use rustbalance_components::change_lock::ChangeLock;
-use rustbalance_components::cluster::Cluster;
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::cores::Cores;
-use rustbalance_components::daemons::Daemons;
-use rustbalance_components::hostname_files::HostnameFiles;
-use rustbalance_components::hydra::Hydra;
-use rustbalance_components::keys::vault::Vault;
-use rustbalance_components::listeners::Listeners;
-use rustbalance_components::memory::Memory;
-use rustbalance_components::recent::RecentCounts;
-use rustbalance_components::registry::ServiceRegistry;
-use rustbalance_components::stacks::Stacks;
-use rustbalance_components::turbo::Turbo;
+use crate::bootstrap::Bootstrap;
+use crate::change_lock::ChangeLock;
+use crate::cluster::Cluster;
+use crate::command::RunCommand;
+use crate::cores::Cores;
+use crate::daemons::Daemons;
+use crate::hostname_files::HostnameFiles;
+use crate::hydra::Hydra;
+use crate::keys::vault::Vault;
+use crate::listeners::Listeners;
+use crate::memory::Memory;
+use crate::recent::RecentCounts;
+use crate::registry::ServiceRegistry;
+use crate::stacks::Stacks;
+use crate::turbo::Turbo;
 use rustbalance_config::full::ConfigExtension;
 use rustbalance_onion::Instances;
 use rustbalance_torcontrol::ControlEvent;

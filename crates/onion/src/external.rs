@@ -10,7 +10,7 @@
 //! | draining | it was told to stop taking new clients |
 //! | failed | it has no points left, or only stale ones; with new points it serves again |
 //!
-//! The crate `components` reports the points of daemons and nodes, and [`self::remote`] those of
+//! The crate `node` reports the points of daemons and nodes, and [`self::remote`] those of
 //! remote instances. Both run on the control core and write to the service's [instance
 //! table](crate::instance_table), which then wakes the publisher. The status report also reads that
 //! table.

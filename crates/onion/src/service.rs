@@ -110,6 +110,18 @@ impl Service {
         }
     }
 
+    /// Creates a service on `instances` instances of its own, which all keep points.
+    #[cfg(test)]
+    pub(crate) fn for_tests(
+        settings: ServiceSettings,
+        instances: usize,
+        externals: Vec<crate::ExternalConfig>,
+        overload: Arc<Overload>,
+    ) -> Arc<Service> {
+        let count = u16::try_from(instances).expect("an instance's number has 16 bits");
+        crate::Instances::new(count, count).create_service(settings, externals, overload, None)
+    }
+
     /// Returns the components that verify an introduction.
     pub(crate) fn acceptor(&self) -> IntroAcceptor<'_> {
         let Service { subcredentials, pow, dispatcher, .. } = self;

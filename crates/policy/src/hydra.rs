@@ -9,7 +9,7 @@
 //! | 4 | once HSDirs have these descriptors, the flooded points close; client circuits stay open |
 //! | 5 | the replaced instance gets fresh points, and becomes a standby |
 //!
-//! The crate `components` runs these steps. Hydra's swaps of whole nodes are decided in
+//! The crate `node` runs these steps. Hydra's swaps of whole nodes are decided in
 //! [`crate::roulette`].
 
 pub mod detector;

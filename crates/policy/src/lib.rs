@@ -9,7 +9,7 @@
 //! | [`turbo`] | which instance is added, drained or removed next |
 //!
 //! Each state machine takes time and randomness as arguments, so a test drives it with a list of
-//! events. The crate `components` runs Hydra and Turbo, and a cluster's leader runs Roulette.
+//! events. The crate `node` runs Hydra and Turbo, and a cluster's leader runs Roulette.
 //! Roulette does not choose the node that uploads the descriptors; `cluster::draw` does that.
 
 pub mod hydra;

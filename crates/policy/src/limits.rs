@@ -27,7 +27,7 @@ pub const HYDRA_PEER_BASELINE_SECONDS: u64 = HYDRA_HALF_LIFE_SECONDS_DEFAULT;
 /// The *hold time*: how long a high rate has to last to count as a flood.
 pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
 /// The longest hold time. A steady flood is detected within twice the hold time.
-/// `components::health` waits for twice this maximum before it reacts to an unhealthy instance. So
+/// `node::health` waits for twice this maximum before it reacts to an unhealthy instance. So
 /// Hydra, which can bring in a standby, reacts to a flood first.
 pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
 /// The divisor for pauses in a flood. The detector measures how long the rate has been high. During

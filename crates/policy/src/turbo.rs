@@ -1,4 +1,4 @@
-//! Turbo changes the number of in-process instances at run time. `components::turbo` calls
+//! Turbo changes the number of in-process instances at run time. `node::turbo` calls
 //! [`steps`] repeatedly, and carries out the steps that it returns.
 //!
 //! An instance is removed in three steps: [`TurboStep::Drain`], [`TurboStep::Leave`] and

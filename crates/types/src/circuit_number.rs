@@ -1,6 +1,6 @@
 //! Gives each client circuit one number that is unique in the process, as tor does. The crate
 //! `onion` allocates the numbers. `proxy` sends them to backends in tor's form of the PROXY
-//! protocol header (the *PROXY line*). `components` finds the circuit for a number.
+//! protocol header (the *PROXY line*). `node` finds the circuit for a number.
 //!
 //! Numbers run from 1 to `CIRCUIT_NUMBER_MAX`. The process has one counter, so a number is reused
 //! only after all others. The counter begins at random, because a backend sees the numbers of

@@ -9,7 +9,7 @@
 //! A node without the master key publishes its descriptors with a file of credentials. A key file
 //! may be *sealed*, that is encrypted with `age`.
 //!
-//! The crate `components` loads keys through [`unlock`], `onion::descriptor` gets a period's
+//! The crate `node` loads keys through [`unlock`], `onion::descriptor` gets a period's
 //! credentials, and `config::generate` and `cli` make and import keys. The module `cluster::keys`
 //! hands keys to another node: `transfer` encrypts them for that node, and `grant` signs the
 //! statement that the node may have them.

@@ -72,7 +72,7 @@ fn an_upgrade_shows_what_it_waits_for_and_the_signal_that_ends_it() {
 fn an_embedding_program_gets_no_signal() {
     let place = place();
     let config = FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right");
-    let _running = Launch::new_full(config).start(drop).expect("no network is needed");
+    let _running = Launch::new_full(config).spawn(drop).expect("no network is needed");
     let status = || rustbalance_admin::client::status(&place.path(SOCKET[1])).ok();
     super::wait_until("the program answers", 30, status).expect("the program has a socket");
     fails(&place, &SOCKET, "Launch::take_over");

@@ -65,7 +65,7 @@ impl Process {
         let (mut process, listener) = Process::new(key, master, is_open, directory()).await;
         let mut host = process.host.clone();
         host.arrival.ticket = Some(ticket(founder, 1));
-        let member = Member::join(host, &founder.endpoints(), listener).await;
+        let member = Member::join(host, &founder.endpoints(), Arc::new(listener)).await;
         process.member = Some(member.expect("the ticket is valid"));
         process
     }
@@ -113,7 +113,7 @@ impl Process {
             }
             _ => panic!("the message {message:?} has no test"),
         };
-        let (cluster, machine) = receiver.whose();
+        let (cluster, machine) = (receiver.cluster_id(), receiver.machine());
         let asker = Arc::new(Asker { identity: self.host.identity.clone(), cluster, id });
         let peer = Peer { machine, addresses: receiver.endpoints().remove(0).addresses };
         let mut line = MemberClient::new(asker, receiver.id(), peer);
@@ -128,7 +128,7 @@ impl Process {
             member.end().await;
         }
         let (host, listener) = machine(self.key).await;
-        Member::join(host, &receiver.endpoints()[..1], listener).await.is_ok()
+        Member::join(host, &receiver.endpoints()[..1], Arc::new(listener)).await.is_ok()
     }
 }
 
@@ -172,7 +172,8 @@ fn documented_rows() -> Vec<(String, Vec<bool>)> {
 async fn cluster() -> (Process, [Process; 5]) {
     let master = MasterKey::generate();
     let (mut receiver, listener) = Process::new(1, &master, true, directory()).await;
-    let founder = Member::found(receiver.host.clone(), Founding::default(), listener).await;
+    let founder =
+        Member::found(receiver.host.clone(), Founding::default(), Arc::new(listener)).await;
     let founder = receiver.member.insert(founder.expect("a founder needs no other")).clone();
     let member = Process::join(2, &master, true, &founder).await;
     let keyless = Process::join(3, &master, false, &founder).await;
@@ -246,7 +247,7 @@ fn a_copy_that_was_admitted_at_its_address_adds_no_client_and_locks_nothing() {
         let founding = Founding { known, ..Founding::default() };
         let listener = TcpListener::bind(&copy.host.arrival.addresses[0]).await;
         let listener = listener.expect("the copy has had this port");
-        let _answering = Member::found(copy.host.clone(), founding, listener).await;
+        let _answering = Member::found(copy.host.clone(), founding, Arc::new(listener)).await;
         for row in ["clients", "lock", "wipe", "request for keys"] {
             assert!(!copy.vault.has_effect(row, &receiver.vault).await, "{row}");
         }
@@ -273,7 +274,7 @@ fn a_copy_does_not_draw_a_node_in_rediscovery_away_from_the_original() {
         let mut founders = Vec::new();
         for _ in ["original", "copy"] {
             let (host, listener) = machine(1).await;
-            let member = Member::found(host.clone(), founding.clone(), listener).await;
+            let member = Member::found(host.clone(), founding.clone(), Arc::new(listener)).await;
             founders.push((host, member.expect("a founder needs no other")));
         }
         let stored = membership(vec![endpoint(&founders[0].0), endpoint(&waiting)]);
@@ -282,6 +283,6 @@ fn a_copy_does_not_draw_a_node_in_rediscovery_away_from_the_original() {
             rediscover(&waiting, &stored, (&listener, LONGEST)),
             founders[1].0.send_addresses(&there)
         );
-        assert_eq!(joined.expect("the machine is known").whose().0, founders[0].1.whose().0);
+        assert_eq!(joined.expect("the machine is known").cluster_id(), founders[0].1.cluster_id());
     });
 }

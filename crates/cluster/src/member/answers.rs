@@ -96,7 +96,7 @@ impl Member {
 
     /// Runs the handshake, then answers requests until the link ends.
     async fn handle_link(&self, stream: PeerSocket, mut slot: LinkSlot) -> Result<(), LinkError> {
-        let mut link = Link::accept_on(stream, &self.asker.identity).await?;
+        let mut link = Link::accept(stream, &self.asker.identity).await?;
         loop {
             let peer = link.peer();
             let is_member_key = self.has_member(|_, machine| machine == peer);

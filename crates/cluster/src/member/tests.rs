@@ -45,14 +45,20 @@ pub(crate) async fn machine(number: u8) -> (Host, TcpListener) {
 /// The only member of a new cluster.
 pub(crate) async fn founder() -> Member {
     let (one, listener) = machine(1).await;
-    Member::found(one, Founding::default(), listener).await.expect("it is alone")
+    Member::found(one, Founding::default(), Arc::new(listener)).await.expect("it is alone")
 }
 
 /// A ticket of this member's.
 pub fn ticket(member: &Member, signer: u8) -> String {
     let (lifetime, now) = (Duration::from_secs(600), clock::wall());
     let place = (member.endpoints(), member.current().last());
-    let ticket = Ticket::new(member.whose(), lifetime, (Grant::None, None), place, now);
+    let ticket = Ticket::new(
+        (member.cluster_id(), member.machine()),
+        lifetime,
+        (Grant::None, None),
+        place,
+        now,
+    );
     ticket.expect("it grants nothing").sign(&identity(signer)).expect("it can sign")
 }
 
@@ -61,7 +67,7 @@ pub(crate) async fn join(number: u8, ticket: &str) -> Result<Member, MemberError
     let (mut host, listener) = machine(number).await;
     let doors = Ticket::read(ticket).expect("it is one").doors;
     host.arrival.ticket = Some(ticket.to_owned());
-    Member::join(host, &doors, listener).await
+    Member::join(host, &doors, Arc::new(listener)).await
 }
 
 /// Have a command committed, as soon as a member leads.
@@ -83,7 +89,7 @@ fn what_is_no_question_to_a_member_ends_the_link_and_is_counted() {
     run(async {
         let (one, listener) = machine(1).await;
         let address = listener.local_addr().expect("it is bound").to_string();
-        let founder = Member::found(one, Founding::default(), listener).await;
+        let founder = Member::found(one, Founding::default(), Arc::new(listener)).await;
         let founder = founder.expect("it is alone");
         // The second is one, of another cluster.
         for (count, text) in [(1, "noise"), (2, "Lives")] {
@@ -105,7 +111,8 @@ fn a_stolen_ticket_lets_nobody_in_and_brings_no_keys() {
         let (lifetime, now) = (Duration::from_secs(600), clock::wall());
         let place = (founder.endpoints(), founder.current().last());
         let grant = (Grant::Master, Some(identity(2).public()));
-        let stolen = Ticket::new(founder.whose(), lifetime, grant, place, now);
+        let stolen =
+            Ticket::new((founder.cluster_id(), founder.machine()), lifetime, grant, place, now);
         let stolen = stolen.expect("it names a machine").sign(&identity(1)).expect("it can sign");
 
         let thief = join(3, &stolen).await.map(|member| member.id());
@@ -135,7 +142,9 @@ fn a_machine_that_cannot_be_reached_does_not_stop_the_one_that_lets_it_in() {
         host.arrival.ticket = Some(text.clone());
         let doors = Ticket::read(&text).expect("it is one").doors;
         let mut joins =
-            tokio::spawn(async move { Member::join(host, &doors, listener).await.is_ok() });
+            tokio::spawn(
+                async move { Member::join(host, &doors, Arc::new(listener)).await.is_ok() },
+            );
         let mut state = founder.state();
         state.wait_for(|now| now.members().len() == 2).await.expect("it is let in");
         let joined = tokio::time::timeout(Duration::from_secs(3), &mut joins).await;

@@ -77,7 +77,9 @@ impl Machine {
         let life = Arc::new(Membership::new(host, waits, self.state_dir.path().to_owned()));
         let (worker, listener) = (Arc::clone(&life), self.listener.try_clone());
         let listener = listener.expect("there are descriptors");
-        let work = tokio::spawn(async move { worker.run(&listener).await });
+        let work = tokio::spawn(async move {
+            worker.run(&crate::socket::duplicate(&listener).expect("it is open")).await
+        });
         self.process = Some((life, work.abort_handle()));
     }
 
@@ -404,7 +406,7 @@ fn a_copy_of_a_machine_is_not_let_in_while_the_machine_lives() {
         let copy = host(2, &socket);
         let join = async |copy: Host| {
             let listener = duplicate(&socket).expect("there are descriptors");
-            Member::join_on(copy, &node.member().endpoints(), listener).await
+            Member::join(copy, &node.member().endpoints(), listener).await
         };
         let refused = join(copy.clone()).await.map(|member| member.id());
         assert!(

@@ -146,7 +146,7 @@ fn a_member_whose_renewals_are_answered_slowly_publishes() {
         let round_trip = Pace::LAN.lease() * 2 / 5;
         let address = far(listener.local_addr().expect("it is bound"), round_trip).await;
         host.arrival.addresses = vec![address.to_string()];
-        let leader = Member::found(host, Founding::default(), listener).await;
+        let leader = Member::found(host, Founding::default(), Arc::new(listener)).await;
         let leader = Worker::new(leader.expect("it is alone"), Waits::default());
         let follower = join(2, &ticket(leader.node.member(), 1)).await.expect("it has a ticket");
         let follower = Worker::new(follower, Waits::default());

@@ -342,7 +342,10 @@ mod tests {
     async fn echo(listener: TcpListener, asked: Arc<Notify>, answer: Arc<Notify>) {
         let mut is_first = true;
         while let Ok((stream, _)) = listener.accept().await {
-            let Ok(mut link) = Link::accept(stream, &identity(2)).await else { continue };
+            let Ok(mut link) = Link::accept(crate::socket::from_tcp(stream), &identity(2)).await
+            else {
+                continue;
+            };
             while let Ok((route, number)) = link.read::<u32>().await {
                 if std::mem::take(&mut is_first) {
                     asked.notify_one();

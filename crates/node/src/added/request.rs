@@ -3,9 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use rustbalance_components::change_lock::ChangeError;
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::registry::ServiceShared;
+use crate::change_lock::ChangeError;
+use crate::command::RunCommand;
+use crate::registry::ServiceShared;
 use rustbalance_config::builder::ServiceBuilder;
 use rustbalance_config::{ConfigError, Problem};
 use rustbalance_onion::status::PublisherStatus;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::command::RunCommand;
 use rustbalance_admin::http::token::Token;
 use rustbalance_admin::{StatusSource, http};
-use rustbalance_components::command::RunCommand;
 use rustbalance_config::DASHBOARD_SOCKET;
 
 use super::AdminHandler;

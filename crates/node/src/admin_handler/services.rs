@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::keys::vault::on_own_thread;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::services::{
     AddRequest, InheritedService, ListedService, ServiceCommands, ServiceRefused,
 };
-use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_vault::client_keys::ClientKey;
 use rustbalance_vault::control_port;
 

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rustbalance_components::command::ChangeKind;
-use rustbalance_components::keys::vault::on_own_thread;
+use crate::command::ChangeKind;
+use crate::keys::vault::on_own_thread;
 use rustbalance_torcontrol::{
     AddOnionError, AddedOnion, ControlEvent, Controlled, ListedOnion, NetworkState, OnionRequest,
 };

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::health;
-use rustbalance_components::keys::vault::renewal;
-use rustbalance_components::registry::{ControlPart, ServiceShared};
+use crate::command::RunCommand;
+use crate::health;
+use crate::keys::vault::renewal;
+use crate::registry::{ControlPart, ServiceShared};
 use rustbalance_onion::Publisher;
 use rustbalance_onion::external::remote;
 use rustbalance_onion::publish::fence::Fence;

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
+use crate::command::RunCommand;
+use crate::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_onion::status::ServiceState;
 
 use crate::wiring::Components;

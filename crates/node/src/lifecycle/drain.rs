@@ -16,7 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_components::command::RunCommand;
+use crate::command::RunCommand;
 use rustbalance_onion::service::eviction;
 use rustbalance_proxy::IdleLimit;
 use rustbalance_types::clock;

@@ -12,8 +12,8 @@
 //! | [`HandOverStage`] | how far it has handed over to a new process | `offer`, `hand_over` |
 //! | [`DrainStep`] | how far it has ended | `drain_step_ended` |
 
-use rustbalance_components::change_lock::ChangeError;
-use rustbalance_components::command::{ChangeKind, RunCommand};
+use crate::change_lock::ChangeError;
+use crate::command::{ChangeKind, RunCommand};
 
 use super::steps::{
     DrainAction, DrainFacts, DrainStep, HandOverAction, HandOverEvent, HandOverStage, OfferFacts,

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use rustbalance_components::registry::ServiceRegistry;
+use crate::registry::ServiceRegistry;
 use rustbalance_config::{Config, FullConfig};
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;

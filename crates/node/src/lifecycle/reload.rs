@@ -12,12 +12,10 @@ mod withdrawn_clients;
 
 use std::sync::Arc;
 
-use rustbalance_components::change_lock::{ChangeError, ChangeLock};
-use rustbalance_components::command::{ChangeKind, RunCommand};
-use rustbalance_components::keys::vault::{SealedKeysContext, VaultError};
-use rustbalance_components::registry::{
-    ServiceRegistry, ServiceShared, needs_new_generation, reconfigure,
-};
+use crate::change_lock::{ChangeError, ChangeLock};
+use crate::command::{ChangeKind, RunCommand};
+use crate::keys::vault::{SealedKeysContext, VaultError};
+use crate::registry::{ServiceRegistry, ServiceShared, needs_new_generation, reconfigure};
 use rustbalance_config::full::ConfigExtension;
 use rustbalance_config::{FullConfig, restart};
 use rustbalance_host::sizing::turbo_options;
@@ -233,9 +231,9 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    use rustbalance_components::daemons::{DaemonOptions, Daemons};
-    use rustbalance_components::listeners::Listeners;
-    use rustbalance_components::registry::testing::{keys, registry, service, settings};
+    use crate::daemons::{DaemonOptions, Daemons};
+    use crate::listeners::Listeners;
+    use crate::registry::testing::{keys, registry, service, settings};
     use rustbalance_proxy::config::{
         BackendAddress, CircuitLimits, ListenConfig, PortConfig, PortTarget,
     };

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use rustbalance_components::keys::receiving::ReceivingService;
-use rustbalance_components::keys::vault::SealedKeysContext;
-use rustbalance_components::served;
+use crate::keys::receiving::ReceivingService;
+use crate::keys::vault::SealedKeysContext;
+use crate::served;
 use rustbalance_config::resolved::{Declared, ResolvedService};
 use rustbalance_config::{Config, DASHBOARD_SERVICE, FullConfig, Service};
 use rustbalance_vault::unlock::Found;
@@ -112,11 +112,11 @@ fn resolve(config: &FullConfig, service: &Service) -> ResolvedService {
     #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
     let mut settings = service.settings.clone();
     #[cfg(feature = "fault-injection")]
-    if let Some(slots) = rustbalance_components::fault::rendezvous_slots() {
+    if let Some(slots) = crate::fault::rendezvous_slots() {
         settings.rendezvous_building_max = slots;
     }
     #[cfg(feature = "fault-injection")]
-    if let Some(age_max) = rustbalance_components::fault::circuit_age_max() {
+    if let Some(age_max) = crate::fault::circuit_age_max() {
         settings.defence.circuit_age_max = age_max;
     }
     let extension = config.extension.service(&settings.name);

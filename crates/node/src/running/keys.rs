@@ -3,8 +3,8 @@
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
+use crate::keys::vault::VaultError;
 use rustbalance_admin::ClusterVaultCommand;
-use rustbalance_components::keys::vault::VaultError;
 use rustbalance_vault::MasterKey;
 use rustbalance_vault::sealed::Passphrase;
 

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use crate::cores::Cores;
+use crate::registry::ServiceShared;
 use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus};
-use rustbalance_components::cores::Cores;
-use rustbalance_components::registry::ServiceShared;
 use rustbalance_link::group::SpawnKind;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::{Engine, ExternalState};

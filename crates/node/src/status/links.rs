@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+use crate::stacks::Stacks;
 use rustbalance_admin::status::{LinkStatus, LinkStatusExtension};
-use rustbalance_components::stacks::Stacks;
 use rustbalance_link::LinkRecord;
 
 /// The links at one moment.

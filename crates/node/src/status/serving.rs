@@ -4,11 +4,11 @@
 
 use std::cmp::Reverse;
 
+use crate::registry::ServiceShared;
+use crate::serving;
+use crate::stacks::Stacks;
 use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
-use rustbalance_components::registry::ServiceShared;
-use rustbalance_components::serving;
-use rustbalance_components::stacks::Stacks;
 
 use crate::wiring::Components;
 

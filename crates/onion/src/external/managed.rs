@@ -4,7 +4,7 @@
 //!
 //! The keys that decrypt the descriptor depend on its time period. That is usually a *live* period,
 //! one that our consensus has parameters for. While the daemon's consensus differs from ours, it
-//! may be the period before or after, so those are tried too. The crate `components` calls this
+//! may be the period before or after, so those are tried too. The crate `node` calls this
 //! module.
 
 use std::num::NonZeroU8;

@@ -23,7 +23,7 @@ fn service(locals: usize) -> Arc<Service> {
         weight,
     };
     let externals = [(Engine::Remote, 1), (Engine::Ctor, 3)].map(external).to_vec();
-    Service::new(settings, locals, externals, Arc::default())
+    Service::for_tests(settings, locals, externals, Arc::default())
 }
 
 /// So many points.

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The [`Fence`] keeps a machine that has lost the permit from uploading, even if that machine has
-//! not noticed the loss yet. The crate `components` implements the trait.
+//! not noticed the loss yet. The crate `node` implements the trait.
 
 use std::sync::Arc;
 

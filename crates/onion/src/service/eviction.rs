@@ -14,7 +14,7 @@
 //! | `Quiet`: its streams transfer nothing | - | 60 to 120 s | 10 s | the longest quiet |
 //! | `Moving`: its streams transfer bytes | - | - | 0 s | the one with the most queued bytes |
 //!
-//! The kinds are the variants of `EvictionRank`. `components::memory` calls this module once a
+//! The kinds are the variants of `EvictionRank`. `node::memory` calls this module once a
 //! second. The memory that a circuit uses is estimated by `crate::open_circuits`. A busy download
 //! is closed last, and only while memory is full.
 

@@ -4,10 +4,10 @@
 //! | reason | applies while | set by |
 //! |---|---|---|
 //! | [`Reason::HandedOver`] | another process takes over | `node::lifecycle` |
-//! | [`Reason::Replaced`] | a newer generation of the service takes over | `components` |
-//! | [`Reason::NotJoined`] | the process has not joined its cluster | `components::cluster` |
-//! | [`Reason::Alone`] | absent nodes may be the ones that serve | `components::cluster` |
-//! | [`Reason::NotDrawn`] | another node of the cluster publishes | `components::cluster` |
+//! | [`Reason::Replaced`] | a newer generation of the service takes over | `node` |
+//! | [`Reason::NotJoined`] | the process has not joined its cluster | `node::cluster` |
+//! | [`Reason::Alone`] | absent nodes may be the ones that serve | `node::cluster` |
+//! | [`Reason::NotDrawn`] | another node of the cluster publishes | `node::cluster` |
 //! | [`Reason::Clock`] | our clock is proven to be fast | the publisher |
 //! | [`Reason::Offline`] | there is no valid Tor directory | the publisher |
 //! | [`Reason::NoKeys`] | keys for the live time periods are locked or expired | the publisher |
@@ -93,7 +93,7 @@ pub struct PublishPermit {
     /// The reasons that are set, each with its message for the operator.
     withheld: Mutex<BTreeMap<Reason, String>>,
     /// Set when this node is [`Reason::Alone`], and has found by asking the HSDirs that no other
-    /// node publishes. `components` then gives this node the permit for one round.
+    /// node publishes. `node` then gives this node the permit for one round.
     is_unpublished: AtomicBool,
     /// Whether another publisher has had the permit since [`Self::take_returned`] last returned
     /// `true`.

@@ -1,5 +1,5 @@
 //! Keeps a service's introduction points across a reload and across processes, so that clients
-//! with a cached descriptor still reach the service. The crates `components` and `node` call these
+//! with a cached descriptor still reach the service. The crate `node` calls these
 //! methods. The file also connects [`Service`] to the [`PointWriter`], which stores the points on
 //! disk.
 //!

@@ -16,7 +16,7 @@ use crate::{ServiceSettings, limits};
 /// A service with so many instances, all of which run.
 pub fn service(instances: usize) -> Arc<Service> {
     let settings = ServiceSettings::for_tests("main");
-    let service = Service::new(settings, instances, Vec::new(), Arc::default());
+    let service = Service::for_tests(settings, instances, Vec::new(), Arc::default());
     service.local_instances().iter().for_each(|local| local.set_alive(true));
     service
 }

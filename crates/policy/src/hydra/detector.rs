@@ -3,8 +3,8 @@
 //! failing rendezvous, or an overloaded core with growing queues. The queue of proof of work does
 //! not count: a puzzle that works needs no second defence.
 //!
-//! Many clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
-//! handles. `components::hydra` polls one [`Detector`] for each instance.
+//! Many clients alone are not a flood. Harm at a usual rate is a fault, which `node::health`
+//! handles. `node::hydra` polls one [`Detector`] for each instance.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! The facts about the cluster that Hydra, the defence against floods, needs. The *peers* are the
-//! other nodes that serve the same onion address. `components::cluster` records the facts, and
-//! `components::hydra` reads them.
+//! other nodes that serve the same onion address. `node::cluster` records the facts, and
+//! `node::hydra` reads them.
 //!
 //! The cluster's *selection* is the set of nodes whose introduction points are published. The
 //! publishing node announces each round in the cluster's Raft log.

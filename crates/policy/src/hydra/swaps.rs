@@ -1,5 +1,5 @@
 //! Decides which in-process instances of a service are published, and when a standby replaces one.
-//! `components::hydra` polls [`Swaps`], and applies the role changes that it returns.
+//! `node::hydra` polls [`Swaps`], and applies the role changes that it returns.
 //!
 //! A replaced instance goes through these roles: `Named` (published), `Replaced` (its points still
 //! answer), `Closed` (its points are closed), `Standby` (it has fresh points). While one instance

@@ -4,7 +4,7 @@
 //! points, and closes the old ones after a *grace period*.
 //!
 //! The points are retired only once HSDirs have accepted descriptors without them
-//! ([`Visibility::Left`]). `components::cluster` polls one [`Grace`] for each service.
+//! ([`Visibility::Left`]). `node::cluster` polls one [`Grace`] for each service.
 
 use std::time::Duration;
 

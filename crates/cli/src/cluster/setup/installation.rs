@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use rustbalance_admin::client;
 use rustbalance_admin::status::ClusterStatus;
-use rustbalance_components::cluster;
 use rustbalance_config::place::SYSTEM_STATE_DIR;
 use rustbalance_config::{Config, FullConfig};
+use rustbalance_node::cluster;
 use rustbalance_types::clock;
 
 use super::config_file::ConfigFile;

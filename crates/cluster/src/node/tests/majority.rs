@@ -1,5 +1,6 @@
 //! A majority of the machines goes on, however far apart they are and whichever have died.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Worker, cluster, publisher, until};
@@ -20,11 +21,11 @@ async fn distant_cluster(pace: Pace, round_trip: Duration) -> Vec<Worker> {
         host.arrival.addresses = vec![address.to_string()];
         host.pace = pace;
         let member = match workers.first() {
-            None => Member::found(host, Founding::default(), listener).await,
+            None => Member::found(host, Founding::default(), Arc::new(listener)).await,
             Some(founder) => {
                 let ticket = host.arrival.ticket.insert(ticket(founder.node.member(), 1));
                 let endpoints = Ticket::read(ticket).expect("it is a ticket").doors;
-                Member::join(host, &endpoints, listener).await
+                Member::join(host, &endpoints, Arc::new(listener)).await
             }
         };
         workers.push(Worker::new(member.expect("it is admitted"), Waits::default()));

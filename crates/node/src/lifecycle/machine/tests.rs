@@ -5,8 +5,8 @@ mod world;
 
 use std::collections::BTreeSet;
 
-use rustbalance_components::change_lock::ChangeError;
-use rustbalance_components::command::{ChangeKind, RunCommand};
+use crate::change_lock::ChangeError;
+use crate::command::{ChangeKind, RunCommand};
 
 use self::world::World;
 use super::LifecycleMachine;

@@ -3,8 +3,8 @@
 
 use std::path::absolute;
 
-use rustbalance_components::keys::vault::address_of;
-use rustbalance_components::registry::ServiceShared;
+use crate::keys::vault::address_of;
+use crate::registry::ServiceShared;
 use rustbalance_config::{Config, DASHBOARD_SERVICE, FullConfig, Service, restart};
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;

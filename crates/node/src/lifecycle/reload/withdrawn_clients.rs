@@ -4,8 +4,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use rustbalance_components::command::ChangeKind;
-use rustbalance_components::keys::vault::{address_of, source};
+use crate::command::ChangeKind;
+use crate::keys::vault::{address_of, source};
 use rustbalance_config::Config;
 use rustbalance_vault::unlock::Unlocker;
 

@@ -6,9 +6,9 @@
 //! after the old process has released the state directory. From then on the old process refuses
 //! such commands, and the new process forwards its own.
 
+use crate::admission;
 use rustbalance_admin::client;
 use rustbalance_admin::status::pairs::{backends_of, services_of};
-use rustbalance_components::admission;
 
 use crate::lifecycle::context::ProcessContext;
 

@@ -7,14 +7,14 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use crate::clients;
+use crate::command::RunCommand;
+use crate::registry::{ServiceRegistry, ServiceShared};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::revocations::{DrainCommand, OldProcess};
 use rustbalance_admin::services::{InheritedService, ServiceRefused};
 use rustbalance_admin::upgrade::{HandoverTerms, LinkSuccession, Succession, SuccessionError};
-use rustbalance_components::clients;
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_config::DASHBOARD_SERVICE;
 use rustbalance_link::handover;
 use rustbalance_onion::service::permit::Reason;
@@ -308,8 +308,8 @@ fn is_reloading(registry: &ServiceRegistry) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_components::command::RunCommand;
-    use rustbalance_components::registry::testing::{registry, service};
+    use crate::command::RunCommand;
+    use crate::registry::testing::{registry, service};
     use rustbalance_onion::service::permit::Reason;
 
     use super::is_reloading;

@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::command::RunCommand;
+use crate::keys::vault::{KeyRemoval, OtherKeyHolder};
+use crate::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_admin::revocations::{DrainCommand, OldProcess, Unreached};
-use rustbalance_components::command::RunCommand;
-use rustbalance_components::keys::vault::{KeyRemoval, OtherKeyHolder};
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_proxy::{ProxySettings, ServiceProxy};
 use tokio::time::{sleep, timeout};
 

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::stacks::Stacks;
 use rustbalance_admin::upgrade::HandoverTerms;
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_components::stacks::Stacks;
 use rustbalance_tor::GuardShare;
 
 use crate::lifecycle::context::ProcessContext;

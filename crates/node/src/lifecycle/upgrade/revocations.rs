@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_admin::revocations::{OldProcess, Unreached};
-use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_onion::service::permit::Reason;
 
 use crate::limits;

@@ -7,10 +7,10 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::clients;
 use futures::future::join_all;
 use rustbalance_admin::revocations::{DrainCommand, OldProcess};
 use rustbalance_admin::upgrade::{Predecessor, Successor};
-use rustbalance_components::clients;
 use rustbalance_tor::{GuardShare, network};
 use rustbalance_types::{circuit_number, clock};
 use tokio::time::{sleep, timeout};
@@ -323,7 +323,7 @@ impl TakeOver {
         let wait_max = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
         let _ = timeout(wait_max, poll_until(|| !ration::is_throttled(stacks))).await;
         #[cfg(feature = "fault-injection")]
-        rustbalance_components::fault::while_unready().await;
+        crate::fault::while_unready().await;
         Ok(())
     }
 

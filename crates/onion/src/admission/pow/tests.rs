@@ -61,7 +61,7 @@ impl<'a> PowProcess<'a> {
     fn new(period: &'a PeriodKeys, state: &Path) -> PowProcess<'a> {
         let pow = PowSettings { enabled: true, queue_rate: Some(10), queue_burst: 10 };
         let settings = ServiceSettings { pow, ..ServiceSettings::for_tests("main") };
-        let service = Service::new(settings, 1, Vec::new(), Arc::default());
+        let service = Service::for_tests(settings, 1, Vec::new(), Arc::default());
         service.local_instances()[0].set_alive(true);
         service.subcredentials.set(vec![period.public.subcredential]);
         let netdir = construct_netdir().unwrap_if_sufficient();

@@ -12,7 +12,7 @@ use crate::{Service, ServiceSettings, limits};
 /// A service with two instances.
 fn service(overload: &Arc<Overload>) -> Arc<Service> {
     let settings = ServiceSettings::for_tests("main");
-    Service::new(settings, 2, Vec::new(), Arc::clone(overload))
+    Service::for_tests(settings, 2, Vec::new(), Arc::clone(overload))
 }
 
 /// The streams that a circuit may have.

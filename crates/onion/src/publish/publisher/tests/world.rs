@@ -286,7 +286,7 @@ impl World {
             theft_check_interval: Some(theft),
             ..ServiceSettings::for_tests("main")
         };
-        let service = Service::new(settings, INSTANCES, Vec::new(), Arc::default());
+        let service = Service::for_tests(settings, INSTANCES, Vec::new(), Arc::default());
         // Nodes of a cluster are on machines of their own.
         let whose = if self.ledger.is_some() { number } else { 0 };
         let file = self.state.path().join(format!("revisions-{whose}.json"));

@@ -364,7 +364,7 @@ impl World {
         })
     }
 
-    /// As `components::cluster` does: a node that is alone may publish when HSDirs have nothing.
+    /// As `node::cluster` does: a node that is alone may publish when HSDirs have nothing.
     pub(in super::super) fn heed_hsdirs(&mut self, number: usize) {
         let is_alone = |apart: &Apart| apart.alone.contains(&number);
         let is_alone = self.apart.as_ref().is_some_and(is_alone);

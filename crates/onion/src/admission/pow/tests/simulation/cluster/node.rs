@@ -1,5 +1,5 @@
-//! One node of the simulated cluster, with one instance. Its steps follow `components::hydra`,
-//! `components::health` and `FloodControl`, and call the state machines that these call.
+//! One node of the simulated cluster, with one instance. Its steps follow `node::hydra`,
+//! `node::health` and `FloodControl`, and call the state machines that these call.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

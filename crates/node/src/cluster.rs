@@ -355,7 +355,7 @@ async fn run_membership(
             let listener = listen(&local_node, follows_process).await;
             let membership = async {
                 loop {
-                    if let Err(error) = Box::pin(local_node.membership.run_on(&listener)).await {
+                    if let Err(error) = Box::pin(local_node.membership.run(&listener)).await {
                         tracing::error!("this node is in no cluster: {error}");
                     }
                     tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
