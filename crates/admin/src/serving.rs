@@ -9,13 +9,12 @@
 //!   [`revocations`]).
 //! - Requests that carry a secret (`{"command":"unlock"}`, [`seal`], [`services`], [`probe`]). An
 //!   HTTP server would leave copies of the secret in its buffers.
-//! - `{"command":"status"}`, and the deprecated requests in the module `deprecated_lines`.
+//! - `{"command":"status"}`, for scripts without an HTTP client.
 //!
 //! A request's length and duration and the number of connections are bounded. The server runs on
 //! the control core.
 
 pub mod client;
-mod deprecated_lines;
 mod drain_command;
 pub mod http;
 pub mod metrics;

@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 
 use super::http::local;
 use super::requests::{VaultCommand, VaultRefused};
-use super::{StatusSource, deprecated_lines, revocations, services, upgrade};
+use super::{StatusSource, revocations, services, upgrade};
 use crate::{SecretText, limits};
 
 /// Why the admin socket cannot be created.
@@ -336,14 +336,11 @@ async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Resul
     let (mut read, write) = stream.into_split();
     let line = with_timeout(read_line(&mut read)).await?;
     // `services` answers the requests that add, remove and list services at run time. It returns
-    // `None` for any other line, and so does `deprecated_lines`.
+    // `None` for any other line.
     if let Some(commands) = source.added_services()
         && let Some(text) = services::answer(&line, commands).await
     {
         return with_timeout(write_answer(write, &text)).await;
-    }
-    if let Some(reply) = deprecated_lines::answer(&line, source).await {
-        return with_timeout(write_answer(write, &serde_json::to_vec(&reply)?)).await;
     }
     let text = match serde_json::from_slice(&line) {
         Ok(RequestLine::Status) => serde_json::to_vec(&source.full_status())?,

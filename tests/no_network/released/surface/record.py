@@ -88,18 +88,7 @@ OUTPUTS = [f"{command} --json --config rustbalance.toml" for command in [
     "circuit list",
 ]]
 LINES = [
-    {"command": "status"}, {"command": "descriptor"}, {"command": "verify"},
-    {"command": "verify", "service": None}, {"command": "verify", "service": "main"},
-    {"command": "verify", "service": "other"}, {"command": "unlock", "bytes": 1000000},
-    *({"command": "backend", "address": "127.0.0.1:2", "service": None, "port": None,
-       "order": order} for order in ["drain", "maintenance", "ready"]),
-    {"command": "backend", "address": "127.0.0.1:2", "service": "main", "port": 81,
-     "order": "drain"},
-    {"command": "circuit", "close": "1/666"}, {"command": "circuit", "close": "none"},
-    *({"command": "circuit", "circuit": circuit, "verdict": verdict, "seconds": seconds}
-      for circuit, verdict, seconds in [
-          ("1024/1", "banned", 600), ("1024/1", "preferred", 86400), ("1024/1", "normal", 0),
-          ("0/666", "banned", 600), ("0/666", "normal", 0), ("0/666", "banned", 86401)]),
+    {"command": "status"}, {"command": "unlock", "bytes": 1000000},
     {"command": "add_service", "clients": [f"descriptor:x25519:{CLIENT}"],
      "service": {"name": "added", "port": [{"virtual": 80, "hello": True}]}},
     {"command": "list_services"}, {"command": "remove_service", "service": "added"},
