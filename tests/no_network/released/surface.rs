@@ -1,12 +1,11 @@
 //! The commands, configuration keys, status fields, metrics, routes, admin socket and control port
-//! of each release keep working.
+//! of the last release keep working.
 //!
-//! `surface/VERSION.txt` is what `surface/record.py` has taken from a release's binary and source.
-//! `CONTRIBUTING.md` says when a line may go. Its first word says what has to hold:
+//! `surface/list.txt` is what `surface/record.py` has taken from that release's binary and source.
+//! It also keeps the configurations of earlier releases. A line's first word says what has to hold:
 //!
 //! | line | what holds |
 //! |---|---|
-//! | `extends FILE` | this list omits the lines of that earlier list |
 //! | `command ARGUMENTS` | the command line is taken |
 //! | `variable NAME` | the program's source names this environment variable |
 //! | `example CONFIG` | `check` takes the configuration |
@@ -18,8 +17,6 @@
 
 mod process;
 
-use std::cell::RefCell;
-use std::collections::HashSet;
 use std::path::Path;
 
 use rustbalance_admin::status::{
@@ -36,53 +33,19 @@ use support::program::{Answer, NO_NETWORK, Place, without_connections};
 /// The address that the lists name.
 const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
 
-/// The list of one release.
-struct Release {
-    /// The name of its file.
-    name: String,
-    /// Its lines.
-    text: String,
+/// Returns the rest of each line of the list that begins with the word `kind`.
+fn lines(kind: &str) -> Vec<&'static str> {
+    let list = include_str!("surface/list.txt").lines();
+    list.filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' ')).collect()
 }
 
-impl Release {
-    /// Every list.
-    fn all() -> Vec<Release> {
-        let folder = repository().join("tests/no_network/released/surface");
-        let files = std::fs::read_dir(folder).expect("the lists are there");
-        let paths = files.map(|file| file.expect("it can be read").path());
-        let lists = paths.filter(|path| path.extension().is_some_and(|ending| ending == "txt"));
-        let read = |path: std::path::PathBuf| Release {
-            name: path.file_name().expect("it is a file").display().to_string(),
-            text: std::fs::read_to_string(&path).expect("it is a text"),
-        };
-        lists.map(read).collect()
-    }
-
-    /// The rest of each line that begins with the word `kind`.
-    fn lines(&self, kind: &str) -> Vec<&str> {
-        self.text.lines().filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' ')).collect()
-    }
-
-    /// What is wrong with each line of this kind, as `problem` says it.
-    fn broken(&self, kind: &str, problem: impl Fn(&str) -> Option<String>) -> Vec<String> {
-        let with_line = |line| Some(format!("{}: {kind} {line}: {}", self.name, problem(line)?));
-        self.lines(kind).into_iter().filter_map(with_line).collect()
-    }
-}
-
-/// Fail with all that `check` finds broken in any release, and if no list has a line of this kind.
-fn holds(kind: &str, check: impl Fn(&Release) -> Vec<String>) {
-    let mut releases = Release::all();
-    releases.retain(|release| !release.lines(kind).is_empty());
-    assert!(!releases.is_empty(), "no list has a line `{kind}`");
-    let broken: Vec<String> = releases.iter().flat_map(check).collect();
+/// Fails with every `problem` of the lines of this kind, and if the list has no such line.
+fn holds(kind: &str, problem: impl Fn(&str) -> Option<String>) {
+    let lines = lines(kind);
+    assert!(!lines.is_empty(), "the list has no line `{kind}`");
+    let with_line = |line| Some(format!("{kind} {line}: {}", problem(line)?));
+    let broken: Vec<String> = lines.into_iter().filter_map(with_line).collect();
     assert!(broken.is_empty(), "restore what was released:\n{}", broken.join("\n"));
-}
-
-/// Wrap `problem`, so that it starts no second process for a case that several releases list.
-fn once_each(problem: impl Fn(&str) -> Option<String>) -> impl Fn(&str) -> Option<String> {
-    let seen = RefCell::new(HashSet::new());
-    move |case| seen.borrow_mut().insert(case.to_owned()).then(|| problem(case))?
 }
 
 /// JSON of a list.
@@ -148,17 +111,10 @@ fn at<'value>(mut value: &'value mut Value, path: &str) -> &'value mut Value {
     value
 }
 
-/// The release's documents with every field, each with the first of its values. They include the
-/// fields of the lists that it extends.
-fn documents(release: &Release) -> Value {
-    let all = Release::all();
-    let mut fields = release.lines("field");
-    for name in release.lines("extends") {
-        let earlier = all.iter().find(|earlier| earlier.name == name);
-        fields.extend(earlier.expect("a list is never removed").lines("field"));
-    }
+/// The release's documents with every field, each with the first of its values.
+fn documents() -> Value {
     let mut documents = Value::Null;
-    for (path, value) in fields.into_iter().rev().map(first_word) {
+    for (path, value) in lines("field").into_iter().rev().map(first_word) {
         *at(&mut documents, path) = parsed(value);
     }
     documents
@@ -170,7 +126,7 @@ fn rewritten<T: DeserializeOwned + Serialize>(document: &Value) -> serde_json::R
 }
 
 /// All Rust below a folder, without the files of tests.
-pub(super) fn source(folder: &Path) -> String {
+fn source(folder: &Path) -> String {
     let text = |path: std::path::PathBuf| match path.file_stem() {
         Some(name) if name == "tests" => String::new(),
         _ if path.is_dir() => source(&path),
@@ -196,8 +152,7 @@ fn commands_and_flags_are_taken() {
         let matches = parser.try_get_matches_from(["rustbalance"].iter().chain(&words));
         matches.err().filter(|_| !is_help).map(|error| error.to_string())
     };
-    let problem = once_each(problem);
-    holds("command", |release| release.broken("command", &problem));
+    holds("command", problem);
 }
 
 #[test]
@@ -207,27 +162,24 @@ fn environment_variables_are_named() {
         let is_named = source.iter().any(|text| text.contains(&format!("\"{name}\"")));
         (!is_named).then(|| "no code names it".to_owned())
     };
-    let problem = once_each(problem);
-    holds("variable", |release| release.broken("variable", &problem));
+    holds("variable", problem);
 }
 
 #[test]
 fn example_configurations_are_taken() {
     let place = place();
-    holds("example", |release| release.broken("example", |line| refusal(&place, parsed(line))));
+    holds("example", |line| refusal(&place, parsed(line)));
 }
 
 #[test]
 fn configuration_keys_take_their_values() {
     let place = place();
-    let problem = once_each(|config| refusal(&place, parsed(config)));
-    holds("setting", |release| {
-        release.broken("setting", |line| {
-            let (key, value) = first_word(line);
-            let mut config = parsed(release.lines("base")[0]);
-            *at(&mut config, key) = parsed(value);
-            problem(&config.to_string())
-        })
+    let base = parsed(lines("base")[0]);
+    holds("setting", |line| {
+        let (key, value) = first_word(line);
+        let mut config = base.clone();
+        *at(&mut config, key) = parsed(value);
+        refusal(&place, config)
     });
 }
 
@@ -261,25 +213,23 @@ fn an_onion_backend_is_refused_where_arti_forbids_onion_addresses() {
 
 #[test]
 fn documents_keep_their_fields_and_words() {
-    holds("field", |release| {
-        let documents = documents(release);
-        release.broken("field", |line| {
-            let (path, value) = first_word(line);
-            let (root, below) = path.split_once('.').expect("a document, and a field of it");
-            let mut document = documents[root].clone();
-            *at(&mut document, below) = parsed(value);
-            let again = match root {
-                "status" => rewritten::<FullStatus>(&document),
-                "descriptor" => rewritten::<PublishedStatus>(&document),
-                "verify" => rewritten::<VerifiedStatus>(&document),
-                "event" => rewritten::<EventStatus>(&document),
-                other => panic!("what is {other}?"),
-            };
-            match again.map(|mut again| at(&mut again, below).take()) {
-                Ok(found) => (found != parsed(value)).then(|| format!("it becomes {found}")),
-                Err(error) => Some(error.to_string()),
-            }
-        })
+    let documents = documents();
+    holds("field", |line| {
+        let (path, value) = first_word(line);
+        let (root, below) = path.split_once('.').expect("a document, and a field of it");
+        let mut document = documents[root].clone();
+        *at(&mut document, below) = parsed(value);
+        let again = match root {
+            "status" => rewritten::<FullStatus>(&document),
+            "descriptor" => rewritten::<PublishedStatus>(&document),
+            "verify" => rewritten::<VerifiedStatus>(&document),
+            "event" => rewritten::<EventStatus>(&document),
+            other => panic!("what is {other}?"),
+        };
+        match again.map(|mut again| at(&mut again, below).take()) {
+            Ok(found) => (found != parsed(value)).then(|| format!("it becomes {found}")),
+            Err(error) => Some(error.to_string()),
+        }
     });
 }
 
@@ -298,21 +248,18 @@ impl StatusSource for Fixed {
 
 #[test]
 fn metrics_keep_their_types_and_labels() {
-    holds("metric", |release| {
-        let status = serde_json::from_value(documents(release)["status"].take());
-        let (_, scrape) = metrics::render(&Fixed(status.expect("a status")), true);
-        release.broken("metric", |line| {
-            let (name, rest) = first_word(line);
-            let (kind, labels) = first_word(rest);
-            let family = name.trim_end_matches("_total").trim_end_matches("_info");
-            let is_series = |series: &str| {
-                let has =
-                    |label| ["{", ","].iter().any(|by| series.contains(&format!("{by}{label}=")));
-                let found = series.split(['{', ' ']).next().unwrap_or_default();
-                found.trim_end_matches("_bucket") == name && labels.split_whitespace().all(has)
-            };
-            let is_declared = scrape.contains(&format!("# TYPE {family} {kind}\n"));
-            (!is_declared || !scrape.lines().any(is_series)).then(|| "it is missing".to_owned())
-        })
+    let status = serde_json::from_value(documents()["status"].take());
+    let (_, scrape) = metrics::render(&Fixed(status.expect("a status")), true);
+    holds("metric", |line| {
+        let (name, rest) = first_word(line);
+        let (kind, labels) = first_word(rest);
+        let family = name.trim_end_matches("_total").trim_end_matches("_info");
+        let is_series = |series: &str| {
+            let has = |label| ["{", ","].iter().any(|by| series.contains(&format!("{by}{label}=")));
+            let found = series.split(['{', ' ']).next().unwrap_or_default();
+            found.trim_end_matches("_bucket") == name && labels.split_whitespace().all(has)
+        };
+        let is_declared = scrape.contains(&format!("# TYPE {family} {kind}\n"));
+        (!is_declared || !scrape.lines().any(is_series)).then(|| "it is missing".to_owned())
     });
 }

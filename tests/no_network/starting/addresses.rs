@@ -79,7 +79,7 @@ fn a_private_service_is_refused_by_every_way_to_its_key_until_it_is_declared_pub
     let generated = place.rustbalance(&["ctor", "generate", "--config", "rustbalance.toml", "out"]);
     assert!(generated.code == 78 && generated.err.contains("one.auth"), "{generated:?}");
     let config = FullConfig::load(&place.path("rustbalance.toml")).expect("its text is right");
-    let error = Launch::new_full(config).spawn(drop).err().expect("the library refuses it");
+    let error = Launch::new_full(config).spawn(drop).expect_err("the library refuses it");
     assert!(error.problems()[0].contains("one.auth"), "{error}");
 }
 

@@ -82,5 +82,5 @@ fn settings() {
     let service = ServiceBuilder::new("main").streams_per_circuit_per_second(20).port(port);
     let builder = ConfigBuilder::new("state").drain(Duration::from_secs(5)).service(service);
     let _ = FullConfig::load(std::path::Path::new("rustbalance.toml"));
-    tracing_subscriber::fmt().with_writer(|| RedactingWriter::new(std::io::stderr()));
+    let _ = tracing_subscriber::fmt().with_writer(|| RedactingWriter::new(std::io::stderr()));
 }

@@ -1,4 +1,4 @@
-//! The lines of a release's list that a running process answers. The line `process` has its
+//! The lines of the list that a running process answers. The line `process` has its
 //! configuration. A `SHAPE` is JSON of which only keys and types count.
 //!
 //! | line | what holds |
@@ -24,7 +24,7 @@ use support::controller::{Controller, cookie_login};
 use support::program::Place;
 use support::running::Process;
 
-use super::{Release, configure, first_word, holds, parsed, place, run};
+use super::{configure, first_word, holds, lines, parsed, place, run};
 
 /// Longest wait for an answer.
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
@@ -33,7 +33,7 @@ const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
 struct Served<'place> {
     /// Its directory.
     place: &'place Place,
-    /// The port of its API, if the release has one.
+    /// The port of its API.
     port: u16,
 }
 
@@ -83,26 +83,22 @@ impl Served<'_> {
     }
 }
 
-/// Check each line of this kind against a process with its release's configuration.
+/// Check each line of this kind against a process with the list's configuration.
 fn holds_in_a_process(kind: &str, problem: impl Fn(&Served<'_>, &str) -> Option<String>) {
-    holds(kind, |release: &Release| {
-        let place = place();
-        let port = support::free_address().port();
-        let config = release.lines("process")[0];
-        let has_http = config.contains("$PORT");
-        let config = config.replace("$PORT", &port.to_string());
-        configure(&place, parsed(&config.replace("$PLACE/", &place.path("").to_string_lossy())));
-        let mut process = Process::start(&place);
-        // By then each core has reported, so that its series are there.
-        process.wait_for("it has started", |process| {
-            let status = process.status()?;
-            let cores = status["cores"].as_array()?;
-            let has_cores = cores.len() == 2 && cores.iter().all(|core| core["cpu_ms"].is_u64());
-            let listens = !has_http || TcpStream::connect(("127.0.0.1", port)).is_ok();
-            (has_cores && listens && status["memory"]["held_bytes"].is_u64()).then_some(())
-        });
-        release.broken(kind, |line| problem(&Served { place: &place, port }, line))
+    let place = place();
+    let port = support::free_address().port();
+    let config = lines("process")[0].replace("$PORT", &port.to_string());
+    configure(&place, parsed(&config.replace("$PLACE/", &place.path("").to_string_lossy())));
+    let mut process = Process::start(&place);
+    // By then each core has reported, so that its series are there.
+    process.wait_for("it has started", |process| {
+        let status = process.status()?;
+        let cores = status["cores"].as_array()?;
+        let has_cores = cores.len() == 2 && cores.iter().all(|core| core["cpu_ms"].is_u64());
+        let listens = TcpStream::connect(("127.0.0.1", port)).is_ok();
+        (has_cores && listens && status["memory"]["held_bytes"].is_u64()).then_some(())
     });
+    holds(kind, |line| problem(&Served { place: &place, port }, line));
 }
 
 /// Where `found` lacks a key of `shape` or has another type, if it does. `null` stands for a value

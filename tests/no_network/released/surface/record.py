@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
 """Print the list of a release, which `../surface.rs` checks. For the maker of a release.
 
-    unshare --net sh -c 'ip link set lo up && record.py TREE BINARY' > VERSION.txt
+    unshare --net sh -c 'ip link set lo up && record.py TREE BINARY' > new.txt
 
 TREE is the release's source, and BINARY is built from it. The source proposes the lines; the binary
 confirms commands and settings, and gives exit codes and answers. Needs Python 3.11.
-
-Only the lines that the lists beside this script lack are printed, with those on which they depend.
+Append the lines `example` and `setting` of list.txt that new.txt lacks, and then replace list.txt.
 """
 
 import base64
@@ -452,38 +451,13 @@ def everything():
     (HERE / "client.auth_private").write_text(f"{ONION[:56]}:descriptor:x25519:{'A' * 52}\n")
     yield from settings()
     source = sources()
-    for root, kind in [("status", "ProcessStatus"), ("status", "StatusExtension"),
-                       ("descriptor", "PublishedStatus"), ("verify", "VerifiedStatus"),
-                       ("event", "EventStatus")]:
-        if f"pub struct {kind} " in source:
-            yield from (f"field {line}" for line in fields(source, root, kind))
+    for root, kind in [("status", "FullStatus"), ("descriptor", "PublishedStatus"),
+                       ("verify", "VerifiedStatus"), ("event", "EventStatus")]:
+        yield from (f"field {line}" for line in fields(source, root, kind))
     table = re.findall(r"^\| `(rustbalance_\w+)` \| (\w+) \|(.*?)\|", document("*.md"), re.M)
     yield from (re.sub("[`,]", "", " ".join(["metric", *row])) for row in table)
     yield from of_the_process()
 
 
-def group(line):
-    """A key that is equal for lines that a list needs together: the words of one field, and the
-    steps that add, list and remove a service or a client."""
-    found = (re.match(r"(field) (\S+)", line)
-             or re.match(r"(exit|output) (?:\d+ )?(service|client) ", line)
-             or re.match(r'(line) \{"command":"\w+_(service)', line))
-    return found.groups() if found else line
-
-
-def only_new(lines):
-    """The names of the earlier lists, the latest version first, and the lines that they lack."""
-    def version(path):
-        return [int(part) for part in path.stem.split(".") if "." in path.stem], path.stem
-
-    # The list that is being written is still empty.
-    earlier = [path for path in pathlib.Path(__file__).parent.glob("*.txt") if path.stat().st_size]
-    known = {line for path in earlier for line in path.read_text().splitlines()}
-    new = {group(line) for line in lines if line not in known}
-    yield from (f"extends {path.name}" for path in sorted(earlier, key=version, reverse=True))
-    yield from (line for line in lines
-                if group(line) in new or line.startswith(("base ", "process ")))
-
-
-for one_line in only_new(dict.fromkeys(" ".join(line.split()) for line in everything())):
+for one_line in dict.fromkeys(" ".join(line.split()) for line in everything()):
     print(one_line)
