@@ -159,16 +159,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
         return report(dir, report::Run { samples: &samples, level });
     }
     let Some(out) = &arguments.out else { anyhow::bail!("name a directory with --out") };
-    for suite in &arguments.suites {
-        if let Some(successor) = suite.successor() {
-            eprintln!("bench/run: the suite `{}` is gone: {successor}", suite.name());
-        }
-    }
     let suites = Suite::chosen(&arguments.suites, arguments.long);
-    if suites.is_empty() {
-        // A check of nothing must not pass.
-        return Ok(!arguments.check);
-    }
     let absolute = |file: &PathBuf| {
         std::fs::canonicalize(file).with_context(|| format!("there is no {}", file.display()))
     };

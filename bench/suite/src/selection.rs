@@ -35,19 +35,6 @@ pub enum Suite {
     Crowd,
     /// Only by name: CPU for bytes and clients on a busy core, beside --other
     Builds,
-    // Earlier releases had these. Each only says what has taken its place.
-    #[value(hide = true)]
-    Clients,
-    #[value(hide = true)]
-    Start,
-    #[value(hide = true)]
-    Dashboards,
-    #[value(hide = true)]
-    Nodes,
-    #[value(hide = true)]
-    Hydra,
-    #[value(hide = true)]
-    Tuning,
 }
 
 impl Suite {
@@ -58,43 +45,19 @@ impl Suite {
             Suite::Builds => false,
             _ => named.is_empty(),
         };
-        let present = Suite::value_variants().iter().filter(|suite| suite.successor().is_none());
-        present.copied().filter(|suite| named.contains(suite) || is_implied(suite)).collect()
+        let all = Suite::value_variants().iter().copied();
+        all.filter(|suite| named.contains(suite) || is_implied(suite)).collect()
     }
 
     /// Returns its name in arguments and results.
     pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
-
-    /// Says what has taken its place, if it is a suite of an earlier release.
-    pub fn successor(self) -> Option<&'static str> {
-        Some(match self {
-            Suite::Clients => "`users` measures the memory of many clients",
-            Suite::Start => "`steady --cases restart,crash` measures a start under clients",
-            Suite::Dashboards => "`scripts/test --long=operation` tests open dashboards",
-            Suite::Nodes => "`moves` and `steady --cases three-nodes` measure a cluster",
-            Suite::Hydra => "`flood` measures a flood, and `moves` a swap",
-            Suite::Tuning => "tuning/network.toml has the measured effect of each setting",
-            _ => return None,
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Suite, ValueEnum as _};
-
-    #[test]
-    fn each_released_name_runs_or_says_what_took_its_place() {
-        let released = "bytes rendezvous clients memory flood start scale far plane dashboards \
-            nodes hydra moves tuning wire builds users steady rough turbo";
-        for name in released.split(' ') {
-            let suite = Suite::from_str(name, false).expect(name);
-            assert_eq!(suite.name(), name);
-            assert_ne!(Suite::chosen(&[suite], false) == [suite], suite.successor().is_some());
-        }
-    }
+    use super::Suite;
 
     #[test]
     fn long_adds_four_suites_to_the_usual_ten() {

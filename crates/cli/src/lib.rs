@@ -42,7 +42,6 @@ pub mod limits;
 mod local_backends;
 pub mod log;
 mod log_repeats;
-mod log_targets;
 mod log_writer;
 mod logging;
 pub mod man;

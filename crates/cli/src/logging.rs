@@ -7,8 +7,7 @@
 //!
 //! By default RustBalance logs from `info` up, and arti from `warn` up. `[log] level` takes
 //! tracing's directives, for example `rustbalance=debug,tor_guardmgr=info`. `RUSTBALANCE_LOG`
-//! overrides that key, and `rustbalance log` changes the directives at run time. A directive may
-//! still name a module by its path in an earlier release ([`crate::log_targets`]).
+//! overrides that key, and `rustbalance log` changes the directives at run time.
 //!
 //! Lines at `info` and above also go to the event log ([`crate::event_log`]), which keeps the
 //! newest of them in memory for `rustbalance events`.
@@ -33,7 +32,6 @@ use crate::event_log::{ENTRIES, EventLayer};
 use crate::journal::{self, Journal, JournalLayer};
 use crate::limits;
 use crate::log_repeats::RepeatLimiter;
-use crate::log_targets::translate;
 use crate::log_writer::{self, LogWriter};
 
 /// The most detailed level that is logged. At `trace`, arti logs the contents of cells.
@@ -85,9 +83,9 @@ fn filter(log: &Log) -> EnvFilter {
     // `EnvFilter::new` skips invalid directives, but `check` has already rejected those. `openraft`
     // is off unless a directive turns it on: it warns several times a second while a cluster node
     // is absent, and RustBalance logs the absence itself.
-    let configured = || EnvFilter::new(format!("openraft=off,{}", translate(&log.level)));
+    let configured = || EnvFilter::new(format!("openraft=off,{}", log.level));
     let Ok(directives) = std::env::var("RUSTBALANCE_LOG") else { return configured() };
-    EnvFilter::try_new(translate(&directives)).unwrap_or_else(|error| {
+    EnvFilter::try_new(directives).unwrap_or_else(|error| {
         warn(&format_args!("RUSTBALANCE_LOG: {error}; it is ignored"));
         configured()
     })
@@ -208,7 +206,7 @@ fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
     }
     // A directive can match a field's value by a regular expression. Turn that off, because such an
     // expression could keep a thread of the service busy indefinitely.
-    let filter = EnvFilter::builder().with_regex(false).parse(translate(&parts.join(",")));
+    let filter = EnvFilter::builder().with_regex(false).parse(parts.join(","));
     filter.map_err(|error| format!("{error} in {directives:?}"))
 }
 
@@ -264,7 +262,7 @@ mod tests {
             ("debug", "debug"),
             ("warn, rustbalance=debug", "rustbalance=debug,warn"),
             ("off", "off"),
-            ("warn,rustbalance::plane=debug", "rustbalance_proxy=debug,warn"),
+            ("warn,rustbalance_proxy=debug", "rustbalance_proxy=debug,warn"),
         ] {
             assert_eq!(
                 parse_directives(typed).map(|filter| filter.to_string()),
