@@ -74,8 +74,8 @@ pub fn wait_until_cut(service: &Service, client: &Client, stream: &mut Stream) {
     });
 }
 
-/// Play a new process of an earlier release that takes the state directory, removes a client from
-/// the book without a word to the old process, and dies.
+/// Play a new process that takes the state directory, removes a client from the book, and dies
+/// before it has told the old process.
 fn remove_in_a_failed_upgrade(service: &Service, name: &str) {
     let state = state_dir(service);
     let socket = UnixStream::connect(state.join("admin.sock")).expect("the service listens");
@@ -93,9 +93,9 @@ fn remove_in_a_failed_upgrade(service: &Service, name: &str) {
     let mut book: serde_json::Value = serde_json::from_slice(&text).expect("the book is JSON");
     book["entries"][name]["key"] = serde_json::Value::Null;
     std::fs::write(path, book.to_string()).expect("there is room");
+    drop(socket);
     wait_until("the old process follows the book", 30, || (removals() > before).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    drop(socket);
     let continues = || service.log().contains("this process continues").then_some(());
     wait_until("the old process goes on", 30, continues).expect("the directory is free");
 }

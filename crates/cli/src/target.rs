@@ -139,10 +139,8 @@ fn runs_file(socket: &Path, file: &Path) -> Result<Option<bool>, AskError> {
     if let Some(running_file) = client::status_of_any_version(socket)?["config_file"].as_str() {
         return Ok(Some(is_same_file(Path::new(running_file), file)));
     }
-    // Up to release 9a7d4dd the status does not name the file, so read the process's command line.
-    let args = ProcessId::listening_on(socket).ok().and_then(ProcessId::run_args);
-    let running_file = args.map(|args| args.config.or(args.onionbalance.flatten()));
-    Ok(running_file.map(|running| running.is_some_and(|running| is_same_file(&running, file))))
+    // A `rustbalance run` that names no file has none.
+    Ok(ProcessId::listening_on(socket).ok().and_then(ProcessId::run_args).map(|_| false))
 }
 
 /// Whether `running_file`, the path that another process was given, names `file`. A relative path

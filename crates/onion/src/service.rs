@@ -293,12 +293,6 @@ impl Service {
         self.clients.with(|address| address.import(exported));
     }
 
-    /// As [`Self::import_clients`], but reads the other process's client list from its file.
-    /// Blocks.
-    pub fn import_stored_clients(&self) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.merge_stored_list())
-    }
-
     /// Closes all client circuits, if a revocation has requested that and its grace period is over.
     /// During the grace period, the introduction points that the revoked client knows still answer.
     /// Returns whether the circuits were closed.

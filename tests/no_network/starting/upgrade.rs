@@ -1,7 +1,9 @@
 //! `rustbalance upgrade` where no upgrade can succeed: its reasons, and the processes that it
 //! leaves alone.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::net::UnixListener;
 use std::process::Command;
 
 use nix::sys::signal::{Signal, kill};
@@ -65,6 +67,26 @@ fn an_upgrade_shows_what_it_waits_for_and_the_signal_that_ends_it() {
 
     fails(&place, &["--config", "rustbalance.toml", "--timeout", "1"], "has not finished");
     kill_successor(&mut process);
+}
+
+/// The old process is played by this test, which answers only a request for its status.
+#[test]
+fn a_process_before_0_5_0_is_refused_by_its_version() {
+    let place = place();
+    let mut ended = Process::start(&place);
+    ended.signal(Signal::SIGTERM);
+    ended.end();
+    let listener = UnixListener::bind(place.path(SOCKET[1])).expect("the socket is gone");
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let request = BufReader::new(&stream).lines().next().and_then(Result::ok);
+            if request.as_deref() == Some(r#"{"command":"status"}"#) {
+                writeln!(&stream, r#"{{"version":"0.4.0"}}"#).expect("the new process reads");
+            }
+        }
+    });
+    let said = place.rustbalance(&[&RUN[..], &["--take-over"]].concat());
+    assert!(said.code != 0 && said.err.contains("has version 0.4.0, and goes on"), "{said:?}");
 }
 
 /// The embedding program is this test, which SIGUSR2 would end.

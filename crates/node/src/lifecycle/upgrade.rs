@@ -23,6 +23,7 @@ mod old_streams;
 mod ration;
 mod revocations;
 mod take_over;
+mod version;
 
 pub(crate) use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::services::{self, InheritedService};
@@ -48,6 +49,7 @@ pub(crate) fn find_predecessor(
     arti: &ArtiSettings,
     stacks: u16,
 ) -> Result<Option<Predecessor>, String> {
+    version::check(&config.admin_socket())?;
     let sources = &config.turbo.source_addresses;
     let found = links::find_old_process(&config.admin_socket(), arti, stacks, sources)
         .map_err(|error| error.to_string())?;

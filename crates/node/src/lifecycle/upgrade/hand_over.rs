@@ -25,7 +25,7 @@ use rustbalance_vault::{ServiceKeys, control_port};
 use tokio::sync::watch;
 
 use super::links::LentLinks;
-use super::{old_streams, ration, revocations};
+use super::{old_streams, ration};
 use crate::added::ServiceDefinition;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
@@ -219,13 +219,11 @@ impl HandOverHandler {
         for shared in serving(registry) {
             shared.service.publish_right.withhold(Reason::HandedOver);
         }
-        runtime::spawn(revocations::poll_client_lists(Arc::clone(registry)));
     }
 
     fn retire(&self) {
         tracing::info!("the new process has published: this process finishes its streams");
-        // A process of an earlier release fetches no added service. A process without a control
-        // port does not fetch the services that are bound to a connection.
+        // A process without a control port fetches no service that is bound to a connection.
         for is_bound in [false, true] {
             let count = self.process.components.added.export(is_bound).len();
             if count > 0 && !self.exported.lock().contains(&is_bound) {

@@ -106,7 +106,7 @@ impl LentLinks {
     pub(super) fn obstacle(&self, theirs: Option<&str>) -> Option<&'static str> {
         match (self.settings.as_deref(), theirs) {
             (None, _) => Some("they go through a proxy"),
-            (_, None) => Some("the new process is of an earlier release, or uses a proxy"),
+            (_, None) => Some("the new process uses a proxy"),
             (ours, theirs) if ours != theirs => Some("the new process opens links in another way"),
             _ if !handover::can_pass_guards() => Some("a guard has only TLS 1.2"),
             _ => None,

@@ -1,19 +1,16 @@
 //! In an upgrade, makes the old process revoke each authorized client that the new process revokes,
 //! for as long as both run. This concerns private services, which require client authorization.
 //!
-//! * The new process sends each revocation to the old process, and awaits the acknowledgement.
-//!   A revocation may come from a command, a reload or another node of a cluster, or the new
-//!   process may find it when it starts.
-//! * The old process also polls the files in which the new process stores its client lists. That is
-//!   needed if the new process runs an earlier release, which sends no revocations.
+//! The new process sends each revocation to the old process, and awaits the acknowledgement. A
+//! revocation may come from a command, a reload or another node of a cluster, or the new process
+//! may find it when it starts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::registry::ServiceRegistry;
 use rustbalance_admin::revocations::{OldProcess, Unreached};
-use rustbalance_onion::service::permit::Reason;
 
 use crate::limits;
 
@@ -51,21 +48,5 @@ pub(super) async fn send_changes(old_process: &Arc<OldProcess>, registry: &Servi
             }
         }
         tokio::time::sleep(Duration::from_millis(limits::REVOCATIONS_POLL_MS)).await;
-    }
-}
-
-/// In the old process: poll the new process's stored client lists, and apply their revocations.
-/// Returns once no running service leaves its publishing to the new process, as after a failed
-/// upgrade.
-pub(super) async fn poll_client_lists(registry: Arc<ServiceRegistry>) {
-    let is_handed_over =
-        |shared: &Arc<ServiceShared>| shared.service.publish_right.is_withheld(Reason::HandedOver);
-    while registry.served().iter().any(is_handed_over) {
-        for shared in registry.served() {
-            if let Err(error) = shared.service.import_stored_clients() {
-                tracing::debug!(service = shared.name(), "{error}");
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;
     }
 }

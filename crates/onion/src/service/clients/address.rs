@@ -232,15 +232,6 @@ impl AddressClients {
         }
     }
 
-    /// Merges the stored client list, which another process owns, into the list in memory.
-    pub(crate) fn merge_stored_list(&mut self) -> Result<(), ClientsError> {
-        let Some((_, path)) = self.paths() else { return Ok(()) };
-        if let Some(stored) = ClientList::load(&path)? {
-            self.change(|address| address.merge_in_memory(&stored.entries));
-        }
-        Ok(())
-    }
-
     fn generations(&self) -> impl Iterator<Item = Arc<ServiceGeneration>> {
         self.generations.iter().filter_map(Weak::upgrade)
     }
