@@ -3,15 +3,10 @@
 //! A terminal in its usual mode drops what follows the first 4095 bytes of a line (termios(3)), and
 //! a ticket can be longer. So that mode is off during the paste.
 
-#![expect(unsafe_code, reason = "tcgetattr(3) and tcsetattr(3)")]
-
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::mem::MaybeUninit;
-use std::os::fd::AsRawFd as _;
 
-use nix::errno::Errno;
-use nix::libc;
+use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, tcgetattr, tcsetattr};
 
 /// The byte that Ctrl-D sends.
 const END_OF_INPUT: u8 = 4;
@@ -24,15 +19,16 @@ pub(crate) fn read(
     bytes_max: usize,
     is_complete: impl Fn(&str) -> bool,
 ) -> io::Result<String> {
-    let usual = mode(terminal)?;
-    let mut unbuffered = usual;
-    unbuffered.c_lflag &= !(libc::ICANON | libc::ECHOCTL);
-    unbuffered.c_cc[libc::VMIN] = 1;
-    unbuffered.c_cc[libc::VTIME] = 0;
-    set_mode(terminal, &unbuffered)?;
+    let usual = tcgetattr(terminal)?;
+    let mut unbuffered = usual.clone();
+    unbuffered.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHOCTL);
+    unbuffered.control_chars[SpecialCharacterIndices::VMIN as usize] = 1;
+    unbuffered.control_chars[SpecialCharacterIndices::VTIME as usize] = 0;
+    tcsetattr(terminal, SetArg::TCSANOW, &unbuffered)?;
     eprintln!("{prompt}");
     let text = read_lines(terminal, bytes_max, is_complete);
-    set_mode(terminal, &usual).and(text)
+    tcsetattr(terminal, SetArg::TCSANOW, &usual)?;
+    text
 }
 
 fn read_lines(
@@ -53,18 +49,4 @@ fn read_lines(
         }
     }
     Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
-fn mode(terminal: &File) -> io::Result<libc::termios> {
-    let mut mode = MaybeUninit::zeroed();
-    // SAFETY: the pointer is to room for one `termios`.
-    Errno::result(unsafe { libc::tcgetattr(terminal.as_raw_fd(), mode.as_mut_ptr()) })?;
-    // SAFETY: a `termios` has only integers, and each of them is zero or was written by the call.
-    Ok(unsafe { mode.assume_init() })
-}
-
-fn set_mode(terminal: &File, mode: &libc::termios) -> io::Result<()> {
-    // SAFETY: the call only reads `mode`.
-    Errno::result(unsafe { libc::tcsetattr(terminal.as_raw_fd(), libc::TCSANOW, mode) })?;
-    Ok(())
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustbalance_types::bounded_file;
+use rustbalance_types::text::escape_control;
 use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use zeroize::Zeroizing;
@@ -72,7 +73,7 @@ pub enum ControlError {
     #[error("the control port sent a malformed reply")]
     Malformed,
     /// tor refuses a command.
-    #[error("tor refuses {command}: {} {}", .code.escape_debug(), printable(.text))]
+    #[error("tor refuses {command}: {} {}", .code.escape_debug(), escape_control(.text))]
     Refused {
         /// The command's first word.
         command: String,
@@ -223,13 +224,6 @@ impl<S: AsyncBufRead + AsyncWrite + Unpin> ControlStream<S> {
         let line = self.lines.next().await?;
         line.ok_or_else(|| ControlError::Closed(io::ErrorKind::UnexpectedEof.into()))
     }
-}
-
-/// Escapes the control characters in a text from the daemon, so that it can be logged as one line.
-fn printable(text: &str) -> String {
-    let escaped =
-        |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    text.chars().map(escaped).collect()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Instant;
 
+use data_encoding::HEXLOWER;
 use digest::Digest as _;
 use rand::{Rng as _, RngExt as _};
 use rustbalance_tor::circuits::{BuiltPointCircuit, CircuitError, PointCircuit};
@@ -141,7 +142,7 @@ impl PointKeys {
     /// Returns the name of the file that stores the point. The name cannot be derived from a
     /// descriptor.
     pub(crate) fn file_name(&self) -> String {
-        derive(&self.seed, "file")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(&derive(&self.seed, "file")[..8])
     }
 
     pub(crate) fn session_id(&self) -> HsIntroPtSessionIdKey {

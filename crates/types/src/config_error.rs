@@ -3,11 +3,12 @@
 //! A [`ConfigError`] lists every [`Problem`] that was found. Each is printed as one line, with the
 //! file, the line number, the key, the reason and a fix.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::limits::PROBLEMS_PRINTED_MAX;
+
+use crate::text::escape_control;
 
 /// One mistake in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,7 +105,7 @@ struct ProblemLines<'a> {
 impl fmt::Display for ProblemLines<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let file = self.file.to_string_lossy();
-        let file = printable(&file);
+        let file = escape_control(&file);
         for (index, problem) in self.problems.iter().take(PROBLEMS_PRINTED_MAX).enumerate() {
             if index > 0 {
                 formatter.write_str("\n")?;
@@ -114,28 +115,18 @@ impl fmt::Display for ProblemLines<'_> {
                 write!(formatter, "{line}:")?;
             }
             if !problem.key.is_empty() {
-                write!(formatter, " {}:", printable(&problem.key))?;
+                write!(formatter, " {}:", escape_control(&problem.key))?;
             }
-            write!(formatter, " {}; {}", printable(&problem.reason), printable(&problem.fix))?;
+            write!(
+                formatter,
+                " {}; {}",
+                escape_control(&problem.reason),
+                escape_control(&problem.fix)
+            )?;
         }
         match self.problems.len().saturating_sub(PROBLEMS_PRINTED_MAX) {
             0 => Ok(()),
             more => write!(formatter, "\n{file}: and {more} more problems"),
         }
     }
-}
-
-/// Returns the text with its control characters escaped, so that it is safe to print as one line.
-fn printable(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return text.into();
-    }
-    let escaped = |character: char| {
-        if character.is_control() {
-            character.escape_default().to_string()
-        } else {
-            character.to_string()
-        }
-    };
-    text.chars().map(escaped).collect()
 }

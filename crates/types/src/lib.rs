@@ -15,7 +15,7 @@
 //! | permissions | `permissions` (a feature), [`trusted_group`], [`mounts`] |
 //! | the cryptography of TLS | `tls` (a feature) |
 //! | time, locks | [`clock`], [`timers`], [`sync`] |
-//! | large slices, addresses | [`copy`], [`ip`] |
+//! | large slices, addresses, messages | [`copy`], [`ip`], [`text`] |
 
 pub mod allowance;
 pub mod bounded_file;
@@ -53,6 +53,7 @@ pub mod stream;
 pub mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
+pub mod text;
 pub mod timers;
 #[cfg(feature = "tls")]
 pub mod tls;

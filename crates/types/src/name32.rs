@@ -1,5 +1,6 @@
 //! [`Name32`], an identifier or nonce of 32 bytes that is serialized as hexadecimal text.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
 
 /// An identifier of 32 bytes, such as a blinded key, the identity of a cluster's machine, or the ID
@@ -12,7 +13,7 @@ pub struct Name32(pub [u8; 32]);
 
 impl From<Name32> for String {
     fn from(name: Name32) -> String {
-        name.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER_PERMISSIVE.encode(&name.0)
     }
 }
 
@@ -25,13 +26,7 @@ impl TryFrom<String> for Name32 {
     type Error = NotHex32;
 
     fn try_from(text: String) -> Result<Name32, Self::Error> {
-        let mut bytes = [0; 32];
-        if text.len() != 64 || !text.is_ascii() {
-            return Err(NotHex32);
-        }
-        for (byte, at) in bytes.iter_mut().zip((0..64).step_by(2)) {
-            *byte = u8::from_str_radix(&text[at..at + 2], 16).map_err(|_| NotHex32)?;
-        }
-        Ok(Name32(bytes))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| NotHex32)?;
+        bytes.try_into().map(Name32).map_err(|_| NotHex32)
     }
 }

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::BASE32_NOPAD;
 use digest::Digest;
 use rustbalance_types::redact::REDACTED;
 use tor_hscrypto::pk::HsId;
@@ -14,9 +15,6 @@ const VERSION: u8 = 3;
 
 /// First 32 bytes of tor's `hs_ed25519_public_key`.
 const TOR_PUBLIC_FILE_HEADER: &[u8; 32] = b"== ed25519v1-public: type0 ==\0\0\0";
-
-/// Base32 as in RFC 4648, in lower case.
-const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
 /// A version 3 onion address. `Display` prints `<56 characters>.onion`; `Debug` is for logs and
 /// prints `[redacted]`.
@@ -78,17 +76,7 @@ impl fmt::Display for OnionAddress {
         bytes[..32].copy_from_slice(self.public_key());
         bytes[32..34].copy_from_slice(&self.checksum());
         bytes[34] = VERSION;
-        // 35 bytes are 7 groups of 40 bits, so there is no padding.
-        let mut text = String::with_capacity(62);
-        for group in bytes.chunks_exact(5) {
-            let bits = group.iter().fold(0_u64, |bits, byte| bits << 8 | u64::from(*byte));
-            for index in (0..8).rev() {
-                let digit = usize::try_from(bits >> (5 * index) & 31).expect("five bits");
-                text.push(char::from(ALPHABET[digit]));
-            }
-        }
-        text.push_str(".onion");
-        formatter.pad(&text)
+        formatter.pad(&(BASE32_NOPAD.encode(&bytes).to_ascii_lowercase() + ".onion"))
     }
 }
 

@@ -9,6 +9,7 @@
 
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use pkcs8::der::asn1::{AnyRef, BitStringRef, OctetStringRef};
 use pkcs8::der::{self, Encode as _, Tag, TagNumber, pem};
 use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, SubjectPublicKeyInfoRef};
@@ -50,11 +51,8 @@ impl FromStr for CaNonce {
     type Err = CaNonceError;
 
     fn from_str(text: &str) -> Result<CaNonce, CaNonceError> {
-        let digit = |byte: &u8| char::from(*byte).to_digit(16);
-        let byte =
-            |pair: &[u8]| u8::try_from(digit(pair.first()?)? << 4 | digit(pair.get(1)?)?).ok();
-        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
-        let bytes = bytes.ok_or(CaNonceError::NotHex)?;
+        let bytes =
+            HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| CaNonceError::NotHex)?;
         match bytes.len() {
             CA_NONCE_BYTES_MIN..=CA_NONCE_BYTES_MAX => Ok(CaNonce(bytes)),
             length => Err(CaNonceError::Length(length)),

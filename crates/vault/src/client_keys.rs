@@ -17,6 +17,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use data_encoding::BASE32_NOPAD_NOCASE;
 use rustbalance_types::{bounded_file, secret};
 use serde::{Deserialize, Serialize};
 use tor_hscrypto::pk::HsClientDescEncKey;
@@ -151,19 +152,28 @@ fn split_fields(text: &str) -> Vec<&str> {
 /// Decode a key from Base32 in any letter case. The 52 characters hold 260 bits; like tor, this
 /// ignores the last four.
 fn decode_base32(text: &str) -> Result<Zeroizing<[u8; 32]>, ClientKeyError> {
-    let mut key = Zeroizing::new([0; 32]);
+    let mut base32 = BASE32_NOPAD_NOCASE.specification();
+    base32.check_trailing_bits = false;
+    let base32 = base32.encoding().expect("only a check is left out");
     for (index, character) in text.chars().enumerate() {
-        let value = match character.to_ascii_uppercase() {
-            letter @ 'A'..='Z' => letter as u8 - b'A',
-            digit @ '2'..='7' => digit as u8 - b'2' + 26,
-            '=' if index == KEY_CHARS => return Err(ClientKeyError::Padding),
-            _ if index == KEY_CHARS => return Err(ClientKeyError::Trailing),
-            _ => return Err(ClientKeyError::Character(index + 1)),
-        };
-        let bits = (u16::from(value) << (11 - index * 5 % 8)).to_be_bytes();
-        key.iter_mut().skip(index * 5 / 8).zip(bits).for_each(|(byte, bits)| *byte |= bits);
+        if index == KEY_CHARS {
+            let is_padding = character == '=';
+            return Err(if is_padding {
+                ClientKeyError::Padding
+            } else {
+                ClientKeyError::Trailing
+            });
+        }
+        if !matches!(character, 'A'..='Z' | 'a'..='z' | '2'..='7') {
+            return Err(ClientKeyError::Character(index + 1));
+        }
     }
-    if text.len() == KEY_CHARS { Ok(key) } else { Err(ClientKeyError::Length(text.len())) }
+    if text.len() != KEY_CHARS {
+        return Err(ClientKeyError::Length(text.len()));
+    }
+    let mut key = Zeroizing::new([0; 32]);
+    base32.decode_mut(text.as_bytes(), &mut *key).expect("its length and characters are checked");
+    Ok(key)
 }
 
 impl FromStr for ClientKey {

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use digest::Digest as _;
 use serde::{Deserialize, Serialize};
 use tor_llcrypto::d::Sha3_256;
@@ -102,7 +103,7 @@ pub fn approval_code(machine: &[u8; 32], key: &[u8; 32], address: SocketAddr) ->
     let label = b"rustbalance approval 1\n";
     let address = address.to_string();
     let digest = Sha3_256::digest([&label[..], machine, key, address.as_bytes()].concat());
-    let groups = digest[..10].chunks(2).map(|pair| format!("{:02x}{:02x}", pair[0], pair[1]));
+    let groups = digest[..10].chunks(2).map(|pair| HEXLOWER.encode(pair));
     groups.collect::<Vec<_>>().join("-")
 }
 

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use rustbalance_admin::status::{
     ClusterDescriptor, ClusterStatus, ClusterStatusExtension, KeyOnDisk, KeysState, NodeRole,
     NodeState, NodeStatus, NodeStatusExtension,
@@ -149,7 +150,7 @@ impl LocalNode {
         let cluster_id = node.member().cluster_id();
         let status = ClusterStatus {
             hydra: self.hydra_status(&node, &members),
-            id: Some(cluster_id.iter().map(|byte| format!("{byte:02x}")).collect()),
+            id: Some(HEXLOWER.encode(&cluster_id)),
             member: Some(node.member().id()),
             role: match (node.leads(), node.votes()) {
                 _ if !node.has_quorum() => NodeRole::Island,

@@ -113,8 +113,8 @@ impl StepLog {
         result: StepResult<T>,
     ) -> Result<T, StepFailure> {
         let detail = match &result {
-            Ok((_, detail)) => printable(detail),
-            Err(error) => printable(&error.to_string()),
+            Ok((_, detail)) => redacted_ascii(detail),
+            Err(error) => redacted_ascii(&error.to_string()),
         };
         let time_ms = milliseconds(clock::since(began));
         let noted = ProbeStep { step, number, ok: result.is_ok(), time_ms, detail };
@@ -135,7 +135,7 @@ impl StepLog {
             served: failure.is_none(),
             time_ms: milliseconds(time),
             failed_step: failure.map(|failure| failure.step),
-            cause: failure.map(|failure| printable(&failure.error.to_string())),
+            cause: failure.map(|failure| redacted_ascii(&failure.error.to_string())),
             http_status: outcome.as_ref().ok().copied().flatten(),
             steps: std::mem::take(&mut self.steps.lock()),
         }
@@ -149,7 +149,7 @@ pub(super) fn failed(error: impl std::error::Error) -> ProbeStepError {
 
 /// Makes a text safe to print or to mail: short, without control characters, and
 /// without the identity of a guard or another relay.
-fn printable(text: &str) -> String {
+fn redacted_ascii(text: &str) -> String {
     let is_plain = |character: char| character == ' ' || character.is_ascii_graphic();
     let scrubbed = scrub(text);
     let characters = scrubbed.chars().take(limits::CLIENT_PROBE_DETAIL_CHARS_MAX);
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn the_text_of_a_relay_is_short_and_cannot_steer_a_terminal() {
-        assert_eq!(printable("a\u{1b}[2J\r\nb c\u{202e}"), "a?[2J??b c?");
-        assert_eq!(printable(&"a ".repeat(1000)).len(), 300);
+        assert_eq!(redacted_ascii("a\u{1b}[2J\r\nb c\u{202e}"), "a?[2J??b c?");
+        assert_eq!(redacted_ascii(&"a ".repeat(1000)).len(), 300);
     }
 }

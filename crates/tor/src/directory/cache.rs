@@ -10,12 +10,12 @@
 //! Everything here blocks, and runs on the control core.
 
 use std::collections::HashSet;
-use std::fmt::Write as _;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use rustbalance_link::CoreRuntime;
@@ -157,8 +157,9 @@ impl Cache {
     /// Keep the documents of `netdir` in the cache, and let the others expire. Returns how many of
     /// its microdescriptors the cache has lost; 0 if the cache cannot be written.
     pub(super) fn retain(&self, netdir: &NetDir) -> usize {
-        let missing: HashSet<String> = netdir.missing_microdescs().map(hex).collect();
-        let present = netdir.relays().map(|relay| hex(relay.md().digest()));
+        let missing: HashSet<String> =
+            netdir.missing_microdescs().map(|digest| HEXLOWER.encode(digest)).collect();
+        let present = netdir.relays().map(|relay| HEXLOWER.encode(relay.md().digest()));
         let listed = present.chain(missing.iter().cloned()).collect();
         let unlisted =
             if self.kind == CacheKind::InMemory { Unlisted::Delete } else { Unlisted::Expire };
@@ -214,13 +215,6 @@ fn free_bytes(folder: &Path) -> i64 {
 fn database_id(config: &DirMgrConfig) -> Option<(u64, u64)> {
     let metadata = std::fs::metadata(config.cache_dir.join(database::FILE_NAME)).ok()?;
     Some((metadata.dev(), metadata.ino()))
-}
-
-fn hex(digest: &MdDigest) -> String {
-    digest.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// Create a private folder in `parent`, after removing those of processes that have ended.

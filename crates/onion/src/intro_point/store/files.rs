@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
 
+use data_encoding::HEXLOWER;
 use digest::Digest as _;
 use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::{bounded_file, no_follow, whole_file};
@@ -260,7 +261,7 @@ impl PointFiles {
 }
 
 fn short_digest(bytes: &[u8]) -> String {
-    Sha3_256::digest(bytes)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&Sha3_256::digest(bytes)[..8])
 }
 
 /// Returns the entries of a directory; none if it is a symbolic link or is missing.
