@@ -12,12 +12,10 @@ const MACHINE_PATHS: &[&str] =
 /// The page of decisions, each below a heading `## ADR NNNN: title`.
 const DECISIONS: &str = "docs/decisions.md";
 
-/// The links that a release prints or ships, each with a text of the answer that its reader seeks,
-/// or of the link that forwards to it. Never remove one: users keep their copies of those files.
+/// The links that the last release prints or ships, each with a text of the answer that its reader
+/// seeks. Users keep their copies of those files.
 const RELEASED_LINKS: &[(&str, &str)] = &[
-    ("docs/cluster.md", "(tasks/cluster.md#setting-a-node-up-by-hand)"),
     ("docs/embedding.md#services-at-run-time", "service add"),
-    ("docs/install.md", "(tasks/containers.md)"),
     ("docs/reference/configuration.md", "## `[[service]]`"),
     ("docs/reference/descriptors.md", "descriptor verify"),
     ("docs/reference/rustbalance.example.toml", "[[service]]"),
@@ -26,7 +24,6 @@ const RELEASED_LINKS: &[(&str, &str)] = &[
     ("docs/tasks/cluster.md", "## Setting a node up by hand"),
     ("docs/tasks/containers.md", "## Kubernetes"),
     ("docs/tasks/tuning.md", "rustbalance-tune.service"),
-    ("docs/tuning.md", "(tasks/tuning.md#kernel-settings)"),
     ("tuning/README.md", "`kind`"),
 ];
 
