@@ -37,6 +37,8 @@ pub struct ReceiveBuffer {
     reviewed_at: Instant,
     /// The bytes that the client has taken since then.
     taken_bytes: usize,
+    /// The least time until the next review. Less than a round trip would not show the rate.
+    interval: Duration,
 }
 
 /// What a review does with a buffer.
@@ -49,7 +51,8 @@ enum BufferChange {
 
 impl Default for ReceiveBuffer {
     fn default() -> ReceiveBuffer {
-        ReceiveBuffer { reviewed_at: time::cached_now(), taken_bytes: 0 }
+        let interval = Duration::from_millis(RECEIVE_BUFFER_REVIEW_MS);
+        ReceiveBuffer { reviewed_at: time::cached_now(), taken_bytes: 0, interval }
     }
 }
 
@@ -66,11 +69,12 @@ impl ReceiveBuffer {
 
     fn review(&mut self, socket: &SockRef<'_>) {
         let elapsed = time::cached_now().saturating_duration_since(self.reviewed_at);
-        if elapsed < Duration::from_millis(RECEIVE_BUFFER_REVIEW_MS) {
+        if elapsed < self.interval {
             return;
         }
         let taken_bytes = std::mem::take(self).taken_bytes;
         let Some(round_trip) = round_trip(socket) else { return };
+        self.interval = self.interval.max(round_trip);
         let buffer_bytes = socket.recv_buffer_size().unwrap_or(0);
         match change_for(buffer_bytes, taken_bytes, elapsed, round_trip) {
             BufferChange::Grow => set_locks(socket, 0),

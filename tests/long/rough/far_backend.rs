@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::rough::{Rough, RoughOptions};
-use rustbalance_lab::wait_until;
+use rustbalance_lab::{Lab, wait_until};
 use rustbalance_types::clock;
 use support::service::{Service, Spec};
 
@@ -17,12 +17,19 @@ const START_BYTES: usize = 4 << 20;
 const SLOW_BYTES: usize = 20_000;
 const SLOW_SECONDS: usize = 40;
 
+/// Returns the size of the largest receive buffer among the connections to `backend`.
+fn receive_buffer_bytes(lab: &Lab, backend: &str) -> usize {
+    let sockets = lab.command("ss").args(["-tmH", "dst", backend]).output();
+    let sockets = String::from_utf8(sockets.expect("ss is installed").stdout).expect("it is text");
+    let sizes = sockets.split(',').filter_map(|field| field.strip_prefix("rb")?.parse().ok());
+    sizes.max().expect("the download has a socket")
+}
+
 #[test]
 fn a_far_backends_buffers_close_no_download_and_hold_none_back() {
     let options = RoughOptions { quiet: true, ..RoughOptions::default() };
     let rough = Rough::start(options).expect("root can start a rough network");
     let [machine, far] = [(); 2].map(|()| rough.machine().expect("root can make a namespace"));
-    far.set_delay(Duration::from_millis(3));
     let listener = far.listen().expect("the machine has ports");
     let backends = vec![listener.local_addr().expect("it is bound").to_string()];
     std::thread::spawn(move || {
@@ -40,6 +47,23 @@ fn a_far_backends_buffers_close_no_download_and_hold_none_back() {
         wait_until("a stream", 120, stream).expect("the service is reached")
     };
 
+    // A buffer of the least size would carry 128 KiB in each round trip at the most.
+    far.set_delay(Duration::from_millis(100));
+    let mut stream = open();
+    let mut piece = vec![0; START_BYTES];
+    stream.read_exact(&mut piece).expect("the download begins");
+    let begun = clock::now();
+    let sizes = (0..8).map(|_| {
+        stream.read_exact(&mut piece).expect("the download goes on");
+        receive_buffer_bytes(&machine.lab, &spec.backends[0])
+    });
+    let buffer_bytes = sizes.max().unwrap_or(0);
+    let rate = 8.0 * START_BYTES as f64 / clock::since(begun).as_secs_f64();
+    println!("200 ms away: {:.1} MB/s, with a buffer of {buffer_bytes} bytes", rate / 1e6);
+    assert!(buffer_bytes >= 1 << 20);
+    drop(stream);
+
+    far.set_delay(Duration::from_millis(3));
     let mut sockets_bytes_max = 0;
     std::thread::scope(|scope| {
         let mut viewers = Vec::new();
@@ -65,18 +89,4 @@ fn a_far_backends_buffers_close_no_download_and_hold_none_back() {
         assert_eq!(closed, 0, "{memory:#}");
         assert!(viewers.into_iter().all(|viewer| viewer.join().is_ok_and(|read| read.is_ok())));
     });
-
-    // A buffer of the least size would carry 128 KiB in each round trip at the most.
-    far.set_delay(Duration::from_millis(100));
-    let mut stream = open();
-    stream.read_exact(&mut vec![0; START_BYTES]).expect("the download begins");
-    let begun = clock::now();
-    stream.read_exact(&mut vec![0; 4 * START_BYTES]).expect("the download goes on");
-    let rate = 4.0 * START_BYTES as f64 / clock::since(begun).as_secs_f64();
-    let sockets = machine.lab.command("ss").args(["-tmH", "dst", &spec.backends[0]]).output();
-    let sockets = String::from_utf8(sockets.expect("ss is installed").stdout).expect("it is text");
-    let sizes = sockets.split(',').filter_map(|field| field.strip_prefix("rb")?.parse().ok());
-    let buffer_bytes: usize = sizes.max().expect("the download has a socket");
-    println!("200 ms away: {:.1} MB/s, with a buffer of {buffer_bytes} bytes", rate / 1e6);
-    assert!(buffer_bytes >= 512 * 1024, "{sockets}");
 }
