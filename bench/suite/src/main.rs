@@ -225,7 +225,6 @@ fn run_suite(
         Suite::Moves => moves::run(bench, rounds),
         Suite::Steady => steady::run(bench, &arguments.steady, arguments.rounds),
         Suite::Builds => builds::run(bench, rounds, other),
-        gone => unreachable!("{gone:?} is never chosen"),
     }
 }
 

@@ -167,7 +167,7 @@ mod tests {
     use rustbalance_runtime::Driver;
     use rustbalance_types::clock;
 
-    use super::{ProbeStepError, ProbeStepKind, StepLog, StepResult, printable};
+    use super::{ProbeStepError, ProbeStepKind, StepLog, StepResult, redacted_ascii};
 
     #[test]
     fn a_step_that_never_ends_fails_at_the_time_limit_of_the_probe() {

@@ -23,7 +23,6 @@ use rustbalance_types::sync::Mutex;
 use tempfile::TempDir;
 use tor_dirmgr::{DirMgrConfig, DirMgrStore};
 use tor_netdir::{MdReceiver as _, NetDir};
-use tor_netdoc::doc::microdesc::MdDigest;
 
 use super::database::{self, Unlisted};
 use crate::config::report;
