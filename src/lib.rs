@@ -88,11 +88,6 @@
 //! any release.
 
 #[doc(inline)]
-pub use rustbalance_admin::status::{
-    FullStatus, ServiceState, ServiceStatus, ServiceStatusExtension, ServingLevel, ServingStatus,
-    ServingStep, StatusExtension, TurboStatus,
-};
-#[doc(inline)]
 pub use rustbalance_admin::{ClusterGrant, SecretText, TurboCommand, TurboRefused};
 #[doc(inline)]
 pub use rustbalance_config::builder::{ClusterBuilder, ConfigBuilder, PortBuilder, ServiceBuilder};
@@ -111,6 +106,10 @@ pub use rustbalance_proxy::handler::{HandlerStream, Handlers, Inbox};
 #[doc(inline)]
 pub use rustbalance_proxy::handler::{OnionListener, OnionOrigin, OnionPeer};
 #[doc(inline)]
+pub use rustbalance_status::{
+    FullStatus, ServiceState, ServiceStatus, ServingLevel, ServingStatus, ServingStep, TurboStatus,
+};
+#[doc(inline)]
 pub use rustbalance_types::log_book::{Entries, Entry, LevelRefused, LogBook};
 #[doc(inline)]
 pub use rustbalance_types::redact::RedactingWriter;
@@ -126,21 +125,17 @@ pub use rustbalance_vault::sealed::Passphrase;
 /// [`HydraMode`](status::HydraMode) and [`RouletteLevel`](status::RouletteLevel) are settings too.
 pub mod status {
     #[doc(inline)]
-    pub use rustbalance_admin::status::{
-        AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CapacityLimit,
-        CapacityStatus, ChosenBy, CircuitsStatus, ClientsStatus, ClusterDescriptor, ClusterStatus,
-        ClusterStatusExtension, ConsensusStatus, CoreStatus, CutsStatus, DaemonStatus,
-        DescriptorStatus, DiskStatus, Engine, FullStatus, HydraMode, HydraState, HydraStatus,
-        InstanceRole, InstanceState, InstanceStatus, KeyOnDisk, KeysKind, KeysState, LinkStatus,
-        LinkStatusExtension, ListenStatus, LookUpsStatus, MemoryStatus, NetworkStatus, NodeRole,
-        NodeState, NodeStatus, NodeStatusExtension, NodesHydraStatus, PortServingStatus, PowStatus,
-        ProcessStatus, Protection, RecentStatus, RouletteLevel, RouletteState, RouletteStatus,
-        SelectionEvent, SelectionEventKind, SelectionReason, ServiceState, ServiceStatus,
-        ServiceStatusExtension, ServingLevel, ServingStatus, ServingStep, StatusExtension,
-        TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
+    pub use rustbalance_status::{
+        AdmissionLimits, AnswersStatus, BackendState, BackendStatus, CapacityLimit, CapacityStatus,
+        ChosenBy, CircuitsStatus, ClientsStatus, ClusterDescriptor, ClusterStatus, ConsensusStatus,
+        CoreStatus, CutsStatus, DaemonStatus, DescriptorStatus, DiskStatus, Engine, FullStatus,
+        HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus, KeyOnDisk,
+        KeysKind, KeysState, LinkStatus, ListenStatus, LookUpsStatus, MemoryStatus, NetworkStatus,
+        NodeRole, NodeState, NodeStatus, NodesHydraStatus, PortServingStatus, PowStatus,
+        Protection, RecentStatus, RouletteLevel, RouletteState, RouletteStatus, SelectionEvent,
+        SelectionEventKind, SelectionReason, ServiceState, ServiceStatus, ServingLevel,
+        ServingStatus, ServingStep, TurboStatus, UploadCounts, VaultStatus, VerificationStatus,
     };
-    #[doc(inline)]
-    pub use rustbalance_admin::traffic::AdmissionLimits;
     #[doc(inline)]
     pub use rustbalance_types::histogram::{Durations, Percentiles};
 }

@@ -143,8 +143,8 @@ fn an_upgrade_after_which_no_guard_could_be_reached_fails() {
     let process = Process::spawn(&place, command);
     let has_guard = || {
         let status = rustbalance_admin::client::status(&place.path("state/admin.sock")).ok()?;
-        let mut links = status.extension.links.iter();
-        links.any(|link| link.purpose.as_deref() == Some("guard")).then_some(status.process.pid)
+        let mut links = status.links.iter();
+        links.any(|link| link.purpose.as_deref() == Some("guard")).then_some(status.pid)
     };
     let old = wait_until("a link to a guard", 90, has_guard).expect("it dials the guards");
 

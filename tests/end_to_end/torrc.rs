@@ -148,8 +148,7 @@ fn a_private_service_with_proof_of_work_moves_from_c_tor_while_a_client_fetches(
     println!("requests that failed during the move: {lost:?}");
 
     let status = rustbalance_admin::client::status(&place.path("state/admin.sock"));
-    let status =
-        serde_json::to_value(status.expect("it answers").process).expect("a status is JSON");
+    let status = serde_json::to_value(status.expect("it answers")).expect("a status is JSON");
     let service = &status["services"][0];
     assert!(service["pow"]["enabled"] == true && service["clients"]["count"] == 1, "{service:#}");
     let stranger = lab.client("stranger").expect("a client starts");

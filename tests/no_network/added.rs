@@ -156,7 +156,7 @@ async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
     assert!(added.take_key().is_none() && running.added_services()[0].take_key().is_none());
     let status = running.full_status();
     assert_eq!(status.services[0].clients.as_ref().map(|clients| clients.count), Some(1));
-    assert!(status.extension.services[0].added && running.services().is_empty());
+    assert!(status.services[0].added && running.services().is_empty());
 
     running.remove_service(added.onion()).expect("the service was added");
     assert!(!added.reachable().await);

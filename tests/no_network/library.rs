@@ -105,7 +105,7 @@ fn a_program_tightens_the_admission_within_bounds_and_resets_it() {
     let tighten = |service, rate, effort, seconds| {
         running.tighten_admission(service, rate, effort, std::time::Duration::from_secs(seconds))
     };
-    let rate = || running.full_status().extension.services[0].pow_queue_rate;
+    let rate = || running.full_status().services[0].pow_queue_rate;
     for refused in [
         tighten("other", 5, 50, 60),
         tighten("main", 0, 50, 60),

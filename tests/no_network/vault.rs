@@ -44,7 +44,7 @@ fn start(place: &Place, names: &[&str]) -> Running {
 }
 
 fn states(running: &Running) -> Vec<KeysState> {
-    running.full_status().process.services.iter().map(|service| service.vault.state).collect()
+    running.full_status().services.iter().map(|service| service.vault.state).collect()
 }
 
 #[test]

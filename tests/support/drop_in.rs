@@ -51,8 +51,7 @@ impl DropIn {
 
     /// Its status, once it answers.
     pub fn status(&self) -> Option<Value> {
-        serde_json::to_value(rustbalance_admin::client::status(&self.admin_socket()).ok()?.process)
-            .ok()
+        serde_json::to_value(rustbalance_admin::client::status(&self.admin_socket()).ok()?).ok()
     }
 
     /// Send a signal.

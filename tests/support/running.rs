@@ -66,7 +66,7 @@ impl<'a> Process<'a> {
     /// Its status document, once it answers.
     pub fn status(&self) -> Option<Value> {
         let socket = self.place.path("state/admin.sock");
-        let status = rustbalance_admin::client::status(&socket).ok()?.process;
+        let status = rustbalance_admin::client::status(&socket).ok()?;
         Some(serde_json::to_value(status).expect("a status is JSON"))
     }
 

@@ -26,7 +26,11 @@ mod clients;
 pub mod limits;
 #[cfg(feature = "admin")]
 mod serving;
-pub mod status;
+/// The status.
+pub mod status {
+    pub use rustbalance_status::hsdirs::*;
+    pub use rustbalance_status::*;
+}
 pub mod traffic;
 
 pub use self::clients::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};

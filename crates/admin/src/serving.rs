@@ -52,13 +52,7 @@ const NOT_A_NODE: &str = "this process is not a cluster node";
 #[expect(unused_variables, reason = "the default methods ignore their arguments")]
 pub trait StatusSource: Send + Sync + 'static {
     /// Returns the status of the whole process.
-    fn status(&self) -> status::ProcessStatus;
-
-    /// Returns the status together with the additional fields of [`status::StatusExtension`]. By
-    /// default the additional fields are empty.
-    fn full_status(&self) -> status::FullStatus {
-        self.status().into()
-    }
+    fn status(&self) -> status::FullStatus;
 
     /// Returns the component that hands the services over in an upgrade; by default `None`.
     fn succession(&self) -> Option<&dyn upgrade::Succession> {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+pub use rustbalance_status::AdmissionLimits;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::{TIGHTENING_EFFORT_MAX, TIGHTENING_RATE_MAX, TIGHTENING_SECONDS_MAX};
@@ -56,22 +57,6 @@ impl CircuitAction {
     }
 }
 
-/// Limits on the admission of new clients, for some time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
-#[non_exhaustive]
-pub struct AdmissionLimits {
-    /// The most new clients a second on this node.
-    #[cfg_attr(feature = "admin", schema(minimum = 1, maximum = 1_000_000))]
-    pub rate: u32,
-    /// The least effort that descriptors suggest.
-    #[cfg_attr(feature = "admin", schema(minimum = 1, maximum = 10_000))]
-    pub effort: u32,
-    /// How long the limits hold from now.
-    #[cfg_attr(feature = "admin", schema(minimum = 1, maximum = 3600))]
-    pub seconds: u64,
-}
-
 /// A command that tightens or resets the admission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmissionRequest {
@@ -111,28 +96,19 @@ pub enum TrafficRefused {
     HandingOver,
 }
 
-impl AdmissionLimits {
-    /// Makes limits that are not checked yet.
-    #[doc(hidden)]
-    pub fn new(rate: u32, effort: u32, seconds: u64) -> AdmissionLimits {
-        AdmissionLimits { rate, effort, seconds }
-    }
-
-    /// Checks the bounds of each value.
-    ///
-    /// # Errors
-    /// [`TrafficRefused::OutOfBounds`].
-    #[doc(hidden)]
-    pub fn check(self) -> Result<(), TrafficRefused> {
-        for (name, value, max) in [
-            ("rate", self.rate.into(), TIGHTENING_RATE_MAX.into()),
-            ("effort", self.effort.into(), TIGHTENING_EFFORT_MAX.into()),
-            ("seconds", self.seconds, TIGHTENING_SECONDS_MAX),
-        ] {
-            if !(1..=max).contains(&value) {
-                return Err(TrafficRefused::OutOfBounds(name, max));
-            }
+/// Checks the bounds of each value.
+///
+/// # Errors
+/// [`TrafficRefused::OutOfBounds`].
+pub fn check_limits(limits: AdmissionLimits) -> Result<(), TrafficRefused> {
+    for (name, value, max) in [
+        ("rate", limits.rate.into(), TIGHTENING_RATE_MAX.into()),
+        ("effort", limits.effort.into(), TIGHTENING_EFFORT_MAX.into()),
+        ("seconds", limits.seconds, TIGHTENING_SECONDS_MAX),
+    ] {
+        if !(1..=max).contains(&value) {
+            return Err(TrafficRefused::OutOfBounds(name, max));
         }
-        Ok(())
     }
+    Ok(())
 }

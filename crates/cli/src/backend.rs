@@ -5,8 +5,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::status::FullStatus;
-use rustbalance_admin::status::pairs::services_of;
-use rustbalance_admin::status::view::effect_text;
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use serde_json::Value;
 
@@ -40,9 +38,10 @@ fn backends_json(status: &FullStatus) -> Vec<Value> {
 }
 
 fn format_backends(status: &FullStatus) -> String {
-    let tables = services_of(&status.process, &status.extension).map(|(service, extension)| {
-        format!("{}\n{}", service.name, backend_table(service, extension))
-    });
+    let tables = status
+        .services
+        .iter()
+        .map(|service| format!("{}\n{}", service.name, backend_table(service)));
     tables.collect::<Vec<_>>().join("\n")
 }
 
@@ -54,7 +53,7 @@ fn send_command(args: &BackendCommandArgs, command: BackendCommand) -> ExitCode 
         port: args.port,
         order: command,
     };
-    let state = effect_text(command);
+    let state = command.effect();
     let ask = |socket: &Path| client::order_backend(socket, &request);
     show(&args.target, ask, |ports_changed| match ports_changed {
         1 => format!("{} {state}\n", args.address),

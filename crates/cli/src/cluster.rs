@@ -16,11 +16,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use rustbalance_admin::status::pairs::members_of;
 use rustbalance_admin::status::view::{node_flood_label, node_label};
 use rustbalance_admin::status::{
-    ClusterStatus, FullStatus, HydraState, KeysState, NodeRole, NodeStatus, NodeStatusExtension,
-    NodesHydraStatus, RouletteLevel, RouletteState, RouletteStatus, StatusExtension,
+    ClusterStatus, FullStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus,
+    RouletteLevel, RouletteState, RouletteStatus,
 };
 use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 
@@ -111,7 +110,7 @@ fn run_join(ticket: &str, args: &JoinArgs, target: &Target) -> ExitCode {
 /// member number (the field `member`).
 fn is_unknown_node(target: &Target, node: &str) -> bool {
     let status = socket(target).ok().and_then(|socket| client::status(&socket).ok());
-    let members = status.and_then(|status| status.process.cluster).map(|cluster| cluster.members);
+    let members = status.and_then(|status| status.cluster).map(|cluster| cluster.members);
     let is_match = |member: &NodeStatus| member.node == node || member.member.to_string() == node;
     members.is_some_and(|nodes| !nodes.is_empty() && !nodes.iter().any(is_match))
 }
@@ -203,7 +202,7 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
     };
     let render = |full: &FullStatus| {
         if as_json {
-            return json(&serde_json::json!(full)["cluster"]);
+            return json(&full.cluster);
         }
         let problems = full.cluster.iter().flat_map(ClusterStatus::problems);
         problems.map(|text| text + "\n").collect::<String>() + &format_nodes(full)
@@ -225,11 +224,11 @@ fn format_nodes(full: &FullStatus) -> String {
     let Some(status) = &full.cluster else {
         return "this process is not a cluster node: [cluster] is not enabled\n".to_owned();
     };
-    format_status(status, &full.extension)
+    format_status(status)
 }
 
 /// Formats the cluster's status as text.
-fn format_status(status: &ClusterStatus, extension: &StatusExtension) -> String {
+fn format_status(status: &ClusterStatus) -> String {
     let ClusterStatus { node, publisher, next_draw_at, members, .. } = status;
     let state = match status.role {
         NodeRole::Outside => {
@@ -269,35 +268,33 @@ fn format_status(status: &ClusterStatus, extension: &StatusExtension) -> String 
     let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
     let reason = |peer: &NodeStatus| Some(format!("{}: {}\n", peer.node, peer.reason.as_ref()?));
     let reasons: String = members.iter().filter_map(reason).collect();
-    let table = node_table(status, extension);
+    let table = node_table(status);
     state + &missing + &lost + &away + &table + &reasons + &format_hydra(&status.hydra)
 }
 
 /// Formats a table of the cluster's nodes.
-fn node_table(status: &ClusterStatus, extension: &StatusExtension) -> String {
-    let disk = |fields: &NodeStatusExtension| {
-        let unstored = if fields.unstored { ", NOT STORED" } else { "" };
-        Some(format!("{}{unstored}", variant_name(fields.key_on_disk?)))
+fn node_table(status: &ClusterStatus) -> String {
+    let disk = |node: &NodeStatus| {
+        let unstored = if node.unstored { ", NOT STORED" } else { "" };
+        Some(format!("{}{unstored}", variant_name(node.key_on_disk?)))
     };
-    TextTable::new(members_of(status, extension))
-        .column("NODE", |(node, _)| &node.node)
-        .column("MEMBER", |(node, _)| node.member)
-        .column("STATE", |(node, _)| {
+    TextTable::new(&status.members)
+        .column("NODE", |node| &node.node)
+        .column("MEMBER", |node| node.member)
+        .column("STATE", |node| {
             let standby = if node.named { "" } else { ", stands by" };
             let flooded = if node.flooded { ", flooded" } else { "" };
             format!("{}{standby}{flooded}", node_label(status, node).word)
         })
-        .column("POINTS", |(node, _)| node.points)
-        .column("DISK", |(_, fields)| or_dash(disk(fields)))
-        .column("HEARD", |(node, _)| match node.heard_ms {
+        .column("POINTS", |node| node.points)
+        .column("DISK", |node| or_dash(disk(node)))
+        .column("HEARD", |node| match node.heard_ms {
             _ if Some(node.member) == status.member => "this node".to_owned(),
             Some(ms @ 0..10_000) => format!("{ms} ms ago"),
             Some(ms) => format!("{} s ago", ms / 1000),
             None => "not yet".to_owned(),
         })
-        .column("CLOCK", |(node, _)| {
-            node.skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms"))
-        })
+        .column("CLOCK", |node| node.skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")))
         .render()
 }
 
@@ -313,41 +310,21 @@ fn format_hydra(hydra: &NodesHydraStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_admin::status::{
-        ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus,
-    };
+    use rustbalance_status::{HydraState, NodeRole, testing};
+    use serde_json::json;
 
     use super::format_status;
 
     #[test]
     fn people_read_who_publishes_and_which_node_is_silent() {
-        let member = |node: &str, member, state, heard_ms: Option<u64>| NodeStatus {
-            node: node.to_owned(),
-            member,
-            state,
-            points: 3,
-            skew_ms: heard_ms.map(|_| -7),
-            heard_ms,
-            named: true,
-            flooded: member == 0,
-            keys: None,
-            reason: None,
-            bytes_in_per_second: None,
-            bytes_out_per_second: None,
-        };
-        let members = vec![
-            member("a", 0, NodeState::Serving, None),
-            member("b", 7, NodeState::Suspect, Some(9000)),
-        ];
-        let cluster = ClusterStatus {
-            node: "a".to_owned(),
-            member: Some(0),
-            role: NodeRole::Leader,
-            publisher: Some("a".to_owned()),
-            members,
-            ..ClusterStatus::default()
-        };
-        let text = format_status(&cluster, &Default::default());
+        let members = json!([
+            { "node": "a", "state": "serving", "named": true, "flooded": true },
+            { "node": "b", "member": 7, "state": "suspect", "named": true, "heard_ms": 9000,
+              "skew_ms": -7 } ]);
+        let status = json!({ "cluster": { "node": "a", "member": 0, "role": "leader",
+            "publisher": "a", "members": members } });
+        let mut cluster = testing::status(status).cluster.expect("it has one");
+        let text = format_status(&cluster);
         assert!(
             text.starts_with("a publishes\n1 of 2 nodes answer; b was last heard 9 s"),
             "{text}"
@@ -355,14 +332,12 @@ mod tests {
         assert!(text.contains("this node") && text.contains("9000 ms ago"), "{text}");
         assert!(text.contains("serving, flooded") && !text.contains("suspect, "), "{text}");
         assert!(!text.contains("swaps"), "{text}");
-        let state = HydraState::Exhausted;
-        let hydra = NodesHydraStatus { state, swaps_total: 12, ..NodesHydraStatus::default() };
-        let text = format_status(&ClusterStatus { hydra, ..cluster.clone() }, &Default::default());
+        cluster.hydra.state = HydraState::Exhausted;
+        cluster.hydra.swaps_total = 12;
+        let text = format_status(&cluster);
         assert!(text.ends_with("too many swaps already; 12 swaps\n"), "{text}");
-        let outside = format_status(
-            &ClusterStatus { role: NodeRole::Outside, ..cluster },
-            &Default::default(),
-        );
+        cluster.role = NodeRole::Outside;
+        let outside = format_status(&cluster);
         assert!(outside.contains("cluster init"), "{outside}");
     }
 }

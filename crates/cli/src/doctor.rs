@@ -104,7 +104,7 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
 /// that the node lacks.
 fn node_findings(config: &Config) -> Vec<Finding> {
     let status = config.cluster.enabled.then(|| client::status(&config.admin_socket()).ok());
-    let cluster = status.flatten().and_then(|status| status.process.cluster);
+    let cluster = status.flatten().and_then(|status| status.cluster);
     let members = cluster.into_iter().flat_map(|cluster| cluster.members);
     let text = |member: NodeStatus| Some(format!("node {:?}: {}", member.node, member.reason?));
     members.filter_map(text).map(|text| finding(Grade::Warn, "cluster", text)).collect()

@@ -10,7 +10,7 @@ use rustbalance_admin::SwapRequest;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::view::{flood_label, instance_label};
 use rustbalance_admin::status::{
-    HydraMode, HydraState, HydraStatus, InstanceRole, InstanceStatus, ProcessStatus, ServiceStatus,
+    FullStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceStatus, ServiceStatus,
 };
 use rustbalance_types::clock;
 
@@ -39,7 +39,7 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
 }
 
 /// Returns each service's Hydra status, by service name.
-fn hydra_by_service(status: &ProcessStatus) -> BTreeMap<&str, &HydraStatus> {
+fn hydra_by_service(status: &FullStatus) -> BTreeMap<&str, &HydraStatus> {
     status.services.iter().map(|service| (service.name.as_str(), &service.hydra)).collect()
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn format_swaps(total: u64, last_at: Option<&str>) -> String {
 /// Prints the outcome and returns the exit code, unless a request to the running process fails.
 fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<ExitCode, AskError> {
     let instance = args.instance;
-    let mut selected = client::status(socket)?.process.services;
+    let mut selected = client::status(socket)?.services;
     if let Some(name) = &args.service {
         selected.retain(|service| service.name == *name);
         if selected.is_empty() {
@@ -93,7 +93,7 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<ExitCode, AskError> {
     loop {
         std::thread::sleep(Duration::from_millis(limits::HYDRA_SWAP_POLL_MS));
         let seconds = clock::since(started_at).as_secs_f64();
-        let mut services = client::status(socket)?.process.services;
+        let mut services = client::status(socket)?.services;
         services.retain(|service| swapped_services.contains(&service.name));
         match progress(&services, instance) {
             SwapProgress::Done => {

@@ -5,16 +5,12 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use rustbalance_admin::client;
-use rustbalance_admin::status::pairs::{FullBackend, backends_of, links_of, services_of};
 use rustbalance_admin::status::questions;
 use rustbalance_admin::status::view::{
-    ShownBackendState, addresses_text, age, engine_word, format_seconds, instance_label, is_down,
+    ShownBackendState, addresses_text, age, engine_word, format_seconds, instance_label,
     service_label,
 };
-use rustbalance_admin::status::{
-    BackendStatusExtension, ClusterStatus, FullStatus, ProcessStatus, ServiceStatus,
-    ServiceStatusExtension,
-};
+use rustbalance_admin::status::{BackendStatus, ClusterStatus, FullStatus, ServiceStatus};
 use rustbalance_types::clock;
 
 use crate::args::StatusArgs;
@@ -47,27 +43,22 @@ fn format_readiness(status: &FullStatus) -> String {
         return "ready\n".to_owned();
     }
     let mut text = cluster_problems(status);
-    // `added` marks a service that was added at run time, and so is not in the configuration.
-    let services = services_of(&status.process, &status.extension);
-    for (service, extension) in services.filter(|(_, extension)| !extension.added) {
-        // A process of an earlier release has no `serving`.
-        let (serves, cause) = match &extension.serving {
-            Some(serving) => {
-                let failure = serving.step.zip(serving.cause.as_ref());
-                (serving.serves(), failure.map(|(step, cause)| format!("{step}: {cause}")))
-            }
-            None => (service.is_ready(), service.reason.clone()),
-        };
-        if !serves {
-            let cause = cause.as_deref().unwrap_or("its descriptor is not on the HSDirs");
-            text.push_str(&format!("{}: not ready ({cause})\n", service.name));
+    for service in &status.services {
+        let serving = &service.serving;
+        if service.added || serving.serves() {
+            continue;
         }
+        let cause = match (serving.step, &serving.cause) {
+            (Some(step), Some(cause)) => format!("{step}: {cause}"),
+            _ => "its descriptor is not on the HSDirs".to_owned(),
+        };
+        text.push_str(&format!("{}: not ready ({cause})\n", service.name));
     }
     text
 }
 
 /// Formats a line for each cluster problem that keeps this node from serving.
-fn cluster_problems(status: &ProcessStatus) -> String {
+fn cluster_problems(status: &FullStatus) -> String {
     status.cluster.iter().flat_map(ClusterStatus::problems).map(|text| text + "\n").collect()
 }
 
@@ -80,10 +71,10 @@ fn format_status(status: &FullStatus) -> String {
     // The lines on reachability, speed and limits concern the whole process. They follow the first
     // service's state, because scripts read the summary from the first line.
     let mut replies = format_replies(status);
-    for (service, extension) in services_of(&status.process, &status.extension) {
+    for service in &status.services {
         text.push_str(&service.summary);
         text.push('\n');
-        let state = service_label(service.state, is_down(extension.serving.as_ref())).word;
+        let state = service_label(service.state, !service.serving.serves()).word;
         match &service.reason {
             Some(reason) => text.push_str(&format!("{}: {state} ({reason})\n\n", service.name)),
             None => text.push_str(&format!("{}: {state}\n\n", service.name)),
@@ -94,7 +85,7 @@ fn format_status(status: &FullStatus) -> String {
         if let Some(reason) = service.vault.reason.as_ref().filter(|text| !is_in_reason(text)) {
             text.push_str(&format!("keys: {reason}\n\n"));
         }
-        if let Some(error) = &extension.hostname_file_error {
+        if let Some(error) = &service.hostname_file_error {
             text.push_str(&format!("hostname_file: {error}\n\n"));
         }
         text.push_str(&instance_table(status, service));
@@ -104,7 +95,7 @@ fn format_status(status: &FullStatus) -> String {
             None => descriptor_table(service),
         });
         text.push('\n');
-        text.push_str(&backend_summary(service, extension));
+        text.push_str(&backend_summary(service));
         text.push('\n');
     }
     text.push_str(&selection_events(status));
@@ -113,7 +104,7 @@ fn format_status(status: &FullStatus) -> String {
         text.push('\n');
         text.push_str(&daemon_table(status));
     }
-    if let Some(disk) = status.extension.disk.as_ref().filter(|disk| disk.full) {
+    if let Some(disk) = status.disk.as_ref().filter(|disk| disk.full) {
         text.push_str(&format!("\nthe disk of {} is full; make room\n", disk.path));
     }
     let skew = clock_skew(status.clock_skew_ms);
@@ -122,13 +113,13 @@ fn format_status(status: &FullStatus) -> String {
         "\nmemory {} of {}{}{}\n",
         bytes(memory.held_bytes),
         bytes(memory.max_bytes),
-        match status.extension.sockets_bytes {
+        match status.sockets_bytes {
             0 => String::new(),
             sockets => format!(", and {} in sockets", bytes(Some(sockets))),
         },
         if memory.refusing { ", new clients are refused" } else { "" }
     ));
-    if let Some(consensus) = &status.extension.consensus {
+    if let Some(consensus) = &status.consensus {
         text.push_str(&format!("consensus {} old\n", format_seconds(consensus.age_s)));
     }
     text.push_str(&format!("version {}, io {}, clock skew {skew}\n", status.version, status.io));
@@ -141,7 +132,7 @@ fn format_status(status: &FullStatus) -> String {
 
 /// Formats the latest draws, swaps and replacements of the cluster's nodes, if there are any.
 fn selection_events(status: &FullStatus) -> String {
-    let events = status.extension.cluster.as_ref().map(|cluster| &cluster.events);
+    let events = status.cluster.as_ref().map(|cluster| &cluster.events);
     let latest = events.and_then(|all| all.rchunks(limits::STATUS_SELECTION_EVENTS_MAX).next());
     let Some(latest) = latest else { return String::new() };
     let lines: String = latest.iter().map(|event| format!("{}  {event}\n", event.at)).collect();
@@ -164,13 +155,10 @@ fn fold(mut line: &str, indent: usize) -> String {
 }
 
 /// Formats the replies to three questions: is the service reachable, how fast is it, and what
-/// limits it? The capacity follows them. Returns nothing for a process of an earlier release.
+/// limits it? The capacity follows them.
 fn format_replies(status: &FullStatus) -> String {
-    let mut replies = questions::replies(&status.process, &status.extension, clock::wall());
-    replies.extend(questions::capacity(&status.extension));
-    if replies.is_empty() {
-        return String::new();
-    }
+    let mut replies = questions::replies(status, clock::wall());
+    replies.extend(questions::capacity(status));
     let heading = match &status.cluster {
         Some(cluster) => format!("Figures of this node, {}:\n", cluster.node),
         None if status.services.len() > 1 => "Figures of all services:\n".to_owned(),
@@ -191,7 +179,7 @@ fn clock_skew(skew_ms: Option<i64>) -> String {
     }
 }
 
-fn instance_table(status: &ProcessStatus, service: &ServiceStatus) -> String {
+fn instance_table(status: &FullStatus, service: &ServiceStatus) -> String {
     TextTable::new(&service.instances)
         .column("instance", |instance| instance.id)
         .column("engine", |instance| engine_word(status, instance.engine))
@@ -220,7 +208,7 @@ fn descriptor_table(service: &ServiceStatus) -> String {
 }
 
 /// Formats a table of the descriptors that another node has published for a service.
-fn remote_descriptor_table(status: &ProcessStatus, service: &ServiceStatus, node: &str) -> String {
+fn remote_descriptor_table(status: &FullStatus, service: &ServiceStatus, node: &str) -> String {
     let published = status.cluster.iter().flat_map(|cluster| &cluster.published);
     TextTable::new(published.filter(|descriptor| descriptor.service == service.name))
         .column("period", |descriptor| descriptor.period)
@@ -230,15 +218,15 @@ fn remote_descriptor_table(status: &ProcessStatus, service: &ServiceStatus, node
 }
 
 /// Formats a narrow table of the backends of `service`, with their troubles below it.
-fn backend_summary(service: &ServiceStatus, extension: &ServiceStatusExtension) -> String {
+fn backend_summary(service: &ServiceStatus) -> String {
     let now = clock::wall();
-    let mut text = backend_columns(service, extension, shorten_address)
-        .column("for", |backend| or_dash(ShownBackendState::of(backend).age(backend.1, now)))
-        .column("first byte", |(_, figures)| or_dash(figures.recent_first_byte))
+    let mut text = backend_columns(service, shorten_address)
+        .column("for", |backend| or_dash(ShownBackendState::of(backend).age(backend, now)))
+        .column("first byte", |backend| or_dash(backend.recent_first_byte))
         .render();
-    for (backend, figures) in backends_of(service, extension) {
-        let error = figures.last_error.as_ref().map(|_| last_error(figures, now));
-        for note in addresses_text(figures).into_iter().chain(error) {
+    for backend in &service.backends {
+        let error = backend.last_error.as_ref().map(|_| last_error(backend, now));
+        for note in addresses_text(backend).into_iter().chain(error) {
             text.push_str(&format!("{}: {note}\n", backend.address));
         }
     }
@@ -254,37 +242,34 @@ fn shorten_address(address: &str) -> String {
 }
 
 /// Returns the first columns of both tables of backends.
-fn backend_columns<'a>(
-    service: &'a ServiceStatus,
-    extension: &'a ServiceStatusExtension,
+fn backend_columns(
+    service: &ServiceStatus,
     address_text: fn(&str) -> String,
-) -> TextTable<FullBackend<'a>> {
-    TextTable::new(backends_of(service, extension))
-        .column("port", |(backend, _)| backend.virtual_port)
-        .column("backend", |(backend, _)| address_text(&backend.address))
+) -> TextTable<&BackendStatus> {
+    TextTable::new(&service.backends)
+        .column("port", |backend| backend.virtual_port)
+        .column("backend", |backend| address_text(&backend.address))
         .column("state", |backend| ShownBackendState::of(backend).label().word)
-        .column("open", |(backend, _)| backend.open)
-        .column("failed", |(backend, _)| backend.failed_total)
+        .column("open", |backend| backend.open)
+        .column("failed", |backend| backend.failed_total)
 }
 
 /// Formats a table with all figures of the backends of `service`.
-pub(crate) fn backend_table(service: &ServiceStatus, extension: &ServiceStatusExtension) -> String {
+pub(crate) fn backend_table(service: &ServiceStatus) -> String {
     let now = clock::wall();
-    backend_columns(service, extension, str::to_owned)
-        .column("check", |(backend, _)| text_or_dash(backend.check.as_deref()))
-        .column("for", |(backend, figures)| {
-            or_dash(ShownBackendState::of((backend, figures)).age(figures, now))
-        })
-        .column("connect", |(_, figures)| or_dash(figures.recent_connect))
-        .column("first byte", |(_, figures)| or_dash(figures.recent_first_byte))
-        .column("in", |(_, figures)| bytes(figures.bytes_in_total))
-        .column("out", |(_, figures)| bytes(figures.bytes_out_total))
-        .column("last error", |(_, figures)| last_error(figures, now))
+    backend_columns(service, str::to_owned)
+        .column("check", |backend| text_or_dash(backend.check.as_deref()))
+        .column("for", |backend| or_dash(ShownBackendState::of(backend).age(backend, now)))
+        .column("connect", |backend| or_dash(backend.recent_connect))
+        .column("first byte", |backend| or_dash(backend.recent_first_byte))
+        .column("in", |backend| bytes(Some(backend.bytes_in_total)))
+        .column("out", |backend| bytes(Some(backend.bytes_out_total)))
+        .column("last error", |backend| last_error(backend, now))
         .render()
 }
 
 /// Formats a backend's last error with its age, or `-` if it has had none.
-pub(crate) fn last_error(backend: &BackendStatusExtension, now: SystemTime) -> String {
+pub(crate) fn last_error(backend: &BackendStatus, now: SystemTime) -> String {
     let error = text_or_dash(backend.last_error.as_deref());
     match backend.last_error_at.as_deref().and_then(|at| age(at, now)) {
         Some(age) => format!("{error}, {age} ago"),
@@ -293,22 +278,22 @@ pub(crate) fn last_error(backend: &BackendStatusExtension, now: SystemTime) -> S
 }
 
 fn link_table(status: &FullStatus) -> String {
-    TextTable::new(links_of(&status.process, &status.extension))
-        .column("link to relay", |(link, _)| link.guard)
-        .column("purpose", |(_, extension)| text_or_dash(extension.purpose.as_deref()))
-        .column("stack", |(link, _)| link.stack)
-        .column("core", |(link, _)| link.core.map_or("control".to_owned(), |core| core.to_string()))
-        .column("in", |(link, _)| bytes(Some(link.bytes_in_total)))
-        .column("out", |(link, _)| bytes(Some(link.bytes_out_total)))
-        .column("in/s", |(_, extension)| bytes(extension.bytes_in_per_second))
-        .column("out/s", |(_, extension)| bytes(extension.bytes_out_per_second))
-        .column("full", |(_, extension)| if extension.full { "yes" } else { "no" })
-        .column("abandoned", |(_, extension)| extension.answers_abandoned_total)
+    TextTable::new(&status.links)
+        .column("link to relay", |link| link.guard)
+        .column("purpose", |link| text_or_dash(link.purpose.as_deref()))
+        .column("stack", |link| link.stack)
+        .column("core", |link| link.core.map_or("control".to_owned(), |core| core.to_string()))
+        .column("in", |link| bytes(Some(link.bytes_in_total)))
+        .column("out", |link| bytes(Some(link.bytes_out_total)))
+        .column("in/s", |link| bytes(link.bytes_in_per_second))
+        .column("out/s", |link| bytes(link.bytes_out_per_second))
+        .column("full", |link| if link.full { "yes" } else { "no" })
+        .column("abandoned", |link| link.answers_abandoned_total)
         .render()
 }
 
 /// Formats a table of the managed C tor daemons and their guards.
-fn daemon_table(status: &ProcessStatus) -> String {
+fn daemon_table(status: &FullStatus) -> String {
     let join = |guards: &[u64]| guards.iter().map(u64::to_string).collect::<Vec<_>>().join(" ");
     TextTable::new(&status.daemons)
         .column("daemon", |daemon| &daemon.name)
@@ -318,18 +303,18 @@ fn daemon_table(status: &ProcessStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_admin::status::{FullStatus, ProcessStatus};
+    use rustbalance_status::testing;
     use serde_json::json;
 
     use super::{format_readiness, format_status};
 
-    /// A status document of version 0.1.0; one instance is a remote one.
+    /// A status with a local and a remote instance.
     const DOCUMENT: &str = r#"{ "version": "0.1.0", "turbo": true, "io": "epoll",
       "clock_skew_ms": null,
       "links": [ { "stack": 0, "core": 0, "guard": 1, "circuits": 40, "bytes_in_total": 1500,
         "bytes_out_total": 2, "creates_refused_total": 0 } ],
       "services": [ { "name": "main", "onion": "x.onion", "state": "degraded",
-        "reason": "no guard answers",
+        "reason": "no guard answers", "serving": { "level": "degraded" },
         "summary": "Aggregating 1/2 Instances. Master Onion: x.onion",
         "instances": [
           { "id": 0, "engine": "arti", "core": 0, "state": "serving", "intro_points": 3,
@@ -348,8 +333,7 @@ mod tests {
 
     #[test]
     fn people_read_the_summary_first_then_the_reason_and_a_dash_for_what_is_not_known() {
-        let status: FullStatus = serde_json::from_str(DOCUMENT).expect("the contract");
-        let text = format_status(&status);
+        let text = text_with(|_| {});
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "Aggregating 1/2 Instances. Master Onion: x.onion");
         assert_eq!(lines[1], "main: degraded (no guard answers)");
@@ -369,16 +353,16 @@ mod tests {
 
     #[test]
     fn a_probe_reads_which_service_is_not_ready_and_why() {
-        let mut status: ProcessStatus = serde_json::from_str(DOCUMENT).expect("the contract");
-        assert_eq!(
-            (status.is_ready(), &*format_readiness(&status.clone().into())),
-            (true, "ready\n")
-        );
-        status.services[0].descriptors[0].hsdirs_ok = 0;
-        let text = format_readiness(&status.clone().into());
-        assert_eq!((status.is_ready(), &*text), (false, "main: not ready (no guard answers)\n"));
-        status.services[0].descriptors.clear();
-        assert!(!status.is_ready(), "nothing is published");
+        let mut status: serde_json::Value = serde_json::from_str(DOCUMENT).expect("JSON");
+        let text = |status: &serde_json::Value| format_readiness(&testing::status(status.clone()));
+        status["ready"] = json!(true);
+        assert_eq!(text(&status), "ready\n");
+        status["ready"] = json!(false);
+        status["services"][0]["serving"] =
+            json!({ "level": "down", "step": "guards", "cause": "none answers" });
+        assert_eq!(text(&status), "main: not ready (guards: none answers)\n");
+        status["services"][0]["added"] = json!(true);
+        assert_eq!(text(&status), "", "an added service does not count");
     }
 
     #[test]
@@ -389,7 +373,7 @@ mod tests {
         status["recent"] = json!({ "seconds": 300, "failed": 15 });
         status["links"][0]["purpose"] = json!("directory");
         status["services"][0]["backends"][0]["last_error"] = json!("refused: Permission denied");
-        let status: FullStatus = serde_json::from_value(status).expect("the contract");
+        let status = testing::status(status);
         let text = format_status(&status);
         let reachable = "Reachable?       no; failing step: backend (none?is up); \
                          last served: not yet;";
@@ -416,7 +400,7 @@ mod tests {
     fn text_with(change: impl FnOnce(&mut serde_json::Value)) -> String {
         let mut status = serde_json::from_str(DOCUMENT).expect("JSON");
         change(&mut status);
-        format_status(&serde_json::from_value(status).expect("the contract"))
+        format_status(&testing::status(status))
     }
 
     #[test]

@@ -133,7 +133,7 @@ pub(crate) fn is_supervised() -> bool {
 /// because the operator may unlock the key hours later.
 fn waits_for_unlock(running: &Running) -> bool {
     let configured = running.services();
-    let mut services = running.full_status().process.services;
+    let mut services = running.full_status().services;
     services.retain(|service| configured.contains(&service.name));
     let is_locked = |service: &ServiceStatus| service.vault.state == KeysState::Locked;
     services.iter().any(is_locked)

@@ -29,7 +29,7 @@ pub fn run(args: &TurboArgs) -> ExitCode {
 }
 
 fn status(target: &Target, as_json: bool) -> ExitCode {
-    let ask = |socket: &Path| client::status(socket).map(|status| status.process.turbo_status);
+    let ask = |socket: &Path| client::status(socket).map(|status| status.turbo_status);
     show(target, ask, |turbo| if as_json { json(turbo) } else { format_status(turbo) })
 }
 
@@ -116,7 +116,7 @@ fn send_and_print(
     let text = if change.json { json(&wait.last_status) } else { format_status(&wait.last_status) };
     print_stdout(&text);
     if let Ok(status) = client::status(socket) {
-        eprint!("{}", stacks_note(&wait.last_status, status.extension.stacks.len()));
+        eprint!("{}", stacks_note(&wait.last_status, status.stacks.len()));
     }
     if change.no_wait { Ok(()) } else { outcome }
 }
@@ -133,7 +133,7 @@ fn poll_until_done(socket: &Path, wait: &mut TurboWait) -> Result<(), String> {
             eprintln!("{}", wait.progress);
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
-        polled = client::status(socket).map(|status| status.process.turbo_status);
+        polled = client::status(socket).map(|status| status.turbo_status);
     }
 }
 
@@ -202,16 +202,15 @@ mod tests {
 
     /// Returns a status in which `serving` of `instances` instances serve, on two cores.
     fn turbo(instances: u16, serving: u16) -> TurboStatus {
-        TurboStatus {
-            enabled: true,
-            instances,
-            instances_max: 256,
-            cores: 2,
-            chosen_by: ChosenBy::Operator,
-            serving,
-            leaving: 0,
-            settled: instances == serving,
-        }
+        let mut status = TurboStatus::default();
+        status.enabled = true;
+        status.instances = instances;
+        status.instances_max = 256;
+        status.cores = 2;
+        status.chosen_by = ChosenBy::Operator;
+        status.serving = serving;
+        status.settled = instances == serving;
+        status
     }
 
     #[test]
@@ -245,8 +244,11 @@ mod tests {
             3 serving, 4 wanted; the descriptors are not updated yet\n\
             chosen at run time; `rustbalance turbo reset` returns to the configuration\n";
         assert_eq!(text, expected);
-        let off =
-            TurboStatus { enabled: false, serving: 1, leaving: 2, settled: true, ..turbo(4, 1) };
+        let mut off = turbo(4, 1);
+        off.enabled = false;
+        off.serving = 1;
+        off.leaving = 2;
+        off.settled = true;
         assert!(
             format_status(&off).starts_with("Turbo is off: one instance on one core\n1 serves; 2 ")
         );

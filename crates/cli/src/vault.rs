@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::{KeyOnDisk, VaultStatus};
 use rustbalance_admin::{
     ClusterVaultAnswer, ClusterVaultCommand, SecretText, VaultAnswer, VaultCommand,
@@ -143,11 +142,10 @@ fn format_removed_files(answer: &VaultAnswer) -> String {
 /// Prints the state of each service's keys, as a table or as JSON.
 fn show_status(target: &Target, as_json: bool) -> ExitCode {
     show(target, client::status, |status| {
-        let services = services_of(&status.process, &status.extension);
-        let vaults = services.map(|(service, extension)| KeysRow {
+        let vaults = status.services.iter().map(|service| KeysRow {
             name: &service.name,
             vault: &service.vault,
-            key_on_disk: extension.key_on_disk,
+            key_on_disk: service.key_on_disk,
         });
         if as_json {
             let by_name = vaults.map(|row| {
@@ -193,8 +191,11 @@ mod tests {
     fn each_service_has_a_line_and_a_reason_if_there_is_one() {
         let until = Some("2026-01-31T12:00:00Z".to_owned());
         let reason = Some("they are locked".to_owned());
-        let locked = VaultStatus { reason, ..VaultStatus::default() };
-        let ending = VaultStatus { until, days_left: Some(29), ..VaultStatus::default() };
+        let mut locked = VaultStatus::default();
+        locked.reason = reason;
+        let mut ending = VaultStatus::default();
+        ending.until = until;
+        ending.days_left = Some(29);
         let row = |name, vault| KeysRow { name, vault, key_on_disk: None };
         let text = format_table(&[row("a", &locked), row("b", &ending)]);
         assert!(text.contains("29 days left") && text.ends_with("a: they are locked\n"), "{text}");

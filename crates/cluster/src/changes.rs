@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rustbalance_policy::roulette::Selection;
-use rustbalance_policy::roulette::events::{SelectionEventKind, SelectionReason};
+use rustbalance_status::{SelectionEventKind, SelectionReason};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

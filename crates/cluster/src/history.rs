@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use rustbalance_policy::roulette::Selection;
-use rustbalance_policy::roulette::events::{SelectionEvent, SelectionReason};
+use rustbalance_status::{SelectionEvent, SelectionReason};
 use rustbalance_types::clock::{rfc3339, unix_seconds};
 
 use crate::changes::{ChangeNote, SelectionChange};

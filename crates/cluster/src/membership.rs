@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustbalance_policy::roulette::Level;
+use rustbalance_policy::roulette::RouletteLevel;
 use rustbalance_types::clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -581,7 +581,7 @@ impl Membership {
 
     /// Sets the level of Roulette, which draws at random the nodes whose introduction points are
     /// published. The level says how often Roulette draws.
-    pub async fn set_level(&self, level: Level) -> Result<(), CommandError> {
+    pub async fn set_level(&self, level: RouletteLevel) -> Result<(), CommandError> {
         Ok(self.node()?.set_level(level).await?)
     }
 }

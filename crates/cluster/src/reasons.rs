@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_policy::roulette::events::{SelectionEventKind, SelectionReason};
-use rustbalance_policy::roulette::{Level, Pool, Rules, Selection};
+use rustbalance_policy::roulette::{Pool, RouletteLevel, Rules, Selection};
+use rustbalance_status::{SelectionEventKind, SelectionReason};
 
 use crate::changes::SelectionChange;
 use crate::command::{MemberId, Name32};
@@ -27,7 +27,7 @@ impl DecisionInputs<'_> {
         let before = self.state.selection();
         let change = SelectionChange::between(before, decided, self.pool.members)?;
         let failure = self.common_failure(&change);
-        let is_off = self.rules.level(decided).0 == Level::Off;
+        let is_off = self.rules.level(decided).0 == RouletteLevel::Off;
         let wants_standbys = !is_off || self.rules.standby > 0;
         Some(match (change.kind, failure) {
             (SelectionEventKind::Swap, _) => SelectionReason::Flood,

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustbalance_admin::status::HydraMode;
 use rustbalance_proxy::config::Verdict;
+use rustbalance_status::HydraMode;
 use toml::{Table, Value};
 
 pub use self::cluster::ClusterBuilder;

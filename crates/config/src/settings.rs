@@ -14,6 +14,7 @@ use std::time::Duration;
 use rustbalance_onion::config::ServiceSettings;
 use rustbalance_policy::hydra::{Hydra, HydraMode};
 use rustbalance_proxy::config::{CircuitLimits, ListenConfig, PortConfig};
+pub use rustbalance_status::RouletteLevel;
 use rustbalance_vault::config::Unlock;
 
 use crate::limits::INSTANCES_MAX;
@@ -400,24 +401,4 @@ pub struct Roulette {
     /// How long introduction points still answer after they have left the descriptors. `None` means
     /// the default for `level`.
     pub grace: Option<Duration>,
-}
-
-/// How often Roulette changes the selection of published nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RouletteLevel {
-    /// Never.
-    Off,
-    /// After each [`Roulette::epoch`].
-    Calm,
-    /// Every five minutes; clients could not follow faster changes.
-    Panic,
-}
-
-impl RouletteLevel {
-    /// All levels, with their names in the configuration.
-    pub const ALL: [(&'static str, RouletteLevel); 3] = [
-        ("off", RouletteLevel::Off),
-        ("calm", RouletteLevel::Calm),
-        ("panic", RouletteLevel::Panic),
-    ];
 }

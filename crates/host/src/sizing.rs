@@ -6,7 +6,7 @@
 
 pub mod choice;
 
-use rustbalance_types::service_status::Engine;
+use rustbalance_status::Engine;
 use rustbalance_types::workload::Workload;
 
 use self::choice::{ConfiguredCount, TurboSetting};

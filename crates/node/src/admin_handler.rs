@@ -27,8 +27,8 @@ use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::seal::SealAnswer;
 use rustbalance_admin::services::ServiceCommands;
 use rustbalance_admin::status::{
-    Engine, EventStatus, FullStatus, ProcessStatus, PublishedDescriptor, PublishedStatus,
-    TurboStatus, VerifiedStatus,
+    Engine, EventStatus, FullStatus, PublishedDescriptor, PublishedStatus, TurboStatus,
+    VerifiedStatus,
 };
 use rustbalance_admin::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission, TrafficRefused};
 use rustbalance_admin::upgrade::Succession;
@@ -148,11 +148,7 @@ impl AdminHandler {
 }
 
 impl StatusSource for AdminHandler {
-    fn status(&self) -> ProcessStatus {
-        self.full_status().process
-    }
-
-    fn full_status(&self) -> FullStatus {
+    fn status(&self) -> FullStatus {
         full_status(&self.process.components)
     }
 

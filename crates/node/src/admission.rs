@@ -23,7 +23,7 @@ pub fn command(
     change_lock: &ChangeLock,
     request: &AdmissionRequest,
 ) -> Result<Vec<ServiceAdmission>, TrafficRefused> {
-    request.limits.map_or(Ok(()), AdmissionLimits::check)?;
+    request.limits.map_or(Ok(()), rustbalance_admin::traffic::check_limits)?;
     // A generation that a reload is making would miss the command.
     let _no_reload = change_lock.lock();
     let is_named =

@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustbalance_admin::status::{ClusterStatus, ClusterStatusExtension, RouletteStatus};
+use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
 use rustbalance_cluster::files::identity;
 use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
 use rustbalance_cluster::member::Host;
@@ -327,11 +327,6 @@ impl Cluster {
     /// The cluster, as this node knows it; `None` if this process is not a node.
     pub fn status(&self) -> Option<ClusterStatus> {
         self.0.as_ref().map(|local_node| local_node.status())
-    }
-
-    /// [`Self::status`] and its further fields, both of the same replicated state.
-    pub fn full_status(&self) -> Option<(ClusterStatus, ClusterStatusExtension)> {
-        self.0.as_ref().map(|local_node| local_node.full_status())
     }
 }
 

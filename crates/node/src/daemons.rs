@@ -226,9 +226,11 @@ impl Daemons {
 
     /// The status of each daemon: its name, and the guards to which it has links.
     pub fn status(&self) -> Vec<DaemonStatus> {
-        let daemon = |number| DaemonStatus {
-            name: daemon_config(number).label,
-            guards: self.known.guards(number),
+        let daemon = |number| {
+            let mut status = DaemonStatus::default();
+            status.name = daemon_config(number).label;
+            status.guards = self.known.guards(number);
+            status
         };
         self.numbers().into_iter().map(daemon).collect()
     }

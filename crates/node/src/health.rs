@@ -26,10 +26,10 @@ use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::Engine;
 use rustbalance_policy::serving::ServingState;
 use rustbalance_runtime as runtime;
+use rustbalance_status::{ServingLevel, ServingStep};
 use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
-use rustbalance_types::serving::{ServingLevel, ServingStep};
 use tokio::sync::watch;
 
 use crate::command::RunCommand;
@@ -302,8 +302,8 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
+    use rustbalance_status::ServingStep;
     use rustbalance_types::clock;
-    use rustbalance_types::serving::ServingStep;
 
     use super::{
         DROPPED, DebouncedHealth, MachineShare, REFUSED, WatchedInstance, prefers_others,

@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-use rustbalance_admin::status::{HydraMode as Mode, HydraState, HydraStatus};
+use rustbalance_admin::status::{HydraState, HydraStatus};
 use rustbalance_admin::{SwapAnswer, SwapRefused, SwapRequest};
 use rustbalance_config::{Hydra as Rules, HydraMode};
 use rustbalance_onion::Instances;
@@ -230,17 +230,17 @@ impl Hydra {
         };
         let out = with_role(&[Role::Replaced, Role::Closed]);
         let standby = with_role(&[Role::Standby]);
-        self.with_watch(service, |watch| HydraStatus {
-            mode: mode(rules.mode),
-            state: watch.state,
-            swaps_total: watch.swaps.total(),
-            last_swap_at: watch.last_swap_at.map(rfc3339),
-            out,
-            standby,
-            flooded: {
-                let flooded = watch.detectors.iter().filter(|(_, detector)| detector.is_flooded());
-                flooded.map(|(local, _)| local.entry.number).collect()
-            },
+        self.with_watch(service, |watch| {
+            let mut status = HydraStatus::default();
+            status.mode = rules.mode;
+            status.state = watch.state;
+            status.swaps_total = watch.swaps.total();
+            status.last_swap_at = watch.last_swap_at.map(rfc3339);
+            status.out = out;
+            status.standby = standby;
+            let flooded = watch.detectors.iter().filter(|(_, detector)| detector.is_flooded());
+            status.flooded = flooded.map(|(local, _)| local.entry.number).collect();
+            status
         })
     }
 
@@ -504,15 +504,6 @@ impl ServiceWatch {
             "a flooded instance is not replaced: {}",
             why.text()
         );
-    }
-}
-
-/// Convert a configured mode to the status's type.
-pub(crate) fn mode(configured: HydraMode) -> Mode {
-    match configured {
-        HydraMode::Off => Mode::Off,
-        HydraMode::Manual => Mode::Manual,
-        HydraMode::Auto => Mode::Auto,
     }
 }
 

@@ -196,20 +196,20 @@ impl Memory {
         use rustbalance_types::overload::ClosedFor::{Bytes, Idle, Unused};
         let closed = |reason| self.overload.closed_total(reason);
         let resident = memory::resident();
-        MemoryStatus {
-            max_bytes: self.budget.max,
-            held_bytes: resident.map(|resident| resident.held()),
-            own_bytes: resident.map(|resident| resident.own),
-            shared_bytes: resident.map(|resident| resident.shared),
-            files_bytes: resident.map(|resident| resident.files),
-            // `is_short` is true only while new clients are refused.
-            refusing: self.overload.is_short(),
-            refused_total: self.overload.refused_total(),
-            circuits_closed_total: closed(Unused) + closed(Idle) + closed(Bytes),
-            circuits_closed_unused_total: closed(Unused),
-            circuits_closed_idle_total: closed(Idle),
-            circuits_closed_bytes_total: closed(Bytes),
-        }
+        let mut status = MemoryStatus::default();
+        status.max_bytes = self.budget.max;
+        status.held_bytes = resident.map(|resident| resident.held());
+        status.own_bytes = resident.map(|resident| resident.own);
+        status.shared_bytes = resident.map(|resident| resident.shared);
+        status.files_bytes = resident.map(|resident| resident.files);
+        // `is_short` is true only while new clients are refused.
+        status.refusing = self.overload.is_short();
+        status.refused_total = self.overload.refused_total();
+        status.circuits_closed_total = closed(Unused) + closed(Idle) + closed(Bytes);
+        status.circuits_closed_unused_total = closed(Unused);
+        status.circuits_closed_idle_total = closed(Idle);
+        status.circuits_closed_bytes_total = closed(Bytes);
+        status
     }
 
     /// Keep the process within its budget, and its cores within their limit of circuits, for as

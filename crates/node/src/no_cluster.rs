@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_admin::status::{ClusterStatus, ClusterStatusExtension, RouletteStatus};
+use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
 use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
 use rustbalance_config::Cluster as Config;
 use rustbalance_onion::intro_point::authentication::EstablishShared;
@@ -156,11 +156,6 @@ impl Cluster {
 
     /// Returns `None`: there is no cluster.
     pub fn status(&self) -> Option<ClusterStatus> {
-        None
-    }
-
-    /// Returns `None`: there is no cluster.
-    pub fn full_status(&self) -> Option<(ClusterStatus, ClusterStatusExtension)> {
         None
     }
 }

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_admin::status::pairs::{backends_of, change_backends, links_of, services_of};
-use rustbalance_admin::status::recent::{instance_failures, service_failures, service_refusals};
+use rustbalance_admin::status::failures::{instance_failures, service_failures, service_refusals};
 use rustbalance_admin::status::view::guard_links;
 use rustbalance_admin::status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
@@ -76,26 +75,24 @@ impl RecentCounts {
         recent.seconds =
             samples.front().map_or(0, |(at, _)| now.saturating_duration_since(*at).as_secs());
         let percentiles = |key: SampledCounter| Percentiles::of(increase.get(&key)?);
-        change_backends(status, |service, backend, figures| {
-            let name = backend_name(service, backend);
-            figures.recent_connect = percentiles(SampledCounter::Connect(name.clone()));
-            figures.recent_first_byte = percentiles(SampledCounter::FirstByte(name));
-        });
-        for (service, extension) in services_of(&status.process, &status.extension) {
-            if !is_dashboard(service) {
-                // RFC 3339 timestamps sort as text in the order of their times.
-                let last_at = extension.answers.as_ref().and_then(|all| all.last_at.clone());
-                recent.last_served_at = recent.last_served_at.take().max(last_at);
+        for service in &mut status.services {
+            for backend in &mut service.backends {
+                let name = backend_name(&service.name, backend);
+                backend.recent_connect = percentiles(SampledCounter::Connect(name.clone()));
+                backend.recent_first_byte = percentiles(SampledCounter::FirstByte(name));
             }
         }
-        status.extension.recent = Some(recent);
+        let services = status.services.iter().filter(|service| !is_dashboard(service));
+        // RFC 3339 timestamps sort as text in the order of their times.
+        recent.last_served_at = services.filter_map(|each| each.answers.last_at.clone()).max();
+        status.recent = recent;
         let age_min = Duration::from_secs(RECENT_RATE_SECONDS_MIN);
         let base = samples.iter().rfind(|(at, _)| now.saturating_duration_since(*at) >= age_min);
         let Some((at, before)) = base else { return };
         let seconds = now.saturating_duration_since(*at).as_secs_f64();
         let increase = increase_since(&current, Some(before));
-        for link in &mut status.extension.links {
-            let bytes = link.number.and_then(|number| increase.get(&SampledCounter::Link(number)));
+        for link in &mut status.links {
+            let bytes = increase.get(&SampledCounter::Link(link.number));
             let rate = |index: usize| Some((*bytes?.get(index)? as f64 / seconds) as u64);
             link.bytes_in_per_second = rate(0);
             link.bytes_out_per_second = rate(1);
@@ -116,14 +113,14 @@ impl RecentCounts {
 /// Sets the used parts of cores and relays. The counters have grown by `increase` in `seconds`, and
 /// the links have their rates.
 fn add_used_capacity(status: &mut FullStatus, increase: &CounterSample, seconds: f64) {
-    let Some(capacity) = &mut status.extension.capacity else { return };
+    let Some(capacity) = &mut status.capacity else { return };
     let of_cores = increase.iter().filter(|(key, _)| matches!(key, SampledCounter::Cpu(_)));
     let cpu_ms = of_cores.flat_map(|(_, counts)| counts).copied();
     // Instances that share their CPUs can fill them while no single one is busy.
-    let per_cpu = cpu_ms.clone().sum::<u64>() / u64::from(status.process.turbo_status.cores.max(1));
+    let per_cpu = cpu_ms.clone().sum::<u64>() / u64::from(status.turbo_status.cores.max(1));
     let busiest_ms = cpu_ms.max().map(|ms| ms.max(per_cpu));
     capacity.cores_used_percent = busiest_ms.map(|ms| (ms as f64 / seconds / 10.0) as u64);
-    let links = || guard_links(&status.extension.links);
+    let links = || guard_links(&status.links);
     let sent: u64 = links().filter_map(|link| link.bytes_out_per_second).sum();
     let received: u64 = links().filter_map(|link| link.bytes_in_per_second).sum();
     // A relay passes on the bytes of both directions, and each counts against its bandwidth.
@@ -138,8 +135,8 @@ fn is_dashboard(service: &ServiceStatus) -> bool {
         && service.backends.iter().any(|backend| backend.address.ends_with(DASHBOARD_SOCKET))
 }
 
-fn backend_name(service: &ServiceStatus, backend: &BackendStatus) -> String {
-    format!("{} {} {}", service.name, backend.virtual_port, backend.address)
+fn backend_name(service: &str, backend: &BackendStatus) -> String {
+    format!("{service} {} {}", backend.virtual_port, backend.address)
 }
 
 /// Returns the counters of `status`.
@@ -147,38 +144,30 @@ fn sample(status: &FullStatus) -> CounterSample {
     let mut sample = CounterSample::new();
     sample.insert(SampledCounter::RefusedForMemory, vec![status.memory.refused_total]);
     sample.insert(SampledCounter::CreatesRefused, vec![status.network.creates_refused_total]);
-    sample.insert(SampledCounter::Abandoned, vec![status.extension.answers_abandoned_total]);
-    for core in &status.process.cores {
+    sample.insert(SampledCounter::Abandoned, vec![status.answers_abandoned_total]);
+    for core in &status.cores {
         if let Some(number) = core.core {
             sample.insert(SampledCounter::Lag(number), core.lag.counts.clone());
             sample.extend(core.cpu_ms.map(|ms| (SampledCounter::Cpu(number), vec![ms])));
         }
     }
-    for (link, extension) in links_of(&status.process, &status.extension) {
-        if let Some(number) = extension.number {
-            sample.insert(
-                SampledCounter::Link(number),
-                vec![link.bytes_in_total, link.bytes_out_total],
-            );
-        }
+    for link in &status.links {
+        let bytes = vec![link.bytes_in_total, link.bytes_out_total];
+        sample.insert(SampledCounter::Link(link.number), bytes);
     }
-    for (service, extension) in services_of(&status.process, &status.extension) {
-        for (backend, figures) in backends_of(service, extension) {
-            let name = backend_name(service, backend);
-            if let Some(times) = &figures.connect_times {
-                sample.insert(SampledCounter::Connect(name.clone()), times.counts.clone());
-            }
-            if let Some(times) = &figures.first_byte_times {
-                sample.insert(SampledCounter::FirstByte(name), times.counts.clone());
-            }
+    for service in &status.services {
+        for backend in &service.backends {
+            let name = backend_name(&service.name, backend);
+            let connects = backend.connect_times.counts.clone();
+            sample.insert(SampledCounter::Connect(name.clone()), connects);
+            sample.insert(SampledCounter::FirstByte(name), backend.first_byte_times.counts.clone());
         }
         if is_dashboard(service) {
             continue;
         }
         let name = || service.name.clone();
-        let served = extension.answers.as_ref().map_or(0, |answers| answers.answered_total);
-        sample.insert(SampledCounter::Served(name()), vec![served]);
-        let failures = service_failures(&status.process, service, extension);
+        sample.insert(SampledCounter::Served(name()), vec![service.answers.answered_total]);
+        let failures = service_failures(status, service);
         for (index, count) in failures.into_iter().enumerate() {
             sample.insert(SampledCounter::ServiceFailures(name(), index), vec![count]);
         }
@@ -266,7 +255,7 @@ mod tests {
             "bytes_out_total": (fast + slow) * 300 });
         let status = json!({ "version": "1", "turbo": true, "io": "uring", "links": [link],
             "services": [service] });
-        serde_json::from_value(status).expect("it has the document's form")
+        rustbalance_status::testing::status(status)
     }
 
     #[test]
@@ -280,12 +269,12 @@ mod tests {
         }
         let mut latest = status(1000, 5, 22);
         counts.add_figures(&mut latest, now);
-        let recent = latest.extension.recent.as_ref().expect("it is always set");
+        let recent = &latest.recent;
         assert_eq!((recent.seconds, recent.served, recent.failed), (330, 5, 15));
         assert_eq!(recent.last_served_at.as_deref(), Some("2026-01-01T00:00:00Z"));
         assert_eq!(recent.rendezvous.and_then(|times| times.median_ms), Some(5));
-        assert_eq!(latest.extension.services[0].backends[0].recent_first_byte, recent.rendezvous);
-        assert_eq!(latest.extension.links[0].bytes_out_per_second, Some(50));
+        assert_eq!(latest.services[0].backends[0].recent_first_byte, recent.rendezvous);
+        assert_eq!(latest.links[0].bytes_out_per_second, Some(50));
     }
 
     #[test]
@@ -295,8 +284,8 @@ mod tests {
         counts.note(&status(1000, 0, 7), now);
         let mut latest = status(4, 0, 2);
         counts.add_figures(&mut latest, now);
-        let recent = latest.extension.recent.as_ref().expect("it is always set");
+        let recent = &latest.recent;
         assert_eq!((recent.served, recent.failed), (4, 2));
-        assert_eq!(latest.extension.links[0].bytes_out_per_second, None, "no time has passed");
+        assert_eq!(latest.links[0].bytes_out_per_second, None, "no time has passed");
     }
 }

@@ -22,11 +22,11 @@ use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::status::{Engine, PublisherStatus, ServiceState};
 use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
 use rustbalance_proxy::BackendAvailability;
+use rustbalance_status::ServingStep;
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
-use rustbalance_types::serving::ServingStep;
 
 use crate::command::RunCommand;
 use crate::limits::CONSENSUS_GRACE_SECONDS;

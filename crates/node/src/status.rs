@@ -1,7 +1,4 @@
 //! Builds the status document, which `rustbalance status` shows, from the status of each component.
-//!
-//! Each list is read once, and an entry is built together with its extension, so the two trees of
-//! [`FullStatus`] always describe the same services, backends, links and nodes.
 
 mod capacity;
 mod instance_counts;
@@ -19,9 +16,8 @@ use crate::cores::Cores;
 use crate::registry::ServiceShared;
 use crate::stacks::Stacks;
 use rustbalance_admin::status::{
-    BackendStatus, ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus,
-    DiskStatus, FullStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus,
-    ServiceStatusExtension, ServingStatus, VaultStatus, VerificationStatus,
+    ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus, DiskStatus,
+    FullStatus, LookUpsStatus, ServiceStatus, ServingStatus, VaultStatus, VerificationStatus,
 };
 use rustbalance_link::group::SpawnKind;
 use rustbalance_link::trusted_time::{self, ClockError};
@@ -31,10 +27,10 @@ use rustbalance_onion::status::{
     ServiceState,
 };
 use rustbalance_runtime::{CoreHandle, LookUpCounts, net};
+use rustbalance_status::NetworkStatus;
 use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_tor::stack::native;
-use rustbalance_tor::status::NetworkStatus;
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::lost_lines;
@@ -42,57 +38,55 @@ use rustbalance_vault::service::days_left;
 use rustbalance_vault::{KeysKind, ServiceKeys};
 
 use self::instance_counts::InstanceCounts;
-use self::links::LinksSnapshot;
 use crate::wiring::Components;
 
 /// Returns the status of the process and of all its services.
 pub(crate) fn full_status(components: &Components) -> FullStatus {
+    let Components { cores, stacks, registry, .. } = components;
     let now = clock::now();
-    let served = components.registry.served();
-    let (cluster, cluster_extension) = components.cluster.full_status().unzip();
-    let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
-    let links = LinksSnapshot::of(&components.cores.group.links(), &components.stacks, now);
-    let mut status = FullStatus::from(process_status(components, &served));
-    let FullStatus { process, extension, .. } = &mut status;
-    let services =
-        served.iter().map(|shared| full_service_status(components, shared, missing_nodes.as_ref()));
-    (process.services, extension.services) = services.unzip();
-    (process.cluster, extension.cluster) = (cluster, cluster_extension);
-    (process.links, extension.links) = links.listed.into_iter().unzip();
-    process.direct_links = links.direct;
-    extension.full_links = links.full;
-    extension.answers_abandoned_total =
-        components.stacks.running().map(|stack| native::answers_abandoned_total(&stack)).sum();
-    extension.capacity = capacity::estimate(components);
-    extension.sockets_bytes = components.memory.sockets_bytes();
-    extension.config_file = components.config_file.clone();
-    extension.disk = disk_status(&components.registry.common().state_dir);
-    extension.consensus = components.stacks.consensus_times().map(consensus_status);
+    let served = registry.served();
+    let mut status = FullStatus::default();
+    status.version = env!("CARGO_PKG_VERSION").to_owned();
+    status.pid = std::process::id();
+    status.config_file = components.config_file.clone();
+    status.started_at = Some(rfc3339(cores.started_at));
+    status.log_lines_lost_total = lost_lines::total();
+    status.turbo_status = components.turbo.status();
+    status.turbo = status.turbo_status.enabled && !components.instances.all().is_empty();
+    status.io = cores.io_summary();
+    status.tasks = cores.group.cores().iter().map(|core| core.tasks() as u64).sum();
+    status.cores = core_statuses(cores);
+    status.memory = components.memory.status();
+    status.sockets_bytes = components.memory.sockets_bytes();
+    status.disk = disk_status(&registry.common().state_dir);
+    status.look_ups = dns_look_up_status();
+    status.daemons = components.daemons.status();
+    status.listens = components.listeners.all().iter().map(|listener| listener.status()).collect();
+
+    status.circuits = stacks.circuits.to_string();
+    status.single_onion = registry.common().is_single_onion;
+    let skew = served.iter().find_map(|shared| shared.publisher.borrow().clock_skew_ms);
+    status.clock_skew_ms = skew.or_else(early_clock_skew_ms);
+    status.consensus = stacks.consensus_times().map(consensus_status);
+    status.network = network_status(cores, &components.bootstrap, stacks);
+    status.defence_total =
+        components.instances.defence.totals(&status.network.circuits_closed_total);
+    status.answers_abandoned_total =
+        stacks.running().map(|stack| native::answers_abandoned_total(&stack)).sum();
+    status.capacity = capacity::estimate(components);
+    links::add_links(&mut status, &cores.group.links(), stacks, now);
+
+    status.cluster = components.cluster.status();
+    let missing_nodes = status.cluster.as_ref().and_then(ClusterStatus::missing_nodes);
+    for shared in &served {
+        status.services.push(service_status(components, shared, missing_nodes.as_ref()));
+    }
+
+    // These are computed from the fields above.
     components.recent.add_figures(&mut status, now);
     capacity::add_limit(&mut status, components);
     serving::add_answers(&mut status, components);
     status
-}
-
-fn full_service_status(
-    components: &Components,
-    shared: &Arc<ServiceShared>,
-    missing_nodes: Option<&String>,
-) -> (ServiceStatus, ServiceStatusExtension) {
-    let answer = serving::of_service(components, shared);
-    let (backends, backend_extensions) = shared.proxy.full_status();
-    let status = service_status(components, shared, backends, &answer, missing_nodes);
-    let mut extension = ServiceStatusExtension::default();
-    extension.serving = Some(answer);
-    extension.backends = backend_extensions;
-    extension.answers = Some(shared.proxy.answers());
-    extension.tightened = admission::limits(shared);
-    extension.key_on_disk = components.vault.key_on_disk(shared);
-    extension.added = shared.is_added;
-    extension.needs_unlock = components.cluster.needs_unlock(shared);
-    extension.hostname_file_error = components.hostname_files.error(shared.name());
-    extension.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
-    (status, extension)
 }
 
 fn consensus_status(times: ConsensusTimes) -> ConsensusStatus {
@@ -110,37 +104,6 @@ fn disk_status(state_dir: &Path) -> Option<DiskStatus> {
     disk.free_files = space.free_files;
     disk.full = space.is_full();
     Some(disk)
-}
-
-/// Returns the status without its services, links and cluster.
-fn process_status(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessStatus {
-    let skew = served.iter().find_map(|shared| shared.publisher.borrow().clock_skew_ms);
-    let turbo_status = components.turbo.status();
-    let network = network_status(&components.cores, &components.bootstrap, &components.stacks);
-    ProcessStatus {
-        pid: std::process::id(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        started_at: Some(rfc3339(components.cores.started_at)),
-        log_lines_lost_total: lost_lines::total(),
-        turbo: turbo_status.enabled && !components.instances.all().is_empty(),
-        turbo_status,
-        io: components.cores.io_summary(),
-        circuits: components.stacks.circuits.to_string(),
-        single_onion: components.registry.common().is_single_onion,
-        clock_skew_ms: skew.or_else(early_clock_skew_ms),
-        defence_total: components.instances.defence.totals(&network.circuits_closed_total),
-        network,
-        tasks: components.cores.group.cores().iter().map(|core| core.tasks() as u64).sum(),
-        cores: core_statuses(&components.cores),
-        memory: components.memory.status(),
-        look_ups: dns_look_up_status(),
-        daemons: components.daemons.status(),
-        listens: components.listeners.all().iter().map(|listener| listener.status()).collect(),
-        links: Vec::new(),
-        direct_links: 0,
-        services: Vec::new(),
-        cluster: None,
-    }
 }
 
 /// Returns the skew by the relays' handshakes, which is known before any publisher has a directory.
@@ -163,23 +126,24 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
             (no_relay.or_else(|| serving::stack_trouble(stacks)), None)
         }
     };
-    let mut circuits_closed_total = Default::default();
-    let mut begins_refused_total = Default::default();
+    let mut status = NetworkStatus::default();
+    status.trouble = trouble;
+    status.next_try_at = next_try.map(rfc3339);
+    status.connected_total = attempts.connected_total;
+    status.failed_total = attempts.failed_total;
+    status.bytes_in_total = bytes_in_total;
+    status.bytes_out_total = bytes_out_total;
+    status.creates_refused_total =
+        stacks.running().map(|stack| stack.creates_refused_total()).sum();
+    status.guards_last_day = cores.group.guards_last_day() as u64;
     for stack in stacks.running() {
-        native::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
+        native::add_counts(
+            &stack,
+            &mut status.circuits_closed_total,
+            &mut status.begins_refused_total,
+        );
     }
-    NetworkStatus {
-        circuits_closed_total,
-        begins_refused_total,
-        trouble,
-        next_try_at: next_try.map(rfc3339),
-        connected_total: attempts.connected_total,
-        failed_total: attempts.failed_total,
-        bytes_in_total,
-        bytes_out_total,
-        creates_refused_total: stacks.running().map(|stack| stack.creates_refused_total()).sum(),
-        guards_last_day: cores.group.guards_last_day() as u64,
-    }
+    status
 }
 
 fn core_statuses(cores: &Cores) -> Vec<CoreStatus> {
@@ -188,19 +152,21 @@ fn core_statuses(cores: &Cores) -> Vec<CoreStatus> {
         let mut circuit_counts = counts.iter().filter(|count| count.kind == SpawnKind::Circuit);
         circuit_counts.find(|count| count.core == id).map_or(0, |count| count.total)
     };
-    let core = |core: &CoreHandle| CoreStatus {
-        core: core.id().data_index(),
-        io: match core.id().data_index() {
+    let core = |core: &CoreHandle| {
+        let mut status = CoreStatus::default();
+        status.core = core.id().data_index();
+        status.io = match core.id().data_index() {
             Some(number) => cores.io_of(number).map(|io| io.to_string()),
             None => Some("tokio".to_owned()),
-        },
-        tasks: core.tasks() as u64,
+        };
+        status.tasks = core.tasks() as u64;
         // libfaketime shifts this clock too, and a negative reading wraps around. Such a time is
         // unknown: as the largest number it would overflow every sum.
-        cpu_ms: core.cpu_time().and_then(|time| time.as_millis().try_into().ok()),
-        waiting_ms: in_ms(core.waiting()),
-        lag: core.waits(),
-        circuits_started_total: circuits_started(core.id()),
+        status.cpu_ms = core.cpu_time().and_then(|time| time.as_millis().try_into().ok());
+        status.waiting_ms = in_ms(core.waiting());
+        status.lag = core.waits();
+        status.circuits_started_total = circuits_started(core.id());
+        status
     };
     cores.group.cores().iter().map(core).collect()
 }
@@ -253,66 +219,76 @@ fn service_state(
 fn service_status(
     components: &Components,
     shared: &Arc<ServiceShared>,
-    backends: Vec<BackendStatus>,
-    answer: &ServingStatus,
     missing_nodes: Option<&String>,
 ) -> ServiceStatus {
     let publisher = shared.publisher.borrow().clone();
-    let (state, reason) = service_state(components, shared, answer, missing_nodes);
+    let answer = serving::of_service(components, shared);
+    let (state, reason) = service_state(components, shared, &answer, missing_nodes);
     let reasons = reason.into_iter().chain(shared.warning.map(str::to_owned));
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));
-    // The latest check, which has asked all HSDirs which descriptor they hold.
-    let check = publisher.verification.as_ref();
-    let hsdirs_with = |state| check.map_or(0, |check| check.count(state));
-    let verification = VerificationStatus {
-        checks_total: check.map_or(0, |check| check.number),
-        checked_at: check.map(|check| check.checked_at.clone()),
-        newest: hsdirs_with(HeldState::Newest),
-        older: hsdirs_with(HeldState::Older),
-        foreign: hsdirs_with(HeldState::Foreign),
-        unclaimed: hsdirs_with(HeldState::Unclaimed),
-        nothing: hsdirs_with(HeldState::Nothing) + hsdirs_with(HeldState::Unreadable),
-        unreachable: hsdirs_with(HeldState::Unreachable),
-        foreign_total: publisher.foreign_total,
-        alarm: publisher.alarm.is_some(),
-        // These two fields are about partial checks, which ask only some of the HSDirs.
-        looks_total: publisher.looks_total,
-        looked_at: publisher.looked_at.clone(),
-    };
     let InstanceCounts { published, wanted } = InstanceCounts::of(&shared.service, &publisher);
     // Also count the instances of nodes that are selected, but do not answer.
     let wanted = wanted + components.cluster.silent_instances(shared);
     let keys = Arc::clone(&shared.keys.borrow());
-    ServiceStatus {
-        name: shared.service.settings.name.clone(),
-        onion: shared.onion.clone(),
-        state,
-        reason,
-        summary: format!(
-            "Aggregating {published}/{wanted} Instances. Master Onion: {}",
-            shared.onion
-        ),
-        instances: instances::of_service(components, shared),
-        descriptors: publisher.descriptors.iter().map(descriptor).collect(),
-        backends,
-        circuits: shared.proxy.circuits(),
-        verification,
-        uploads: publisher.uploads,
-        next_publication_at: publisher.republish_at.map(wall_clock_time),
-        vault: vault_status(&keys, &publisher.keys, components.cluster.key_advice(shared)),
-        hydra: components.hydra.status(shared),
-        pow: shared.service.pow.as_ref().map(|pow| pow.status()),
-        // Roulette rotates which nodes of a cluster are selected for the descriptors.
-        roulette: RouletteStatus {
-            relays_today: shared.service.relays_today() as u64,
-            ..components.cluster.roulette()
-        },
-        clients: shared.service.authorized_clients().map(|clients| ClientsStatus {
-            count: clients.len() as u64,
-            lines: auth_lines(clients.len()) as u64,
-        }),
-        published_by: publisher.by_another.then(|| components.cluster.publisher()).flatten(),
-    }
+    let mut status = ServiceStatus::default();
+    status.name = shared.service.settings.name.clone();
+    status.onion = shared.onion.clone();
+    status.state = state;
+    status.reason = reason;
+    status.summary =
+        format!("Aggregating {published}/{wanted} Instances. Master Onion: {}", shared.onion);
+    status.instances = instances::of_service(components, shared);
+    status.descriptors = publisher.descriptors.iter().map(descriptor).collect();
+    status.backends = shared.proxy.status();
+    status.circuits = shared.proxy.circuits();
+    status.verification = verification_status(&publisher);
+    status.uploads = publisher.uploads;
+    status.next_publication_at = publisher.republish_at.map(wall_clock_time);
+    status.vault = vault_status(&keys, &publisher.keys, components.cluster.key_advice(shared));
+    status.hydra = components.hydra.status(shared);
+    status.pow = shared.service.pow.as_ref().map(|pow| pow.status());
+    status.roulette = components.cluster.roulette();
+    status.roulette.relays_today = shared.service.relays_today() as u64;
+    status.clients =
+        shared.service.authorized_clients().map(|clients| clients_status(clients.len()));
+    status.published_by = publisher.by_another.then(|| components.cluster.publisher()).flatten();
+    status.serving = answer;
+    status.answers = shared.proxy.answers();
+    status.tightened = admission::limits(shared);
+    status.key_on_disk = components.vault.key_on_disk(shared);
+    status.added = shared.is_added;
+    status.needs_unlock = components.cluster.needs_unlock(shared);
+    status.hostname_file_error = components.hostname_files.error(shared.name());
+    status.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
+    status
+}
+
+fn clients_status(count: usize) -> ClientsStatus {
+    let mut status = ClientsStatus::default();
+    status.count = count as u64;
+    status.lines = auth_lines(count) as u64;
+    status
+}
+
+fn verification_status(publisher: &PublisherStatus) -> VerificationStatus {
+    // The latest check, which has asked all HSDirs which descriptor they hold.
+    let check = publisher.verification.as_ref();
+    let hsdirs_with = |state| check.map_or(0, |check| check.count(state));
+    let mut status = VerificationStatus::default();
+    status.checks_total = check.map_or(0, |check| check.number);
+    status.checked_at = check.map(|check| check.checked_at.clone());
+    status.newest = hsdirs_with(HeldState::Newest);
+    status.older = hsdirs_with(HeldState::Older);
+    status.foreign = hsdirs_with(HeldState::Foreign);
+    status.unclaimed = hsdirs_with(HeldState::Unclaimed);
+    status.nothing = hsdirs_with(HeldState::Nothing) + hsdirs_with(HeldState::Unreadable);
+    status.unreachable = hsdirs_with(HeldState::Unreachable);
+    status.foreign_total = publisher.foreign_total;
+    status.alarm = publisher.alarm.is_some();
+    // These two fields are about partial checks, which ask only some of the HSDirs.
+    status.looks_total = publisher.looks_total;
+    status.looked_at = publisher.looked_at.clone();
+    status
 }
 
 /// Returns the status of a service's keys. `reported` is the publisher's view of them. `advice` is
@@ -321,40 +297,44 @@ fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String
     // A node whose master key is locked can borrow credentials from another node. It can then
     // publish, so the status shows open credentials.
     let has_borrowed = keys.has_borrowed_credentials(clock::wall());
-    VaultStatus {
-        kind: if has_borrowed { KeysKind::Credentials } else { keys.kind() },
-        // Check the keys themselves, since the publisher reports nothing until there is a Tor
-        // directory.
-        state: match keys {
-            ServiceKeys::Locked(_) if has_borrowed => KeysState::Open,
-            ServiceKeys::Locked(_) => KeysState::Locked,
-            // The keys have just been opened, and the publisher has not noticed yet.
-            _ if reported.state == KeysState::Locked => KeysState::Open,
-            _ => reported.state,
-        },
-        memory: keys.protection(),
-        until: keys.until().map(rfc3339),
-        days_left: keys.until().map(|until| days_left(until, clock::wall())),
-        reason: advice.or_else(|| reported.reason.clone()),
-    }
+    let mut status = VaultStatus::default();
+    status.kind = if has_borrowed { KeysKind::Credentials } else { keys.kind() };
+    // Check the keys themselves, since the publisher reports nothing until there is a Tor
+    // directory.
+    status.state = match keys {
+        ServiceKeys::Locked(_) if has_borrowed => KeysState::Open,
+        ServiceKeys::Locked(_) => KeysState::Locked,
+        // The keys have just been opened, and the publisher has not noticed yet.
+        _ if reported.state == KeysState::Locked => KeysState::Open,
+        _ => reported.state,
+    };
+    status.memory = keys.protection();
+    status.until = keys.until().map(rfc3339);
+    status.days_left = keys.until().map(|until| days_left(until, clock::wall()));
+    status.reason = advice.or_else(|| reported.reason.clone());
+    status
 }
 
 fn dns_look_up_status() -> LookUpsStatus {
     let LookUpCounts { hanging, silent_total, refused_total } = net::look_ups();
-    LookUpsStatus { hanging, silent_total, refused_total }
+    let mut status = LookUpsStatus::default();
+    status.hanging = hanging;
+    status.silent_total = silent_total;
+    status.refused_total = refused_total;
+    status
 }
 
 /// Returns the status of a published descriptor.
 pub(crate) fn descriptor(published: &PublishedDescriptor) -> DescriptorStatus {
-    DescriptorStatus {
-        period: published.period,
-        revision: published.revision,
-        variants: published.variants.len() as u64,
-        intro_points: published.intro_points as u64,
-        size_bytes: published.size_bytes as u64,
-        hsdirs_ok: published.hsdirs_ok as u64,
-        hsdirs_total: published.hsdirs_total as u64,
-        published_at: rfc3339(published.published_at),
-        replaced_at: published.replaced_at.map(rfc3339),
-    }
+    let mut status = DescriptorStatus::default();
+    status.period = published.period;
+    status.revision = published.revision;
+    status.variants = published.variants.len() as u64;
+    status.intro_points = published.intro_points as u64;
+    status.size_bytes = published.size_bytes as u64;
+    status.hsdirs_ok = published.hsdirs_ok as u64;
+    status.hsdirs_total = published.hsdirs_total as u64;
+    status.published_at = rfc3339(published.published_at);
+    status.replaced_at = published.replaced_at.map(rfc3339);
+    status
 }

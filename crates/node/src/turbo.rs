@@ -189,10 +189,13 @@ impl Turbo {
         };
         let serving = entries.iter().filter(serves).count() as u16;
         let count_at = |stage| entries.iter().filter(|entry| entry.stage() == stage).count() as u16;
+        let mut status = TurboStatus::default();
+        status.cores = cores;
         let Some(target) = self.target.as_ref().map(|target| *target.borrow()) else {
-            let instances = count_at(Stage::Serves);
-            let settled = serving == instances;
-            return TurboStatus { instances, cores, serving, settled, ..TurboStatus::default() };
+            status.instances = count_at(Stage::Serves);
+            status.serving = serving;
+            status.settled = serving == status.instances;
+            return status;
         };
         let setting = target.setting();
         let (serving, leaving, is_on_target) = match target.engine {
@@ -203,16 +206,14 @@ impl Turbo {
                 (serving, count_at(Stage::Drains) + count_at(Stage::Leaves), is_on_target)
             }
         };
-        TurboStatus {
-            enabled: setting.enabled,
-            instances: setting.instances,
-            instances_max: target.instances_max(),
-            cores,
-            chosen_by: target.chosen.map_or(ChosenBy::Configuration, |_| ChosenBy::Operator),
-            serving,
-            leaving,
-            settled: is_on_target && serving == setting.count(),
-        }
+        status.enabled = setting.enabled;
+        status.instances = setting.instances;
+        status.instances_max = target.instances_max();
+        status.chosen_by = target.chosen.map_or(ChosenBy::Configuration, |_| ChosenBy::Operator);
+        status.serving = serving;
+        status.leaving = leaving;
+        status.settled = is_on_target && serving == setting.count();
+        status
     }
 
     /// Returns how many daemons serve, how many are leaving, and whether exactly `count` daemons

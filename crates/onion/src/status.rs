@@ -5,9 +5,11 @@
 
 use std::time::{Instant, SystemTime};
 
-pub use rustbalance_types::service_status::{
-    Engine, HeldState, HeldStatus, KeysKind, KeysState, Position, PowStatus, Protection,
-    ServiceState, Share, UploadCounts, UploadState, UploadStatus, VariantStatus, Verification,
+pub use rustbalance_status::hsdirs::{
+    HeldState, HeldStatus, Position, Share, UploadState, UploadStatus, VariantStatus, Verification,
+};
+pub use rustbalance_status::{
+    Engine, KeysKind, KeysState, PowStatus, Protection, ServiceState, UploadCounts,
 };
 use rustbalance_vault::Window;
 use serde::{Deserialize, Serialize};

@@ -18,7 +18,7 @@ pub mod swaps;
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+pub use rustbalance_status::{HydraMode, HydraState};
 
 use crate::limits;
 
@@ -49,17 +49,6 @@ pub struct Hydra {
     pub swaps_per_hour: u32,
 }
 
-/// How a flooded instance is replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HydraMode {
-    /// Floods are not detected, and no instance is replaced.
-    Off,
-    /// Floods are detected and logged, but an instance is replaced only on the operator's command.
-    Manual,
-    /// A flooded instance is replaced automatically.
-    Auto,
-}
-
 impl Default for Hydra {
     fn default() -> Hydra {
         Hydra {
@@ -75,29 +64,4 @@ impl Default for Hydra {
             swaps_per_hour: limits::HYDRA_SWAPS_PER_HOUR_DEFAULT,
         }
     }
-}
-
-impl HydraMode {
-    /// All modes, each with its name in the configuration.
-    pub const ALL: [(&'static str, HydraMode); 3] =
-        [("off", HydraMode::Off), ("manual", HydraMode::Manual), ("auto", HydraMode::Auto)];
-}
-
-/// Whether a service is flooded, and what Hydra does about it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum HydraState {
-    /// No published instance is flooded.
-    #[default]
-    Calm,
-    /// An instance is flooded. The mode is not automatic, so the operator has to order a swap.
-    Attack,
-    /// An instance is being replaced.
-    Swapping,
-    /// An instance is flooded, and no standby is ready.
-    NoStandby,
-    /// All published instances are flooded, so none is replaced.
-    All,
-    /// An instance is flooded, and the limit of swaps is reached.
-    Exhausted,
 }

@@ -14,7 +14,6 @@
 //! A standby also replaces a published machine that cannot serve. [`failures`] decides when, and
 //! `standbys` which standby. Such a replacement may be a machine of the last epoch.
 
-pub mod events;
 pub mod failures;
 mod flood;
 pub mod grace;
@@ -25,6 +24,7 @@ use std::time::Duration;
 
 use rand::seq::SliceRandom as _;
 use rand::{CryptoRng, RngExt as _};
+pub use rustbalance_status::RouletteLevel;
 use rustbalance_types::allowance::Allowance;
 use rustbalance_types::name32::Name32;
 use serde::{Deserialize, Serialize};
@@ -36,19 +36,6 @@ use crate::limits::{
     ROULETTE_POSTPONE_PERCENT_MAX, ROULETTE_READY_PERCENT,
 };
 
-/// How often new machines are drawn.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Level {
-    /// Never: all machines but the standbys are published.
-    #[default]
-    Off,
-    /// After each epoch of the configured length.
-    Calm,
-    /// After the shortest epoch that clients can keep up with.
-    Panic,
-}
-
 /// The published machines and the state of the draw, as the cluster replicates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
@@ -59,7 +46,7 @@ pub struct Selection {
     pub named_since: u64,
     /// The level that the operator has set by command. If `None`, the leader's configured level
     /// applies.
-    pub level: Option<Level>,
+    pub level: Option<RouletteLevel>,
     /// The number of the current epoch: how many draws there have been.
     pub epoch: u64,
     /// The published machines; empty means all.
@@ -105,7 +92,7 @@ impl Selection {
     ///
     /// If the effective level changes, the next epoch and the deck are reset, which makes the
     /// leader draw at once. The same machines stay published until it has drawn.
-    pub fn at(&self, level: Level, configured: Level) -> Selection {
+    pub fn at(&self, level: RouletteLevel, configured: RouletteLevel) -> Selection {
         if self.level.unwrap_or(configured) == level {
             return Selection { level: Some(level), ..self.clone() };
         }
@@ -160,7 +147,7 @@ pub const MEMBERS_MIN: usize = 3;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     /// The level that applies until the operator sets another by command.
-    pub level: Level,
+    pub level: RouletteLevel,
     /// The number of machines that are published in each epoch; 0 stands for `draw = "auto"`.
     pub draw: usize,
     /// The length of an epoch at the level `Calm`.
@@ -189,12 +176,12 @@ impl Rules {
     }
 
     /// Returns the current level, and the length of its epochs; the level `Off` has no epochs.
-    pub fn level(&self, selection: &Selection) -> (Level, Option<Duration>) {
+    pub fn level(&self, selection: &Selection) -> (RouletteLevel, Option<Duration>) {
         let level = selection.level.unwrap_or(self.level);
         let length = match level {
-            Level::Off => None,
-            Level::Calm => Some(self.epoch),
-            Level::Panic => Some(Duration::from_secs(ROULETTE_PANIC_SECONDS)),
+            RouletteLevel::Off => None,
+            RouletteLevel::Calm => Some(self.epoch),
+            RouletteLevel::Panic => Some(Duration::from_secs(ROULETTE_PANIC_SECONDS)),
         };
         (level, length)
     }

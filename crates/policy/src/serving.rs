@@ -18,8 +18,8 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use rustbalance_status::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
 use rustbalance_types::clock::rfc3339;
-use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
 
 use crate::limits;
 

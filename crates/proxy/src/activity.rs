@@ -24,7 +24,7 @@ use rustbalance_types::sync::Mutex;
 
 use crate::ending::Cut;
 use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS, CHECK_OVERDUE_MS_MAX};
-use crate::status::{AnswersStatus, BackendStatusExtension, CutsStatus};
+use crate::status::{AnswersStatus, BackendStatus};
 
 /// Counts the answers of all backends of one service, and of the built-in page. The counts remain
 /// when a reload removes a backend.
@@ -107,19 +107,17 @@ impl ServiceAnswers {
     pub(crate) fn status(&self) -> AnswersStatus {
         let total = |cut: Cut| self.cut_totals[cut as usize].load(Relaxed);
         let answered_at_ms = self.answered_at_ms.load(Relaxed);
-        AnswersStatus {
-            answered_total: self.answered_total.load(Relaxed),
-            unanswered_total: self.unanswered_total.load(Relaxed),
-            interrupted_total: self.interrupted_total.load(Relaxed),
-            cut: CutsStatus {
-                client_total: total(Cut::Client),
-                backend_total: total(Cut::Backend),
-                timeout_total: total(Cut::Timeout),
-                limit_total: total(Cut::Limit),
-                dropped_total: total(Cut::Dropped),
-            },
-            last_at: (answered_at_ms != 0).then(|| timestamp(answered_at_ms)),
-        }
+        let mut status = AnswersStatus::default();
+        status.answered_total = self.answered_total.load(Relaxed);
+        status.unanswered_total = self.unanswered_total.load(Relaxed);
+        status.interrupted_total = self.interrupted_total.load(Relaxed);
+        status.cut.client_total = total(Cut::Client);
+        status.cut.backend_total = total(Cut::Backend);
+        status.cut.timeout_total = total(Cut::Timeout);
+        status.cut.limit_total = total(Cut::Limit);
+        status.cut.dropped_total = total(Cut::Dropped);
+        status.last_at = (answered_at_ms != 0).then(|| timestamp(answered_at_ms));
+        status
     }
 }
 
@@ -139,24 +137,22 @@ impl BackendActivity {
         answered_at_ms != 0 && now_ms() < answered_at_ms + CHECK_OVERDUE_MS_MAX
     }
 
-    /// Returns the figures at the time `now_ms`. The fields that depend on the backend's state have
-    /// their defaults.
-    pub(crate) fn status(&self, now_ms: u64) -> BackendStatusExtension {
+    /// Returns the figures at the time `now_ms`. The other fields have their defaults.
+    pub(crate) fn status(&self, now_ms: u64) -> BackendStatus {
         let asked_at_ms = self.asked_at_ms.load(Relaxed);
         let is_silent = asked_at_ms != 0 && now_ms.saturating_sub(asked_at_ms) >= BACKEND_SILENT_MS;
         let last_error = self.last_error.lock().clone();
         let (last_error, last_error_at_ms) = last_error.unzip();
-        BackendStatusExtension {
-            silent_since: is_silent.then(|| timestamp(asked_at_ms)),
-            last_error,
-            last_error_at: last_error_at_ms.map(timestamp),
-            bytes_in_total: Some(self.bytes_in_total.load(Relaxed)),
-            bytes_out_total: Some(self.bytes_out_total.load(Relaxed)),
-            unanswered_total: Some(self.unanswered_total.load(Relaxed)),
-            connect_times: Some(self.connect_times.read()),
-            first_byte_times: Some(self.first_byte_times.read()),
-            ..BackendStatusExtension::default()
-        }
+        let mut status = BackendStatus::default();
+        status.silent_since = is_silent.then(|| timestamp(asked_at_ms));
+        status.last_error = last_error;
+        status.last_error_at = last_error_at_ms.map(timestamp);
+        status.bytes_in_total = self.bytes_in_total.load(Relaxed);
+        status.bytes_out_total = self.bytes_out_total.load(Relaxed);
+        status.unanswered_total = self.unanswered_total.load(Relaxed);
+        status.connect_times = self.connect_times.read();
+        status.first_byte_times = self.first_byte_times.read();
+        status
     }
 }
 
@@ -300,8 +296,8 @@ mod tests {
         let mut stream = StreamWatch::new(&backend);
         stream.add_out(BACKEND_BYTES_UNREPORTED_MAX as usize);
         stream.add_out(7);
-        assert_eq!(backend.status(0).bytes_out_total, Some(BACKEND_BYTES_UNREPORTED_MAX));
+        assert_eq!(backend.status(0).bytes_out_total, BACKEND_BYTES_UNREPORTED_MAX);
         drop(stream);
-        assert_eq!(backend.status(0).bytes_out_total, Some(BACKEND_BYTES_UNREPORTED_MAX + 7));
+        assert_eq!(backend.status(0).bytes_out_total, BACKEND_BYTES_UNREPORTED_MAX + 7);
     }
 }

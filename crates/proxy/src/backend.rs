@@ -21,7 +21,7 @@ use crate::limits::NAME_ADDRESSES_MAX;
 use crate::queue::Queue;
 use crate::reach::{BackendPath, Reach, SocketKind};
 use crate::select::stable_hash;
-use crate::status::{BackendCommand, BackendState, BackendStatus, BackendStatusExtension};
+use crate::status::{BackendCommand, BackendState, BackendStatus};
 
 /// Why connecting to a backend failed.
 #[derive(Debug, thiserror::Error)]
@@ -364,36 +364,24 @@ impl Backend {
         state
     }
 
-    /// Returns the fields of the status that [`Backend::status`] lacks.
-    pub(crate) fn status_extension(&self, rule: CheckRule) -> BackendStatusExtension {
-        let activity = self.activity.status(now_ms());
-        let has_connected = activity.connect_times.as_ref().is_some_and(|times| times.count() > 0);
-        let is_checked = self.last_check().is_some();
-        let has_failed = self.failed_total.load(Ordering::Relaxed) > 0;
-        let last_resort = self.port_state(rule) == BackendAvailability::Slow;
-        let endpoints = self.endpoints();
-        let up_count = endpoints.iter().filter(|endpoint| endpoint.is_up()).count();
-        BackendStatusExtension {
-            last_resort,
-            addresses: self.is_host_name().then_some(endpoints.len()),
-            addresses_up: self.is_host_name().then_some(up_count),
-            untried: !(has_connected || is_checked || has_failed),
-            state_since: Some(timestamp(self.state_since_ms.load(Ordering::Relaxed))),
-            ..activity
+    /// Returns the status, without the fields that are the port's.
+    pub(crate) fn status(&self, rule: CheckRule) -> BackendStatus {
+        let mut status = self.activity.status(now_ms());
+        status.address = self.address.to_string();
+        status.state = self.note_state();
+        status.state_since = Some(timestamp(self.state_since_ms.load(Ordering::Relaxed)));
+        status.open = self.open_now();
+        status.failed_total = self.failed_total.load(Ordering::Relaxed);
+        status.check = self.last_check();
+        status.untried =
+            status.connect_times.count() == 0 && status.check.is_none() && status.failed_total == 0;
+        status.last_resort = self.port_state(rule) == BackendAvailability::Slow;
+        if self.is_host_name() {
+            let endpoints = self.endpoints();
+            status.addresses = Some(endpoints.len());
+            status.addresses_up = Some(endpoints.iter().filter(|each| each.is_up()).count());
         }
-    }
-
-    pub(crate) fn status(&self, virtual_port: u16) -> BackendStatus {
-        BackendStatus {
-            virtual_port,
-            address: self.address.to_string(),
-            state: self.note_state(),
-            open: self.open_now(),
-            failed_total: self.failed_total.load(Ordering::Relaxed),
-            check: self.last_check(),
-            queued: 0,
-            queue_refused_total: 0,
-        }
+        status
     }
 }
 
@@ -481,7 +469,7 @@ mod tests {
             fail(&mut place(&backend, true).expect("a place out of turn")).await;
         }
         assert_eq!(endpoint(&backend).back_off_ms(), BACKEND_BACK_OFF_MS_MIN);
-        assert_eq!(backend.status(80).failed_total, 32);
+        assert_eq!(backend.status(super::CheckRule::None).failed_total, 32);
     }
 
     #[tokio::test]
@@ -492,7 +480,7 @@ mod tests {
         fail(&mut place(&backend, false).expect("a new backend is up")).await;
         assert_ne!(take_since(), 0);
         fail(&mut place(&backend, true).expect("a place out of turn")).await;
-        backend.status(80);
+        backend.status(super::CheckRule::None);
         assert_eq!(take_since(), 0);
         assert!(backend.warnings.say().is_none(), "the first failure was logged");
         backend.note_healthy(&endpoint(&backend));

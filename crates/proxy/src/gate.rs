@@ -375,17 +375,14 @@ impl Gates {
 
     pub(crate) fn status(&self) -> CircuitsStatus {
         let now = now_us();
-        let mut status = CircuitsStatus {
-            refused_streams_total: self.refused_streams_total.load(Ordering::Relaxed),
-            refused_rate_total: self.refused_rate_total.load(Ordering::Relaxed),
-            refused_banned_total: self.refused_banned_total.load(Ordering::Relaxed),
-            ended_bytes_total: self.ended_bytes_total.load(Ordering::Relaxed),
-            unknown_ports_total: self.unknown_ports_total.load(Ordering::Relaxed),
-            forgotten_total: self.forgotten_total.load(Ordering::Relaxed),
-            not_remembered_total: self.not_remembered_total.load(Ordering::Relaxed),
-            preferred: 0,
-            banned: 0,
-        };
+        let mut status = CircuitsStatus::default();
+        status.refused_streams_total = self.refused_streams_total.load(Ordering::Relaxed);
+        status.refused_rate_total = self.refused_rate_total.load(Ordering::Relaxed);
+        status.refused_banned_total = self.refused_banned_total.load(Ordering::Relaxed);
+        status.ended_bytes_total = self.ended_bytes_total.load(Ordering::Relaxed);
+        status.unknown_ports_total = self.unknown_ports_total.load(Ordering::Relaxed);
+        status.forgotten_total = self.forgotten_total.load(Ordering::Relaxed);
+        status.not_remembered_total = self.not_remembered_total.load(Ordering::Relaxed);
         if self.verdicts_total.load(Ordering::Relaxed) == 0 {
             return status;
         }

@@ -4,13 +4,13 @@
 use crate::ServiceProxy;
 use crate::check_record::CheckVerdict;
 use crate::endpoint::CheckRule;
-use crate::status::{BackendCommand, BackendState, BackendStatus, BackendStatusExtension};
+use crate::status::{BackendCommand, BackendState, BackendStatus};
 
 impl ServiceProxy {
     /// Takes over the operator's command to a backend, and the verdict of its checks. The addresses
     /// of a host name are not in the status, and are checked anew.
     #[doc(hidden)]
-    pub fn inherit_backend(&self, old: &BackendStatus, extension: &BackendStatusExtension) {
+    pub fn inherit_backend(&self, old: &BackendStatus) {
         let ports = self.ports();
         let Some(port) = ports.iter().find(|port| port.serves(old.virtual_port)) else { return };
         let mut backends = port.backends.iter().map(|entry| &entry.backend);
@@ -27,7 +27,7 @@ impl ServiceProxy {
         let Some(result) = old.check.as_deref() else { return };
         let verdict = match old.state {
             BackendState::Up => CheckVerdict::Passing,
-            BackendState::Down if extension.last_resort => CheckVerdict::Slow,
+            BackendState::Down if old.last_resort => CheckVerdict::Slow,
             BackendState::Down if result.starts_with("status ") => CheckVerdict::Failing,
             // A stream finds any other fault by itself, and goes to another backend.
             BackendState::Down | BackendState::Draining | BackendState::Maintenance => return,

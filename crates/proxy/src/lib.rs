@@ -99,9 +99,7 @@ use self::port::{Choice, Port, StreamNeeds};
 use self::queue::{QueueEntry, QueueLane};
 use self::reach::{Reach, SocketKind};
 pub use self::settings::ProxySettings;
-use self::status::{
-    AnswersStatus, BackendCommand, BackendStatus, BackendStatusExtension, CircuitsStatus,
-};
+use self::status::{AnswersStatus, BackendCommand, BackendStatus, CircuitsStatus};
 use crate::buffers::Buffer;
 
 /// The proxy of one service: its ports, their backends, and the limits of its circuits.
@@ -430,18 +428,6 @@ impl ServiceProxy {
     /// Returns the status of every backend.
     pub fn status(&self) -> Vec<BackendStatus> {
         self.ports().iter().flat_map(Port::status).collect()
-    }
-
-    /// Returns [`ServiceProxy::status`], and the further fields of the same backends.
-    #[doc(hidden)]
-    pub fn full_status(&self) -> (Vec<BackendStatus>, Vec<BackendStatusExtension>) {
-        self.ports().iter().flat_map(Port::full_status).unzip()
-    }
-
-    /// Returns the second half of [`ServiceProxy::full_status`]. Programs of 0.4.0 can call it.
-    #[doc(hidden)]
-    pub fn status_extensions(&self) -> Vec<BackendStatusExtension> {
-        self.full_status().1
     }
 
     /// Returns how many streams got an answer, and when the last one did.

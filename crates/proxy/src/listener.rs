@@ -399,20 +399,20 @@ impl ClientListener {
     /// Returns the listener's status.
     pub fn status(&self) -> ListenStatus {
         let counters = &self.counters;
-        ListenStatus {
-            address: self.config.address.to_string(),
-            service: self.config.service.clone(),
-            passed: self.is_passed,
-            accepted_total: self.accepted_total.load(Ordering::Relaxed),
-            headers_refused_total: self.headers_refused_total.load(Ordering::Relaxed),
-            handed_off_total: counters.handed_off_total(),
-            handoff_full_total: counters.queue_full_total(),
-            streams_open: counters.streams_open(),
-            streams_total: counters.streams_total(),
-            streams_refused_total: counters.streams_refused_total(),
-            bytes_in_total: counters.bytes_in_total(),
-            bytes_out_total: counters.bytes_out_total(),
-        }
+        let mut status = ListenStatus::default();
+        status.address = self.config.address.to_string();
+        status.service = self.config.service.clone();
+        status.passed = self.is_passed;
+        status.accepted_total = self.accepted_total.load(Ordering::Relaxed);
+        status.headers_refused_total = self.headers_refused_total.load(Ordering::Relaxed);
+        status.handed_off_total = counters.handed_off_total();
+        status.handoff_full_total = counters.queue_full_total();
+        status.streams_open = counters.streams_open();
+        status.streams_total = counters.streams_total();
+        status.streams_refused_total = counters.streams_refused_total();
+        status.bytes_in_total = counters.bytes_in_total();
+        status.bytes_out_total = counters.bytes_out_total();
+        status
     }
 }
 

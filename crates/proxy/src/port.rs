@@ -32,7 +32,7 @@ use crate::limits::{BACKEND_RESERVE_DIVISOR, BACKENDS_PER_PORT_MAX};
 use crate::proxy_protocol;
 use crate::queue::{Queue, QueueLane};
 use crate::select::{BackendSet, Selector, stable_hash};
-use crate::status::{BackendCommand, BackendStatus, BackendStatusExtension};
+use crate::status::{BackendCommand, BackendStatus};
 
 /// A backend's shared state, and its settings at this port.
 #[derive(Debug)]
@@ -347,17 +347,10 @@ impl Port {
             .unwrap_or(BackendAvailability::Open)
     }
 
-    pub(crate) fn full_status(
-        &self,
-    ) -> impl Iterator<Item = (BackendStatus, BackendStatusExtension)> + '_ {
-        let extensions =
-            self.backends.iter().map(|entry| entry.backend.status_extension(self.check_rule));
-        self.status().zip(extensions)
-    }
-
     pub(crate) fn status(&self) -> impl Iterator<Item = BackendStatus> + '_ {
         self.backends.iter().map(|entry| {
-            let mut status = entry.backend.status(self.config.virtual_first);
+            let mut status = entry.backend.status(self.check_rule);
+            status.virtual_port = self.config.virtual_first;
             status.queued = self.queue.waiting();
             status.queue_refused_total = self.queue.refused_total();
             status

@@ -38,8 +38,6 @@ pub mod turns;
 mod vanguards;
 pub mod window_cap;
 
-pub use rustbalance_types::link_status as status;
-
 pub use self::config::{ArtiSettings, ArtiSettingsError};
 pub use self::error::StackError;
 pub use self::onion_client::OnionClient;

@@ -6,8 +6,7 @@
 //! | streams and instances | [`stream`], [`circuit_number`], [`role`], [`stage`], [`name32`] |
 //! | counting | [`counters`], [`histogram`], [`overload`] |
 //! | limiting | [`token_bucket`], [`allowance`], [`limits`] |
-//! | whether clients are served | [`serving`] |
-//! | reports | [`service_status`], [`link_status`], [`probe_report`] |
+//! | the report of a probe | [`probe_report`] |
 //! | the configuration | [`config_error`], [`workload`], [`capacity`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
@@ -30,7 +29,6 @@ pub mod file_version;
 pub mod histogram;
 pub mod ip;
 pub mod limits;
-pub mod link_status;
 pub mod log_book;
 pub mod lost_lines;
 pub mod mounts;
@@ -44,8 +42,6 @@ pub mod redact;
 pub mod repeats;
 pub mod role;
 pub mod secret;
-pub mod service_status;
-pub mod serving;
 pub mod socket_file;
 pub mod stage;
 pub mod state_dir;

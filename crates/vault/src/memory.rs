@@ -34,8 +34,8 @@ use nix::sys::mman::{
     MapFlags, MmapAdvise, ProtFlags, madvise, mlock, mmap, mmap_anonymous, mprotect, munmap,
 };
 use nix::unistd::{SysconfVar, ftruncate, sysconf};
+pub use rustbalance_status::Protection;
 use rustbalance_types::redact::REDACTED;
-pub use rustbalance_types::service_status::Protection;
 use zeroize::Zeroize as _;
 
 pub(crate) use self::boxed::{SecretBox, SecretSlice};

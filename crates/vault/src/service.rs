@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use rustbalance_types::service_status::KeysKind;
+pub use rustbalance_status::KeysKind;
 use tor_hscrypto::time::TimePeriod;
 use zeroize::Zeroizing;
 

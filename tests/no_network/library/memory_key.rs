@@ -30,7 +30,7 @@ fn the_key_outlives_a_reload_and_only_the_program_brings_it_back() {
     configure(&place, "hello = true", "[service.pow]\nenabled = true");
     assert_eq!(reload().changed, ["main"]);
     assert_eq!(keys_state(&running), KeysState::Open);
-    assert_eq!(running.full_status().extension.services[0].key_on_disk, Some(KeyOnDisk::None));
+    assert_eq!(running.full_status().services[0].key_on_disk, Some(KeyOnDisk::None));
 
     let mut renamed = load(&place);
     renamed.services[0].settings.name = "shop".to_owned();

@@ -19,9 +19,7 @@ mod process;
 
 use std::path::Path;
 
-use rustbalance_admin::status::{
-    EventStatus, FullStatus, ProcessStatus, PublishedStatus, VerifiedStatus,
-};
+use rustbalance_admin::status::{EventStatus, FullStatus, PublishedStatus, VerifiedStatus};
 use rustbalance_admin::{StatusSource, metrics};
 use rustbalance_lab::repository;
 use rustbalance_types::whole_file;
@@ -237,11 +235,7 @@ fn documents_keep_their_fields_and_words() {
 struct Fixed(FullStatus);
 
 impl StatusSource for Fixed {
-    fn status(&self) -> ProcessStatus {
-        self.0.process.clone()
-    }
-
-    fn full_status(&self) -> FullStatus {
+    fn status(&self) -> FullStatus {
         self.0.clone()
     }
 }

@@ -21,7 +21,7 @@ fn a_full_disk_stops_no_start_and_is_named() {
     let says = |command: &str| place.rustbalance(&[command, "--config", "rustbalance.toml"]);
     let disk_status = || {
         let status = rustbalance_admin::client::status(&place.path("state/admin.sock"));
-        status.expect("it answers").extension.disk.expect("the disk can be measured")
+        status.expect("it answers").disk.expect("the disk can be measured")
     };
     for script in [":", "rm -r state/arti/cache; : > state/format"] {
         shell(&place, script);

@@ -1,6 +1,6 @@
 //! `/metrics`: the numbers of the status document, in the formats of Prometheus and OpenMetrics.
 //!
-//! A scrape calls [`render`]. It takes [`StatusSource::full_status`] and encodes the metric
+//! A scrape calls [`render`]. It takes [`StatusSource::status`] and encodes the metric
 //! families that the submodules define for the process, cores, services, instances and so on.
 //!
 //! This module counts nothing itself, so the metrics and the status always agree.
@@ -68,7 +68,7 @@ impl Collector for Snapshot {
 /// `open_metrics` is set, and otherwise Prometheus' text format 0.0.4.
 pub fn render(source: &dyn StatusSource, open_metrics: bool) -> (String, String) {
     let mut registry = Registry::with_prefix(PREFIX);
-    registry.register_collector(Box::new(Snapshot(source.full_status())));
+    registry.register_collector(Box::new(Snapshot(source.status())));
     let mut body = String::new();
     let (content_type, written) = if open_metrics {
         (OPEN_METRICS_CONTENT_TYPE, text::encode(&mut body, &registry))

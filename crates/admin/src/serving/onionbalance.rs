@@ -17,7 +17,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 
 use super::server::serve_socket;
-use super::status::{DescriptorStatus, InstanceStatus, ProcessStatus, ServiceStatus};
+use super::status::{DescriptorStatus, FullStatus, InstanceStatus, ServiceStatus};
 use super::{AdminError, PathState, StatusSource};
 use crate::limits;
 
@@ -103,7 +103,7 @@ async fn write_and_close(mut stream: UnixStream, text: &[u8]) -> std::io::Result
 }
 
 /// Returns the JSON text that each client receives.
-fn answer(status: &ProcessStatus) -> Vec<u8> {
+fn answer(status: &FullStatus) -> Vec<u8> {
     let services = status.services.iter().map(convert_service).collect();
     let answer = OnionBalanceStatus { services };
     let mut text = Vec::new();

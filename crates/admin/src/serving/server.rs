@@ -343,7 +343,7 @@ async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Resul
         return with_timeout(write_answer(write, &text)).await;
     }
     let text = match serde_json::from_slice(&line) {
-        Ok(RequestLine::Status) => serde_json::to_vec(&source.full_status())?,
+        Ok(RequestLine::Status) => serde_json::to_vec(&source.status())?,
         Ok(RequestLine::Reload) => match source.reload_configuration().await {
             Some(answer) => serde_json::to_vec(&answer)?,
             None => error_json("this process is ending, or its program reloads no file")?,

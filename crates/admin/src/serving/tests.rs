@@ -11,19 +11,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_proxy::status::{BackendCommand, BackendState, BackendStatus};
+use rustbalance_proxy::status::BackendCommand;
 use rustbalance_types::clock;
-use rustbalance_types::link_status::LinkStatus;
-use rustbalance_types::service_status::{Engine, ServiceState};
+use serde_json::json;
 
 use super::client::{self, AskError};
 use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
-use super::status::{
-    ClusterStatus, DaemonStatus, DescriptorStatus, EventStatus, HydraStatus, InstanceState,
-    InstanceStatus, LookUpsStatus, MemoryStatus, NodeRole, NodeState, NodeStatus, NodesHydraStatus,
-    ProcessStatus, RouletteStatus, ServiceStatus, TurboStatus, VaultStatus, VerificationStatus,
-    VerifiedStatus,
-};
+use super::status::{EventStatus, FullStatus, TurboStatus, VerifiedStatus};
 use super::{
     AdminError, CircuitId, ClusterCommand, LevelRefused, PathState, StatusSource, TurboCommand,
     TurboRefused, serve,
@@ -34,7 +28,7 @@ use crate::{SecretText, Verdict, limits};
 struct Sample;
 
 impl StatusSource for Sample {
-    fn status(&self) -> ProcessStatus {
+    fn status(&self) -> FullStatus {
         sample()
     }
 
@@ -94,7 +88,10 @@ impl StatusSource for Sample {
     fn order_turbo(&self, order: TurboCommand) -> Result<TurboStatus, TurboRefused> {
         match order {
             TurboCommand::Set(instances @ 1..=8) => {
-                Ok(TurboStatus { enabled: true, instances, ..TurboStatus::default() })
+                let mut turbo = TurboStatus::default();
+                turbo.enabled = true;
+                turbo.instances = instances;
+                Ok(turbo)
             }
             TurboCommand::Set(_) => Err(TurboRefused::OutOfBounds { most: 8 }),
             _ => Err(TurboRefused::Fixed),
@@ -111,174 +108,30 @@ impl StatusSource for Sample {
     }
 }
 
-/// A backend that is well.
-fn backend() -> BackendStatus {
-    BackendStatus {
-        virtual_port: 80,
-        address: "127.0.0.1:8080".to_owned(),
-        state: BackendState::Up,
-        open: 3,
-        failed_total: 0,
-        check: Some("ok".to_owned()),
-        queued: 0,
-        queue_refused_total: 0,
-    }
-}
-
-/// An instance of which little is known here.
-fn remote() -> InstanceStatus {
-    InstanceStatus {
-        id: 0,
-        engine: Engine::Remote,
-        name: Some("elsewhere".to_owned()),
-        address: None,
-        reason: None,
-        received_at: None,
-        changed_at: None,
-        core: None,
-        state: InstanceState::Serving,
-        intro_points: 3,
-        role: None,
-        baseline_per_second: None,
-        unnamed_introductions_total: None,
-        introductions_total: None,
-        rendezvous_open: None,
-        rendezvous_total: None,
-        streams_open: None,
-        streams_total: None,
-        bytes_in_total: None,
-        bytes_out_total: None,
-        handed_off_total: None,
-        handed_to_nodes_total: None,
-        introductions_invalid_total: None,
-        introductions_no_directory_total: None,
-        introductions_panicked_total: None,
-        rendezvous_building: None,
-        rendezvous_given_up_total: None,
-        replays_refused_total: None,
-        queue_full_total: None,
-        rendezvous_failed_total: None,
-        rendezvous_braked_total: None,
-        streams_refused_total: None,
-        circuits_started_total: None,
-        io: None,
-        introductions_waiting: None,
-        rendezvous_waiting: None,
-        rendezvous_times: None,
-    }
-}
-
-/// A node of a cluster; `told` are its clock's skew and how long ago it was heard, in milliseconds.
-fn node(name: &str, member: u64, state: NodeState, told: Option<(i64, u64)>) -> NodeStatus {
-    let (skew_ms, heard_ms) = told.unzip();
-    NodeStatus {
-        node: name.to_owned(),
-        member,
-        state,
-        points: 3,
-        skew_ms,
-        heard_ms,
-        named: true,
-        flooded: false,
-        keys: None,
-        reason: None,
-        bytes_in_per_second: None,
-        bytes_out_per_second: None,
-    }
-}
-
-/// A cluster of two nodes.
-fn cluster() -> ClusterStatus {
-    ClusterStatus {
-        trouble: None,
-        services_without_keys: Vec::new(),
-        published: Vec::new(),
-        id: Some("0123456789abcdef0123456789abcdef".to_owned()),
-        node: "node-a".to_owned(),
-        member: Some(0),
-        role: NodeRole::Leader,
-        quorum: true,
-        publisher: Some("node-b".to_owned()),
-        token: Some(42),
-        next_draw_at: Some("2026-01-01T00:10:00Z".to_owned()),
-        members: vec![
-            node("node-a", 0, NodeState::Serving, None),
-            node("node-b", 7, NodeState::Serving, Some((3, 210))),
-        ],
-        islands_total: 0,
-        takeovers_total: 1,
-        wrong_frames_total: 0,
-        lost: Vec::new(),
-        away: Vec::new(),
-        hydra: NodesHydraStatus::default(),
-    }
-}
-
 /// A status with something in every list, and with what is not known.
-pub(super) fn sample() -> ProcessStatus {
-    let service = ServiceStatus {
-        clients: None,
-        published_by: None,
-        pow: None,
-        name: "main".to_owned(),
-        onion: "example.onion".to_owned(),
-        state: ServiceState::Ready,
-        reason: None,
-        summary: "Aggregating 1/1 Instances. Master Onion: example.onion".to_owned(),
-        instances: vec![remote()],
-        descriptors: vec![DescriptorStatus {
-            period: 20_779,
-            revision: 123,
-            variants: 1,
-            intro_points: 6,
-            size_bytes: 14_000,
-            hsdirs_ok: 8,
-            hsdirs_total: 8,
-            published_at: "2026-01-01T00:00:00Z".to_owned(),
-            replaced_at: None,
-        }],
-        backends: vec![backend()],
-        circuits: rustbalance_proxy::status::CircuitsStatus::default(),
-        verification: VerificationStatus::default(),
-        uploads: Default::default(),
-        next_publication_at: None,
-        vault: VaultStatus::default(),
-        hydra: HydraStatus::default(),
-        roulette: RouletteStatus::default(),
-    };
-    let link = LinkStatus {
-        stack: 0,
-        core: Some(0),
-        guard: 1,
-        circuits: None,
-        bytes_in_total: 1,
-        bytes_out_total: 2,
-        creates_refused_total: None,
-    };
-    ProcessStatus {
-        single_onion: false,
-        direct_links: 0,
-        defence_total: std::collections::BTreeMap::new(),
-        cluster: Some(cluster()),
-        listens: Vec::new(),
-        version: "0.1.0".to_owned(),
-        pid: 4711,
-        circuits: "native".to_owned(),
-        started_at: None,
-        log_lines_lost_total: 0,
-        cores: Vec::new(),
-        turbo: true,
-        turbo_status: TurboStatus::default(),
-        io: "epoll".to_owned(),
-        clock_skew_ms: None,
-        network: Default::default(),
-        tasks: 90,
-        look_ups: LookUpsStatus { hanging: 1, ..LookUpsStatus::default() },
-        memory: MemoryStatus { max_bytes: Some(1 << 30), ..MemoryStatus::default() },
-        links: vec![link],
-        daemons: vec![DaemonStatus { name: "ctor-1".to_owned(), guards: vec![0, 2] }],
-        services: vec![service],
-    }
+pub(super) fn sample() -> FullStatus {
+    let service = json!({ "name": "main", "onion": "example.onion", "state": "ready",
+        "summary": "Aggregating 1/1 Instances. Master Onion: example.onion",
+        "instances": [{ "engine": "remote", "name": "elsewhere", "state": "serving",
+            "intro_points": 3 }],
+        "descriptors": [{ "period": 20_779, "revision": 123, "variants": 1, "intro_points": 6,
+            "size_bytes": 14_000, "hsdirs_ok": 8, "hsdirs_total": 8,
+            "published_at": "2026-01-01T00:00:00Z" }],
+        "backends": [{ "virtual": 80, "address": "127.0.0.1:8080", "state": "up", "open": 3,
+            "check": "ok" }] });
+    let cluster = json!({ "id": "0123456789abcdef0123456789abcdef", "node": "node-a", "member": 0,
+        "role": "leader", "quorum": true, "publisher": "node-b", "token": 42,
+        "next_draw_at": "2026-01-01T00:10:00Z", "takeovers_total": 1,
+        "members": [
+            { "node": "node-a", "member": 0, "state": "serving", "points": 3, "named": true },
+            { "node": "node-b", "member": 7, "state": "serving", "points": 3, "named": true,
+              "skew_ms": 3, "heard_ms": 210 }] });
+    rustbalance_status::testing::status(json!({ "version": "0.1.0", "pid": 4711, "ready": true,
+        "circuits": "native", "turbo": true, "io": "epoll", "tasks": 90,
+        "look_ups": { "hanging": 1 }, "memory": { "max_bytes": 1 << 30 },
+        "links": [{ "core": 0, "guard": 1, "bytes_in_total": 1, "bytes_out_total": 2 }],
+        "daemons": [{ "name": "ctor-1", "guards": [0, 2] }],
+        "services": [service], "cluster": cluster }))
 }
 
 /// Run `asking` on a thread of its own while the socket is served.
@@ -425,7 +278,7 @@ fn the_api_is_spoken_on_the_socket_as_well_and_needs_no_token_there() {
         let status = ask("GET /api/v1/status", "");
         assert!(status.starts_with("HTTP/1.1 200 OK\r\n"), "{status}");
         let document = status.split("\r\n\r\n").nth(1).expect("it has a body");
-        let document: ProcessStatus = serde_json::from_str(document).expect("the status");
+        let document: FullStatus = serde_json::from_str(document).expect("the status");
         assert_eq!(document, sample());
         assert!(ask("POST /api/v1/backends/order", "{}").starts_with("HTTP/1.1 400 "));
         assert!(ask("GET /", "").starts_with("HTTP/1.1 404 "), "no pages here");
@@ -433,7 +286,7 @@ fn the_api_is_spoken_on_the_socket_as_well_and_needs_no_token_there() {
         let unlock = "{\"order\":\"unlock\",\"passphrase\":\"right\"}";
         let refused = ask("POST /api/v1/vault/order", unlock);
         assert!(refused.contains("unknown field `passphrase`"), "{refused}");
-        assert_eq!(client::status(&path).expect("the other requests go on").process, sample());
+        assert_eq!(client::status(&path).expect("the other requests go on"), sample());
     });
 }
 
@@ -442,7 +295,7 @@ fn the_status_arrives_as_it_is_and_the_socket_is_ours_alone() {
     let (_directory, path) = place();
     let (status, mode) = while_served(&path, |path| {
         let mode = std::fs::metadata(&path).expect("it is there").permissions().mode();
-        (client::status(&path).expect("an answer").process, mode & 0o777)
+        (client::status(&path).expect("an answer"), mode & 0o777)
     });
     assert_eq!((status, mode), (sample(), 0o600));
     assert!(!path.exists(), "the socket goes away with its server");
@@ -496,7 +349,7 @@ fn say(path: &Path, line: &[u8]) -> String {
 fn a_line_asks_for_the_status_and_what_is_not_understood_is_answered_with_an_error() {
     let (_directory, path) = place();
     while_served(&path, |path| {
-        let status: ProcessStatus =
+        let status: FullStatus =
             serde_json::from_str(&say(&path, b"{\"command\":\"status\"}\n")).expect("the status");
         assert_eq!(status, sample());
         let refused = say(&path, b"{\"command\":\"explode\"}\n");

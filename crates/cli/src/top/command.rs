@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::view::effect_text;
 use rustbalance_admin::traffic::{BAN_TIME, CircuitAction};
 use rustbalance_admin::{BackendCommand, BackendRequest, CircuitId, Verdict, VerdictRequest};
 
@@ -28,7 +27,7 @@ impl TopCommand {
         match self {
             TopCommand::Backend(request) => {
                 client::order_backend(socket, &request)?;
-                Ok(format!("{} {}", request.address, effect_text(request.order)))
+                Ok(format!("{} {}", request.address, request.order.effect()))
             }
             TopCommand::Circuit(circuit, action @ CircuitAction::Ban) => {
                 let ban = VerdictRequest { circuit, verdict: Verdict::Banned, lifetime: BAN_TIME };

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::limits::LISTED_CIRCUITS_DEFAULT;
-use rustbalance_admin::status::{EventStatus, FullStatus};
+use rustbalance_admin::status::EventStatus;
 use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_types::clock;
 
@@ -47,7 +47,7 @@ impl StatusPoller {
     /// # Errors
     /// [`AskError`].
     pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
-        let FullStatus { process: status, extension, .. } = client::status(&self.socket)?;
+        let status = client::status(&self.socket)?;
         // An earlier version of the service has no event log, and lists no circuits.
         let events = self.fetch_log_events().unwrap_or_default();
         if self.listed_at.is_none_or(|at| clock::since(at) >= CIRCUITS_INTERVAL) {
@@ -56,7 +56,7 @@ impl StatusPoller {
                 client::busiest_circuits(&self.socket, LISTED_CIRCUITS_DEFAULT).unwrap_or_default();
         }
         let circuits = self.circuits.clone();
-        Ok(StatusSample { at: clock::now(), status, extension, events, circuits })
+        Ok(StatusSample { at: clock::now(), status, events, circuits })
     }
 
     /// Fetches the newest log events. The list is empty if the service has begun to number its

@@ -3,11 +3,10 @@
 
 use std::time::SystemTime;
 
-use rustbalance_admin::status::pairs::{FullBackend, backends_of, links_of, services_of};
 use rustbalance_admin::status::view::{
-    ShownBackendState, engine_word, format_seconds, instance_label, is_down,
+    ShownBackendState, engine_word, format_seconds, instance_label,
 };
-use rustbalance_admin::status::{InstanceStatus, LinkStatus, LinkStatusExtension, ServiceStatus};
+use rustbalance_admin::status::{BackendStatus, InstanceStatus, LinkStatus, ServiceStatus};
 use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_admin::{BackendCommand, BackendRequest};
 use rustbalance_types::clock;
@@ -118,7 +117,7 @@ impl TopTable {
     pub(super) fn rows(self, samples: &StatusSamples) -> Vec<Row> {
         let status = &samples.latest.status;
         if self == TopTable::Links {
-            let links = links_of(status, &samples.latest.extension).enumerate();
+            let links = status.links.iter().enumerate();
             return links.map(|(index, link)| link_row(samples, index, link)).collect();
         }
         if self == TopTable::Circuits {
@@ -126,16 +125,16 @@ impl TopTable {
         }
         let now = clock::wall();
         let mut rows = Vec::new();
-        for (service, extension) in services_of(status, &samples.latest.extension) {
+        for service in &status.services {
             let mut service_rows: Vec<Row> = if self == TopTable::Instances {
                 let instances = service.instances.iter();
                 instances.map(|instance| instance_row(samples, service, instance)).collect()
             } else {
-                let backends = backends_of(service, extension);
+                let backends = service.backends.iter();
                 backends.map(|backend| backend_row(service, backend, now)).collect()
             };
             // While the service is down, show nothing in green: that would suggest that it serves.
-            if is_down(extension.serving.as_ref()) {
+            if !service.serving.serves() {
                 let cells = service_rows.iter_mut().flat_map(|row| &mut row.cells);
                 cells
                     .filter(|cell| cell.tone == Tone::Good)
@@ -198,10 +197,9 @@ fn instance_row(
     Row { key: format!("{}/{}", service.name, instance.id), cells, backend: None }
 }
 
-fn backend_row(service: &ServiceStatus, full: FullBackend<'_>, now: SystemTime) -> Row {
-    let (backend, figures) = full;
-    let state = ShownBackendState::of(full);
-    let total = |bytes: Option<u64>| Cell::number(bytes.map(|bytes| bytes as f64), format_bytes);
+fn backend_row(service: &ServiceStatus, backend: &BackendStatus, now: SystemTime) -> Row {
+    let state = ShownBackendState::of(backend);
+    let total = |bytes: u64| Cell::number(Some(bytes as f64), format_bytes);
     let check = backend.check.as_deref().unwrap_or("-");
     let cells = vec![
         Cell::text(&backend.address, Tone::Plain),
@@ -213,12 +211,12 @@ fn backend_row(service: &ServiceStatus, full: FullBackend<'_>, now: SystemTime) 
         Cell::count(Some(backend.failed_total)),
         Cell::text(check, Tone::Plain)
             .with_tone_if(Tone::Bad, backend.check.is_some() && check != "ok"),
-        Cell::text(&or_dash(state.age(figures, now)), Tone::Plain),
-        Cell::text(&or_dash(figures.recent_connect), Tone::Plain),
-        Cell::text(&or_dash(figures.recent_first_byte), Tone::Plain),
-        total(figures.bytes_in_total),
-        total(figures.bytes_out_total),
-        Cell::text(&last_error(figures, now), Tone::Plain),
+        Cell::text(&or_dash(state.age(backend, now)), Tone::Plain),
+        Cell::text(&or_dash(backend.recent_connect), Tone::Plain),
+        Cell::text(&or_dash(backend.recent_first_byte), Tone::Plain),
+        total(backend.bytes_in_total),
+        total(backend.bytes_out_total),
+        Cell::text(&last_error(backend, now), Tone::Plain),
     ];
     let request = BackendRequest {
         address: backend.address.clone(),
@@ -242,21 +240,17 @@ fn circuit_row(listed: &BusyCircuit) -> Row {
     Row { key: listed.circuit.clone(), cells, backend: None }
 }
 
-fn link_row(
-    samples: &StatusSamples,
-    index: usize,
-    (link, extension): (&LinkStatus, &LinkStatusExtension),
-) -> Row {
+fn link_row(samples: &StatusSamples, index: usize, link: &LinkStatus) -> Row {
     let refused = link.creates_refused_total;
     let cells = vec![
         Cell::count(Some(link.guard)),
-        Cell::text(&or_dash(extension.purpose.as_deref()), Tone::Plain),
+        Cell::text(&or_dash(link.purpose.as_deref()), Tone::Plain),
         Cell::count(Some(link.stack.into())),
         Cell::text(&link.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
         Cell::count(link.circuits),
         byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_in_total))),
         byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_out_total)))
-            .with_tone_if(Tone::Bad, extension.full),
+            .with_tone_if(Tone::Bad, link.full),
         Cell::count(refused).with_tone_if(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
     ];
     Row { key: format!("{}/{}/{index}", link.stack, link.guard), cells, backend: None }

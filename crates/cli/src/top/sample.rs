@@ -4,17 +4,13 @@
 use std::time::Instant;
 
 use rustbalance_admin::status::view::instances_of;
-use rustbalance_admin::status::{
-    EventStatus, InstanceStatus, LinkStatus, ProcessStatus, StatusExtension,
-};
+use rustbalance_admin::status::{EventStatus, FullStatus, InstanceStatus, LinkStatus};
 use rustbalance_admin::traffic::BusyCircuit;
 
 #[derive(Clone, Debug)]
 pub(super) struct StatusSample {
     pub(super) at: Instant,
-    pub(super) status: ProcessStatus,
-    /// The fields of the status that [`ProcessStatus`] lacks.
-    pub(super) extension: StatusExtension,
+    pub(super) status: FullStatus,
     /// The newest log events, the oldest first.
     pub(super) events: Vec<EventStatus>,
     pub(super) circuits: Vec<BusyCircuit>,

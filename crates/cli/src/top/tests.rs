@@ -7,7 +7,8 @@ use ratatui_core::style::Color;
 use ratatui_core::terminal::Terminal;
 use ratatui_crossterm::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use rustbalance_admin::BackendCommand;
-use rustbalance_admin::status::{EventStatus, InstanceRole, ProcessStatus, StatusExtension};
+use rustbalance_admin::status::{EventStatus, FullStatus, InstanceRole};
+use rustbalance_status::testing;
 use rustbalance_types::clock;
 use serde_json::json;
 
@@ -27,7 +28,7 @@ const RICH: Palette = Palette { has_colours: true, has_unicode: true };
 const PLAIN: Palette = Palette { has_colours: false, has_unicode: false };
 
 /// A process with `instances`, after `seconds` of the same load.
-fn status(service: &str, instances: u64, seconds: u64) -> ProcessStatus {
+fn status(service: &str, instances: u64, seconds: u64) -> FullStatus {
     let instance = |id: u64| {
         json!({ "id": id, "engine": "arti", "core": id, "state": "serving", "intro_points": 3,
             "introductions_total": 100 + seconds * (id + 1), "rendezvous_open": 10 + id,
@@ -37,6 +38,7 @@ fn status(service: &str, instances: u64, seconds: u64) -> ProcessStatus {
     let summary = format!("Aggregating {instances}/{instances} Instances. Master Onion: {ONION}");
     let document = json!({
         "version": "0.1.0", "pid": 4711, "turbo": true, "io": "uring", "clock_skew_ms": 12,
+        "circuits": "arti", "serving": { "level": "up" },
         "turbo_status": { "enabled": true, "instances": instances, "instances_max": 256,
             "cores": instances, "chosen_by": "operator", "serving": instances, "leaving": 0,
             "settled": true },
@@ -48,18 +50,18 @@ fn status(service: &str, instances: u64, seconds: u64) -> ProcessStatus {
             { "stack": 0, "core": null, "guard": 2, "circuits": null, "bytes_in_total": 700,
               "bytes_out_total": 0, "creates_refused_total": 3 } ],
         "services": [ { "name": service, "onion": ONION, "state": "ready", "reason": null,
-            "summary": summary,
+            "summary": summary, "serving": { "level": "up" },
             "instances": (0..instances).map(instance).collect::<Vec<_>>(), "descriptors": [],
             "backends": [
                 { "virtual": 80, "address": "127.0.0.1:8080", "state": "up", "open": 3,
                   "failed_total": 0, "check": "ok" },
                 { "virtual": 80, "address": "unix:/run/app/second.sock", "state": "down", "open": 0,
                   "failed_total": 17, "check": "HTTP 503 Service Unavailable" } ] } ] });
-    serde_json::from_value(document).expect("the contract")
+    testing::status(document)
 }
 
 /// A sample of that time.
-fn sample(begun: Instant, status: ProcessStatus, seconds: u64) -> TopEvent {
+fn sample(begun: Instant, status: FullStatus, seconds: u64) -> TopEvent {
     let event = |number: u64| EventStatus {
         number,
         at: format!("2026-01-01T00:00:{number:02}Z"),
@@ -72,7 +74,6 @@ fn sample(begun: Instant, status: ProcessStatus, seconds: u64) -> TopEvent {
         circuits: Vec::new(),
         at: begun + Duration::from_secs(seconds),
         status,
-        extension: StatusExtension::default(),
         events,
     })))
 }
@@ -198,7 +199,7 @@ fn a_node_of_a_cluster_shows_who_publishes_and_who_is_silent() {
         "members": [node("node-a", 0, "serving"), node("node-b", 4, "serving"),
             node("node-c", 9, "suspect")] });
     let samples = view.samples.as_mut().expect("it has polled");
-    samples.latest.status.cluster = Some(serde_json::from_value(cluster).expect("the contract"));
+    samples.latest.status.cluster = testing::status(json!({ "cluster": cluster })).cluster;
     samples.latest.status.services[0].instances[0].role = Some(InstanceRole::Standby);
     let lines = frame(&mut view, now, PLAIN, (80, 24));
     assert_eq!(
@@ -213,12 +214,16 @@ fn a_node_of_a_cluster_shows_who_publishes_and_who_is_silent() {
 fn the_three_questions_are_answered_and_nothing_is_green_while_the_service_is_down() {
     let (mut view, now) = view("main", 2);
     let serving = json!({ "level": "down", "step": "guards", "cause": "none answers" });
-    let backend = json!({ "recent_first_byte": { "median_ms": 5, "p99_ms": 50 } });
-    let extension = json!({ "serving": serving, "recent": { "seconds": 300, "failed": 15 },
-        "links": [{ "purpose": "guard" }, { "purpose": "directory" }],
-        "services": [{ "serving": serving, "backends": [backend] }] });
-    let samples = view.samples.as_mut().expect("it has polled");
-    samples.latest.extension = serde_json::from_value(extension).expect("the contract");
+    let latest = &mut view.samples.as_mut().expect("it has polled").latest;
+    let mut status = json!(latest.status);
+    status["serving"] = serving.clone();
+    status["recent"] = json!({ "seconds": 300, "failed": 15 });
+    status["links"][0]["purpose"] = json!("guard");
+    status["links"][1]["purpose"] = json!("directory");
+    let service = &mut status["services"][0];
+    service["serving"] = serving;
+    service["backends"][0]["recent_first_byte"] = json!({ "median_ms": 5, "p99_ms": 50 });
+    latest.status = testing::status(status);
     let text = frame(&mut view, now, PLAIN, (200, 50)).join("\n");
     assert!(text.starts_with("down  Aggregating"), "{text}");
     for part in ["15 of 15 (100%)", "first byte: <5 ms, 99% <50 ms", "guard links: 1", "directory"]

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use rustbalance_policy::roulette::events::{
-    SelectionEvent, SelectionEventKind as Kind, SelectionReason as Reason,
-};
-use rustbalance_policy::roulette::{Level, Rules, Scheduler, Selection};
+use rustbalance_policy::roulette::{RouletteLevel, Rules, Scheduler, Selection};
+use rustbalance_status::{SelectionEvent, SelectionEventKind as Kind, SelectionReason as Reason};
 
 use super::SelectionHistory;
 use crate::candidates::MachineSets;
@@ -38,7 +36,7 @@ struct ObservedCluster {
 }
 
 impl ObservedCluster {
-    fn new(level: Level) -> ObservedCluster {
+    fn new(level: RouletteLevel) -> ObservedCluster {
         let epoch = Duration::from_secs(600);
         let rules = Rules { level, draw: 2, epoch, standby: 2, replaces: true, swaps_per_hour: 12 };
         let mut cluster = ObservedCluster {
@@ -109,7 +107,7 @@ impl ObservedCluster {
 fn a_swap_and_each_kind_of_failure_have_their_own_reason() {
     use Reason::{CannotServe, Flood, Left, NoPoints, Silent};
     for reason in [Flood, Silent, NoPoints, CannotServe, Left] {
-        let mut cluster = ObservedCluster::new(Level::Off);
+        let mut cluster = ObservedCluster::new(RouletteLevel::Off);
         assert_eq!(cluster.expect(Kind::Resize, Reason::StandbyCount).removed.len(), 2);
         let id = cluster.published();
         let offered = match reason {
@@ -134,7 +132,7 @@ fn a_swap_and_each_kind_of_failure_have_their_own_reason() {
 
 #[test]
 fn draws_have_their_reasons_until_the_cluster_is_too_small() {
-    let mut cluster = ObservedCluster::new(Level::Calm);
+    let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
     let first = cluster.expect(Kind::Draw, Reason::FirstDraw);
     let second = cluster.expect(Kind::Draw, Reason::EpochEnded);
     assert_eq!((first.added.len(), second.epoch), (2, 2));
@@ -147,7 +145,7 @@ fn draws_have_their_reasons_until_the_cluster_is_too_small() {
 
 #[test]
 fn a_change_by_an_earlier_release_is_an_event_without_a_reason() {
-    let mut cluster = ObservedCluster::new(Level::Calm);
+    let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
     cluster.draw(2, None);
     let [event] = &cluster.poll()[..] else { panic!("one change is one event") };
     assert_eq!((event.kind, event.reason), (Kind::Draw, Reason::Unknown));
@@ -156,7 +154,7 @@ fn a_change_by_an_earlier_release_is_an_event_without_a_reason() {
 
 #[test]
 fn a_new_member_learns_the_events_from_a_snapshot_and_does_not_log_them_again() {
-    let mut cluster = ObservedCluster::new(Level::Calm);
+    let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
     cluster.draw(2, Some(Reason::FirstDraw));
     cluster.draw(3, Some(Reason::EpochEnded));
     let events = cluster.poll();
@@ -174,7 +172,7 @@ fn a_new_member_learns_the_events_from_a_snapshot_and_does_not_log_them_again() 
 
 #[test]
 fn the_history_is_bounded_in_number_and_in_age() {
-    let mut cluster = ObservedCluster::new(Level::Calm);
+    let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
     for _ in 0..2 * CLUSTER_SELECTION_EVENTS_MAX {
         cluster.draw(2, Some(Reason::EpochEnded));
         assert_eq!(cluster.poll().len(), 1);
@@ -188,7 +186,7 @@ fn the_history_is_bounded_in_number_and_in_age() {
 
 #[test]
 fn a_peers_clock_and_name_cannot_spoil_an_event() {
-    let mut cluster = ObservedCluster::new(Level::Calm);
+    let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
     let now = std::mem::replace(&mut cluster.now, u64::MAX);
     cluster.draw(2, Some(Reason::EpochEnded));
     cluster.now = now;

@@ -13,8 +13,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use rustbalance_policy::roulette::events::SelectionReason;
-use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Selection};
+use rustbalance_policy::roulette::{Kept, MEMBERS_MIN, RouletteLevel, Selection};
+use rustbalance_status::SelectionReason;
 use rustbalance_types::clock;
 
 use super::{Node, POLL};
@@ -271,7 +271,7 @@ impl Node {
     ///
     /// # Errors
     /// [`MemberError`]; nothing has changed then.
-    pub async fn set_level(&self, level: Level) -> Result<(), MemberError> {
+    pub async fn set_level(&self, level: RouletteLevel) -> Result<(), MemberError> {
         let state = self.member.current();
         let selection = state.selection().at(level, self.waits.naming.level);
         self.commit_selection(&state, selection, None).await.map(drop)
@@ -334,7 +334,7 @@ impl Node {
     }
 
     /// Roulette's current level, and the time by which the next draw is due, if one is scheduled.
-    pub fn level(&self) -> (Level, Option<SystemTime>) {
+    pub fn level(&self) -> (RouletteLevel, Option<SystemTime>) {
         let state = self.member.current();
         let (level, length) = self.waits.naming.level(state.selection());
         let epoch = self.observe_selection(&state).epoch;

@@ -5,7 +5,7 @@ mod majority;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_policy::roulette::{Kept, Level, Rules};
+use rustbalance_policy::roulette::{Kept, RouletteLevel, Rules};
 use rustbalance_types::clock;
 use tokio::net::TcpSocket;
 use tokio::task::AbortHandle;
@@ -322,7 +322,7 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
         let is_accepted = |one: &Worker| one.node.is_accepted(&served.onion, 0);
         until("all have heard that", || !workers.iter().any(is_accepted)).await;
         let begun = clock::now();
-        workers[0].node.set_level(Level::Off).await.expect("all live");
+        workers[0].node.set_level(RouletteLevel::Off).await.expect("all live");
         until("all see it", || workers.iter().all(|one| naming(one).level.is_some())).await;
         second.node.note_flooded(true);
         until("it is replaced", || naming(flooded).swaps == 2).await;

@@ -22,7 +22,7 @@ use openraft::raft::{
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use openraft::vote::RaftLeaderId as _;
 use openraft::{Entry, EntryPayload, Membership};
-use rustbalance_policy::roulette::{Kept, Level, Selection};
+use rustbalance_policy::roulette::{Kept, RouletteLevel, Selection};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json};
@@ -158,7 +158,7 @@ fn commands() -> Vec<Command> {
     };
     let lost = [8, 9].map(|id| NamedMachine { machine: machine(id), name: format!("node-{id}") });
     let naming = Selection {
-        level: Some(Level::Calm),
+        level: Some(RouletteLevel::Calm),
         epoch: 4,
         named: vec![machine(1)],
         next: vec![machine(2)],

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustbalance_admin::status::{HydraMode, RouletteLevel};
+use rustbalance_status::{HydraMode, RouletteLevel};
 use toml::{Table, Value};
 
 use super::{set_hydra, set_nested, variant_name, whole_seconds};

@@ -17,9 +17,9 @@ use rustbalance_cluster::member::granted_keys::Granted;
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::ticket::{Grant, Ticket};
 
+use super::Cluster;
 use super::local_node::{LocalNode, POLL};
 use super::removals::ClusterCommandError;
-use super::{Cluster, selection};
 use crate::keys::transfer::NotTaken;
 use crate::limits;
 
@@ -136,7 +136,7 @@ impl LocalNode {
             ClusterCommand::Evict { node } => self.evict(&node).await?,
             ClusterCommand::Swap { node } => self.swap(&node).await.map(|()| None)?,
             ClusterCommand::Roulette { level } => {
-                self.membership.set_level(selection::level_of(level)).await?;
+                self.membership.set_level(level).await?;
                 let node = self.membership.node()?;
                 let members = node.member().current().members().len();
                 node.members_needed().filter(|_| level != RouletteLevel::Off).map(|needed| {

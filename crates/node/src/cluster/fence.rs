@@ -14,8 +14,8 @@ use rustbalance_cluster::node::Node;
 use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced, Partition, PartitionRole};
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_proxy::BackendAvailability;
+use rustbalance_status::ServingStep;
 use rustbalance_types::secret::SecretText;
-use rustbalance_types::serving::ServingStep;
 
 use super::local_node::LocalNode;
 use crate::registry::ServiceShared;

@@ -10,7 +10,7 @@ use rustbalance_cluster::history::SelectionHistory;
 use rustbalance_cluster::keys::vault::ClusterVault;
 use rustbalance_cluster::membership::Membership;
 use rustbalance_config::HydraMode;
-use rustbalance_policy::roulette::Level;
+use rustbalance_policy::roulette::RouletteLevel;
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_types::sync::Mutex;
 use tokio::runtime::Handle;
@@ -56,7 +56,7 @@ pub(super) struct LocalNode {
     /// Whether this node has warned that no other node serves one of its onion addresses.
     pub(super) has_warned_alone: AtomicBool,
     /// `level` in `[cluster.roulette]`.
-    pub(super) configured_level: Level,
+    pub(super) configured_level: RouletteLevel,
     /// Whether a flooded node is replaced with a standby node: never, on command, or automatically.
     pub(super) hydra_mode: HydraMode,
     /// Decides how long this node's introduction points stay open once the cluster no longer

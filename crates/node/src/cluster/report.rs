@@ -13,8 +13,8 @@ use rustbalance_onion::descriptor::point_text;
 use rustbalance_onion::instance_table::ClusterTerms;
 use rustbalance_onion::service::permit::Reason;
 use rustbalance_onion::{OwnPoints, Service};
+use rustbalance_status::ServingStep;
 use rustbalance_types::clock;
-use rustbalance_types::serving::ServingStep;
 
 use super::local_node::LocalNode;
 use super::{selection, shared_points, status};

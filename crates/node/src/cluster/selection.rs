@@ -16,17 +16,17 @@ use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::node::{Node, SeenSwap};
 use rustbalance_cluster::state::State;
-use rustbalance_config::{Cluster as Config, HydraMode, RouletteLevel as ConfiguredLevel};
+use rustbalance_config::{Cluster as Config, HydraMode};
 use rustbalance_onion::status::DescriptorStatus;
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::roulette::grace::{Grace, Visibility};
-use rustbalance_policy::roulette::{Kept, Level, Rules};
+use rustbalance_policy::roulette::{Kept, Rules};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
 
 use super::local_node::{LocalNode, POLL};
+use crate::limits;
 use crate::registry::ServiceShared;
-use crate::{hydra, limits};
 
 /// Whether a member is selected.
 pub(super) fn is_selected(state: &State, id: MemberId) -> bool {
@@ -40,11 +40,7 @@ pub(super) fn rules(config: &Config, is_draw_auto: bool) -> Rules {
     #[cfg(not(feature = "fault-injection"))]
     let epoch = config.roulette.epoch;
     Rules {
-        level: match config.roulette.level {
-            ConfiguredLevel::Off => Level::Off,
-            ConfiguredLevel::Calm => Level::Calm,
-            ConfiguredLevel::Panic => Level::Panic,
-        },
+        level: config.roulette.level,
         draw: if is_draw_auto { Rules::DRAW_AUTO } else { usize::from(config.roulette.draw) },
         epoch,
         standby: match config.hydra.mode {
@@ -53,15 +49,6 @@ pub(super) fn rules(config: &Config, is_draw_auto: bool) -> Rules {
         },
         replaces: config.hydra.mode == HydraMode::Auto,
         swaps_per_hour: config.hydra.swaps_per_hour,
-    }
-}
-
-/// Convert the level of a `roulette` command to the policy's type.
-pub(super) fn level_of(level: RouletteLevel) -> Level {
-    match level {
-        RouletteLevel::Off => Level::Off,
-        RouletteLevel::Calm => Level::Calm,
-        RouletteLevel::Panic => Level::Panic,
     }
 }
 
@@ -240,14 +227,15 @@ impl LocalNode {
             }
             _ => HydraState::Attack,
         };
-        NodesHydraStatus {
-            mode: hydra::mode(self.hydra_mode),
-            state,
-            swaps_total: replicated.selection().swaps,
-            last_swap_at: swap.map(|seen| rfc3339(seen.at)),
-            out: names_where(&|member| !member.named && (member.flooded || awaits_points(member))),
-            standby,
-        }
+        let mut status = NodesHydraStatus::default();
+        status.mode = self.hydra_mode;
+        status.state = state;
+        status.swaps_total = replicated.selection().swaps;
+        status.last_swap_at = swap.map(|seen| rfc3339(seen.at));
+        status.out =
+            names_where(&|member| !member.named && (member.flooded || awaits_points(member)));
+        status.standby = standby;
+        status
     }
 
     /// Roulette's level, and the nodes that are selected now.
@@ -257,25 +245,19 @@ impl LocalNode {
         let selection = state.selection();
         let (level, next_draw) = node.level();
         let selected = state.members().values().filter(|member| selection.names(member.machine));
-        RouletteStatus {
-            level: match level {
-                Level::Off => RouletteLevel::Off,
-                Level::Calm => RouletteLevel::Calm,
-                Level::Panic => RouletteLevel::Panic,
-            },
-            state: match level {
-                Level::Off => RouletteState::Off,
-                _ if selection.named.is_empty() => RouletteState::PoolTooSmall,
-                // The next epoch is postponed until enough nodes can be drawn, and can agree on
-                // that.
-                _ if node.is_put_off() || !node.has_quorum() => RouletteState::PutOff,
-                _ => RouletteState::Running,
-            },
-            epoch: selection.epoch,
-            named: selected.map(|member| member.name.clone()).collect(),
-            next_at: next_draw.map(rfc3339),
-            // Relays are counted for each service, not for the cluster.
-            relays_today: 0,
-        }
+        let mut status = RouletteStatus::default();
+        status.level = level;
+        status.state = match level {
+            RouletteLevel::Off => RouletteState::Off,
+            _ if selection.named.is_empty() => RouletteState::PoolTooSmall,
+            // The next epoch is postponed until enough nodes can be drawn, and can agree on
+            // that.
+            _ if node.is_put_off() || !node.has_quorum() => RouletteState::PutOff,
+            _ => RouletteState::Running,
+        };
+        status.epoch = selection.epoch;
+        status.named = selected.map(|member| member.name.clone()).collect();
+        status.next_at = next_draw.map(rfc3339);
+        status
     }
 }

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use rustbalance_admin::status::{
-    ClusterDescriptor, ClusterStatus, ClusterStatusExtension, KeyOnDisk, KeysState, NodeRole,
-    NodeState, NodeStatus, NodeStatusExtension,
+    ClusterDescriptor, ClusterStatus, KeyOnDisk, KeysState, NodeRole, NodeState, NodeStatus,
 };
 use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::keys::vault::LocalKeys as _;
@@ -28,9 +27,6 @@ use rustbalance_vault::ServiceKeys;
 use super::local_node::LocalNode;
 use super::selection;
 use crate::registry::ServiceShared;
-
-/// A member, and the replicated state that it had at one moment.
-type MemberSnapshot = (Arc<Node>, Arc<State>);
 
 /// Returns the name of the node that the cluster has chosen to publish descriptors. Returns `None`
 /// if there is no such node, if that node lacks the keys to sign for any service, or if there is no
@@ -108,6 +104,18 @@ fn problem_text<'a>(
     })
 }
 
+fn member_role(node: &Node) -> NodeRole {
+    if !node.has_quorum() {
+        NodeRole::Island
+    } else if node.leads() {
+        NodeRole::Leader
+    } else if node.votes() {
+        NodeRole::Voter
+    } else {
+        NodeRole::Learner
+    }
+}
+
 impl LocalNode {
     /// Adds the latest changes of the selection to the history, and logs each of them.
     pub(super) fn update_history(&self, node: &Node) {
@@ -124,81 +132,48 @@ impl LocalNode {
 
     /// Returns the status of the cluster, as this node knows it.
     pub(super) fn status(&self) -> ClusterStatus {
-        self.snapshot().0
-    }
-
-    /// Returns [`Self::status`], and for a member its node and the state that the status shows.
-    fn snapshot(&self) -> (ClusterStatus, Option<MemberSnapshot>) {
-        let base = ClusterStatus {
-            node: self.membership.name().to_owned(),
-            islands_total: self.membership.islands_total(),
-            wrong_frames_total: self.membership.wrong_frames_total(),
-            trouble: self.listen_error.borrow().clone(),
-            services_without_keys: self.keys.services_without_keys(),
-            ..ClusterStatus::default()
+        let mut status = ClusterStatus::default();
+        status.node = self.membership.name().to_owned();
+        status.islands_total = self.membership.islands_total();
+        status.wrong_frames_total = self.membership.wrong_frames_total();
+        status.trouble = self.listen_error.borrow().clone();
+        status.services_without_keys = self.keys.services_without_keys();
+        let (role, member) = match &*self.membership.stage().borrow() {
+            MembershipStage::Outside => (NodeRole::Outside, None),
+            MembershipStage::Gathering => (NodeRole::Island, None),
+            MembershipStage::Member(node) => (member_role(node), Some(Arc::clone(node))),
         };
-        let node = match &*self.membership.stage().borrow() {
-            MembershipStage::Outside => return (base, None),
-            MembershipStage::Gathering => {
-                return (ClusterStatus { role: NodeRole::Island, ..base }, None);
-            }
-            MembershipStage::Member(node) => Arc::clone(node),
-        };
-        let state = node.member().current();
-        let (next_draw, takeovers_total) = node.turns();
-        let members = self.members(&node, &state);
-        let cluster_id = node.member().cluster_id();
-        let status = ClusterStatus {
-            hydra: self.hydra_status(&node, &members),
-            id: Some(HEXLOWER.encode(&cluster_id)),
-            member: Some(node.member().id()),
-            role: match (node.leads(), node.votes()) {
-                _ if !node.has_quorum() => NodeRole::Island,
-                (true, _) => NodeRole::Leader,
-                (false, true) => NodeRole::Voter,
-                (false, false) => NodeRole::Learner,
-            },
-            quorum: node.has_quorum(),
-            publisher: publisher(&node, &state),
-            token: state.publisher().map(|lease| lease.token),
-            next_draw_at: next_draw.map(rfc3339),
-            members,
-            takeovers_total,
-            // `lost` machines were silent when the cluster was founded again. `away` machines are
-            // absent, and free to return.
-            lost: state.lost_names(),
-            away: self.membership.away(&state),
-            published: self.published_revisions(&state),
-            ..base
-        };
-        (status, Some((node, state)))
-    }
-
-    /// Returns [`Self::status`] and its further fields.
-    pub(super) fn full_status(&self) -> (ClusterStatus, ClusterStatusExtension) {
-        let (status, as_member) = self.snapshot();
-        let mut extension = ClusterStatusExtension::default();
-        if let Some((node, state)) = as_member {
+        status.role = role;
+        if let Some(node) = member {
+            self.add_membership(&mut status, &node);
             // `status` may show a change that the next poll has yet to see.
             self.update_history(&node);
-            let lease = state.publisher().filter(|_| status.publisher.is_some());
-            let fields = |member: &NodeStatus| {
-                let mut fields = NodeStatusExtension::default();
-                fields.publishes = lease.is_some_and(|lease| lease.holder == member.member);
-                let record = state.members().get(&member.member);
-                let disk = record.and_then(|record| self.vault.disk_of(record.machine));
-                fields.unstored = disk.is_some_and(|disk| disk.write == WriteState::Failed);
-                fields.key_on_disk = disk.map(|disk| match disk.keys {
-                    StoredKeys::None => KeyOnDisk::None,
-                    StoredKeys::Sealed => KeyOnDisk::Sealed,
-                    StoredKeys::Plain => KeyOnDisk::Plain,
-                });
-                fields
-            };
-            extension.members = status.members.iter().map(fields).collect();
         }
-        extension.events = self.history.lock().events();
-        (status, extension)
+        status.events = self.history.lock().events();
+        status
+    }
+
+    /// Adds the fields that only a member knows, all from one copy of the replicated state.
+    fn add_membership(&self, status: &mut ClusterStatus, node: &Node) {
+        let member = node.member();
+        let state = member.current();
+        let (next_draw, takeovers_total) = node.turns();
+        status.id = Some(HEXLOWER.encode(&member.cluster_id()));
+        status.member = Some(member.id());
+        status.quorum = node.has_quorum();
+        status.publisher = publisher(node, &state);
+        status.token = state.publisher().map(|lease| lease.token);
+        status.next_draw_at = next_draw.map(rfc3339);
+        status.takeovers_total = takeovers_total;
+        status.members = self.members(node, &state);
+        let lease = state.publisher().filter(|_| status.publisher.is_some());
+        for member in &mut status.members {
+            member.publishes = lease.is_some_and(|lease| lease.holder == member.member);
+        }
+        status.hydra = self.hydra_status(node, &status.members);
+        status.lost = state.lost_names();
+        status.away = self.membership.away(&state);
+        status.published = self.published_revisions(&state);
     }
 
     /// Returns the status of each member.
@@ -229,29 +204,38 @@ impl LocalNode {
             let shortfall = shortfalls.get(id).map(String::as_str);
             let reason =
                 problem_text(report.cannot_publish, is_locked == Some(true), served, shortfall);
-            NodeStatus {
-                node: record.name.clone(),
-                member: *id,
-                state: match (served, points) {
-                    _ if report.cannot_publish == Some(Unable::Leaves) => NodeState::Leaving,
-                    (None, _) => NodeState::Suspect,
-                    (Some(_), 0) => NodeState::Joining,
-                    (Some(_), _) => NodeState::Serving,
-                },
-                points,
-                skew_ms: clocks.get(id).map(|(_, skew_ms)| *skew_ms),
-                heard_ms: member.silence(*id).and_then(|ago| u64::try_from(ago.as_millis()).ok()),
-                named: selection::is_selected(state, *id),
-                flooded: report.flooded,
-                keys: match (is_locked, report.cannot_publish) {
-                    (Some(true), _) => Some(KeysState::Locked),
-                    (_, Some(Unable::NoKeys | Unable::NoCredentials)) => Some(KeysState::Missing),
-                    (is_locked, _) => is_locked.map(|_| KeysState::Open),
-                },
-                reason: reason.map(str::to_owned).or_else(|| member.round_trip_warning(*id)),
-                bytes_in_per_second: traffic.map(|(from_clients, _)| from_clients),
-                bytes_out_per_second: traffic.map(|(_, to_clients)| to_clients),
+            let mut status = NodeStatus::default();
+            status.node = record.name.clone();
+            status.member = *id;
+            status.state = match (served, points) {
+                _ if report.cannot_publish == Some(Unable::Leaves) => NodeState::Leaving,
+                (None, _) => NodeState::Suspect,
+                (Some(_), 0) => NodeState::Joining,
+                (Some(_), _) => NodeState::Serving,
+            };
+            status.points = points;
+            status.skew_ms = clocks.get(id).map(|(_, skew_ms)| *skew_ms);
+            status.heard_ms =
+                member.silence(*id).and_then(|ago| u64::try_from(ago.as_millis()).ok());
+            status.named = selection::is_selected(state, *id);
+            status.flooded = report.flooded;
+            status.keys = match (is_locked, report.cannot_publish) {
+                (Some(true), _) => Some(KeysState::Locked),
+                (_, Some(Unable::NoKeys | Unable::NoCredentials)) => Some(KeysState::Missing),
+                (is_locked, _) => is_locked.map(|_| KeysState::Open),
+            };
+            status.reason = reason.map(str::to_owned).or_else(|| member.round_trip_warning(*id));
+            status.bytes_in_per_second = traffic.map(|(from_clients, _)| from_clients);
+            status.bytes_out_per_second = traffic.map(|(_, to_clients)| to_clients);
+            if let Some(disk) = self.vault.disk_of(record.machine) {
+                status.unstored = disk.write == WriteState::Failed;
+                status.key_on_disk = Some(match disk.keys {
+                    StoredKeys::None => KeyOnDisk::None,
+                    StoredKeys::Sealed => KeyOnDisk::Sealed,
+                    StoredKeys::Plain => KeyOnDisk::Plain,
+                });
             }
+            status
         };
         state.members().iter().map(status_of).collect()
     }
@@ -264,12 +248,12 @@ impl LocalNode {
             let publisher = service.publisher.borrow();
             let periods = publisher.live.into_iter().flat_map(|live| live.periods());
             for (period, key) in periods.zip(&publisher.live_keys) {
-                let last = state.published().of(Name32(*key));
-                descriptors.extend(last.map(|last| ClusterDescriptor {
-                    service: service.name().to_owned(),
-                    period: period.interval_num(),
-                    revision: last.counter,
-                }));
+                let Some(last) = state.published().of(Name32(*key)) else { continue };
+                let mut descriptor = ClusterDescriptor::default();
+                descriptor.service = service.name().to_owned();
+                descriptor.period = period.interval_num();
+                descriptor.revision = last.counter;
+                descriptors.push(descriptor);
             }
         }
         descriptors

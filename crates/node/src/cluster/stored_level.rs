@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustbalance_cluster::ticks;
-use rustbalance_policy::roulette::Level;
+use rustbalance_policy::roulette::RouletteLevel;
 use rustbalance_types::file_version;
 use rustbalance_types::repeats::Repeats;
 use serde::{Deserialize, Serialize};
@@ -20,24 +20,28 @@ const FILE_NAME: &str = "roulette.json";
 /// The content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredLevel {
-    level: Level,
+    level: RouletteLevel,
     /// The configured level that the command has overridden.
-    configured: Level,
+    configured: RouletteLevel,
 }
 
 /// Follows the cluster's level, without I/O.
 struct LevelMemory {
-    configured: Level,
+    configured: RouletteLevel,
     /// The content that the file should have.
     stored: Option<StoredLevel>,
     /// The cluster's level at the last poll.
-    seen: Option<Level>,
+    seen: Option<RouletteLevel>,
 }
 
 impl LevelMemory {
     /// Records the level that a command has set in the cluster. Returns the level that this node
     /// has to set instead, if any.
-    fn poll(&mut self, commanded: Option<Level>, are_all_granted: bool) -> Option<Level> {
+    fn poll(
+        &mut self,
+        commanded: Option<RouletteLevel>,
+        are_all_granted: bool,
+    ) -> Option<RouletteLevel> {
         let configured = self.configured;
         let is_edited = self.stored.is_some_and(|stored| stored.configured != configured);
         if is_edited && commanded != Some(configured) {
@@ -49,9 +53,9 @@ impl LevelMemory {
         let Some(level) = commanded else {
             return (after_restart != configured).then_some(after_restart);
         };
-        if is_edited || level != Level::Off || (is_new && are_all_granted) {
+        if is_edited || level != RouletteLevel::Off || (is_new && are_all_granted) {
             self.stored = Some(StoredLevel { level, configured });
-        } else if is_new && after_restart != Level::Off {
+        } else if is_new && after_restart != RouletteLevel::Off {
             tracing::warn!(
                 "Roulette is off only until all nodes restart, because a member without keys may \
                  have switched it off"
@@ -134,12 +138,12 @@ fn write(path: &Path, stored: Option<StoredLevel>) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::Level::{Calm, Off, Panic};
-    use super::{Level, LevelMemory};
+    use super::RouletteLevel::{Calm, Off, Panic};
+    use super::{LevelMemory, RouletteLevel};
 
     /// A new process with the file of release 0.4.0, which says that a command has set `calm` over
     /// the configured `off`.
-    fn restarted(configured: Level) -> LevelMemory {
+    fn restarted(configured: RouletteLevel) -> LevelMemory {
         let file = "tests/no_network/released/stored/0.4.0/founder/state/roulette.json";
         let stored = super::read(&rustbalance_types::testing::repository().join(file));
         LevelMemory { configured, stored: stored.expect("the fixture parses"), seen: None }

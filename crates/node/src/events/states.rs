@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_admin::status::pairs::services_of;
-use rustbalance_admin::status::{FullStatus, RouletteLevel, ServiceStatus, ServiceStatusExtension};
+use rustbalance_admin::status::{FullStatus, RouletteLevel, ServiceStatus};
 
 use super::event::Event;
 
@@ -18,8 +17,7 @@ pub(super) struct EventStates {
 
 impl EventStates {
     pub(super) fn of(status: &FullStatus, roulette: RouletteLevel) -> EventStates {
-        let services = services_of(&status.process, &status.extension);
-        let services = services.map(|(base, more)| (base.name.clone(), of_service(base, more)));
+        let services = status.services.iter().map(|each| (each.name.clone(), of_service(each)));
         EventStates { services: services.collect(), cluster: of_cluster(status, roulette) }
     }
 
@@ -44,15 +42,13 @@ impl EventStates {
     }
 }
 
-fn of_service(status: &ServiceStatus, extension: &ServiceStatusExtension) -> Vec<Event> {
+fn of_service(status: &ServiceStatus) -> Vec<Event> {
     let name = || status.name.clone();
     let mut states = vec![
         Event::Keys { service: name(), state: status.vault.state },
         Event::Flood { service: name(), state: status.hydra.state },
+        Event::Serving { service: name(), level: status.serving.level, step: status.serving.step },
     ];
-    if let Some(serving) = &extension.serving {
-        states.push(Event::Serving { service: name(), level: serving.level, step: serving.step });
-    }
     if let swaps_total @ 1.. = status.hydra.swaps_total {
         states.push(Event::InstanceSwapped { service: name(), swaps_total });
     }
@@ -75,7 +71,6 @@ fn of_cluster(status: &FullStatus, roulette: RouletteLevel) -> Vec<Event> {
     }));
     states.push(Event::Publisher { node: cluster.publisher.clone() });
     states.push(Event::Roulette { level: roulette });
-    let history = status.extension.cluster.iter().flat_map(|cluster| &cluster.events);
-    states.extend(history.cloned().map(Event::Selection));
+    states.extend(cluster.events.iter().cloned().map(Event::Selection));
     states
 }

@@ -24,8 +24,8 @@ pub(super) fn estimate(components: &Components) -> Option<CapacityStatus> {
 
 /// Adds the limit and the advice to a status that has the recent figures.
 pub(super) fn add_limit(status: &mut FullStatus, components: &Components) {
-    let Some(capacity) = &mut status.extension.capacity else { return };
-    let turbo = &status.process.turbo_status;
+    let Some(capacity) = &mut status.capacity else { return };
+    let turbo = &status.turbo_status;
     let stacks = &components.stacks;
     let extension = components.extension.borrow();
     let plan = CapacityPlan {
@@ -75,7 +75,10 @@ mod tests {
             let mut capacity = CapacityStatus::default();
             capacity.cores_used_percent = Some(cores);
             capacity.relays_used_percent = relays;
-            let turbo = TurboStatus { enabled: true, instances, cores: 8, ..Default::default() };
+            let mut turbo = TurboStatus::default();
+            turbo.enabled = true;
+            turbo.instances = instances;
+            turbo.cores = 8;
             let plan = CapacityPlan {
                 instances,
                 stacks: 1,

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::cores::Cores;
 use crate::registry::ServiceShared;
-use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus};
+use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus, counted_instance};
 use rustbalance_link::group::SpawnKind;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::{Engine, ExternalState};
@@ -25,11 +24,8 @@ pub(super) fn of_service(
     let draining = components.command.borrow().is_draining();
     let locals = shared.service.local_instances();
     let externals = shared.service.external_instances();
-    let local_statuses = locals.iter().map(|local| InstanceStatus {
-        // The instance's usual rate of introductions, against which floods are detected.
-        baseline_per_second: components.hydra.baseline(shared, local),
-        ..local_status(&components.cores, &shared.service, local, draining)
-    });
+    let local_statuses =
+        locals.iter().map(|local| local_status(components, shared, local, draining));
     // Other nodes report their own instances.
     let external_statuses = externals
         .iter()
@@ -43,11 +39,12 @@ pub(super) fn of_service(
 
 /// Returns the status of a local instance. `draining` says whether the whole process drains.
 fn local_status(
-    cores: &Cores,
-    service: &Service,
-    local: &LocalInstance,
+    components: &Components,
+    shared: &Arc<ServiceShared>,
+    local: &Arc<LocalInstance>,
     draining: bool,
 ) -> InstanceStatus {
+    let cores = &components.cores;
     let entry = &local.entry;
     let counters = &local.counters;
     // A stopping process keeps its list of points after it has closed them.
@@ -68,47 +65,20 @@ fn local_status(
         cores.group.spawn_counts().into_iter().find(|count| {
             count.kind == SpawnKind::Circuit && count.core == CoreId::data(entry.core)
         });
-    InstanceStatus {
-        id: entry.number,
-        engine: Engine::Arti,
-        core: Some(entry.core),
-        state,
-        intro_points: points,
-        role: local.is_point_holder().then(|| role(service, local)),
-        baseline_per_second: None,
-        name: None,
-        address: None,
-        // Set if the instance has left its places in the descriptors to the other instances.
-        reason: local.given_up().map(str::to_owned),
-        received_at: None,
-        changed_at: None,
-        introductions_total: Some(counters.introductions_total()),
-        unnamed_introductions_total: Some(counters.introductions_unnamed_total()),
-        rendezvous_open: Some(counters.rendezvous_open()),
-        rendezvous_total: Some(counters.rendezvous_total()),
-        streams_open: Some(counters.streams_open()),
-        streams_total: Some(counters.streams_total()),
-        bytes_in_total: Some(counters.bytes_in_total()),
-        bytes_out_total: Some(counters.bytes_out_total()),
-        handed_off_total: Some(counters.handed_off_total()),
-        handed_to_nodes_total: Some(counters.handed_to_nodes_total()),
-        introductions_invalid_total: Some(counters.introductions_invalid_total()),
-        replays_refused_total: Some(counters.replays_refused_total()),
-        queue_full_total: Some(counters.queue_full_total()),
-        rendezvous_failed_total: Some(counters.rendezvous_failed_total()),
-        // The rendezvous that were never begun, because circuit creation was throttled.
-        rendezvous_braked_total: Some(counters.rendezvous_braked_total()),
-        rendezvous_given_up_total: Some(counters.rendezvous_given_up_total()),
-        rendezvous_building: Some(counters.rendezvous_building()),
-        introductions_no_directory_total: Some(counters.introductions_no_directory_total()),
-        introductions_panicked_total: Some(counters.introductions_panicked_total()),
-        streams_refused_total: Some(counters.streams_refused_total()),
-        circuits_started_total: Some(circuits_started.map_or(0, |count| count.total)),
-        io: cores.io_of(entry.core).map(|io| io.to_string()),
-        introductions_waiting: Some(counters.introductions_waiting()),
-        rendezvous_waiting: Some(local.rendezvous_waiting() as u64),
-        rendezvous_times: Some(counters.rendezvous_times.read()),
-    }
+    let mut status = counted_instance(counters);
+    status.id = entry.number;
+    status.engine = Engine::Arti;
+    status.core = Some(entry.core);
+    status.state = state;
+    status.intro_points = points;
+    status.role = local.is_point_holder().then(|| role(&shared.service, local));
+    status.baseline_per_second = components.hydra.baseline(shared, local);
+    // Set if the instance has left its places in the descriptors to the other instances.
+    status.reason = local.given_up().map(str::to_owned);
+    status.circuits_started_total = Some(circuits_started.map_or(0, |count| count.total));
+    status.io = cores.io_of(entry.core).map(|io| io.to_string());
+    status.rendezvous_waiting = Some(local.rendezvous_waiting() as u64);
+    status
 }
 
 fn role(service: &Service, local: &LocalInstance) -> InstanceRole {
@@ -152,43 +122,21 @@ fn external_status(
         ExternalState::Draining => InstanceState::Draining,
         ExternalState::Failed => InstanceState::Failed,
     };
-    InstanceStatus {
-        id: u16::try_from(external.number).unwrap_or(u16::MAX),
-        engine: external.config.engine,
-        core: None,
-        state,
-        intro_points: report.points.len() as u64,
-        role: None,
-        baseline_per_second: None,
-        name: Some(external.config.label.clone()),
-        address: external.config.address.clone(),
-        reason: report.reason,
-        received_at: report.received_at.map(rfc3339),
-        changed_at: report.changed_at.map(rfc3339),
-        introductions_total: None,
-        unnamed_introductions_total: None,
-        rendezvous_open: None,
-        rendezvous_total: None,
-        streams_open: from_listener(|listen| listen.streams_open),
-        streams_total: from_listener(|listen| listen.streams_total),
-        bytes_in_total: from_listener(|listen| listen.bytes_in_total),
-        bytes_out_total: from_listener(|listen| listen.bytes_out_total),
-        handed_off_total: from_listener(|listen| listen.handed_off_total),
-        handed_to_nodes_total: None,
-        introductions_invalid_total: None,
-        replays_refused_total: None,
-        queue_full_total: None,
-        rendezvous_failed_total: None,
-        rendezvous_braked_total: None,
-        rendezvous_given_up_total: None,
-        rendezvous_building: None,
-        introductions_no_directory_total: None,
-        introductions_panicked_total: None,
-        streams_refused_total: from_listener(|listen| listen.streams_refused_total),
-        circuits_started_total: None,
-        io: None,
-        introductions_waiting: None,
-        rendezvous_waiting: None,
-        rendezvous_times: None,
-    }
+    let mut status = InstanceStatus::default();
+    status.id = u16::try_from(external.number).unwrap_or(u16::MAX);
+    status.engine = external.config.engine;
+    status.state = state;
+    status.intro_points = report.points.len() as u64;
+    status.name = Some(external.config.label.clone());
+    status.address = external.config.address.clone();
+    status.reason = report.reason;
+    status.received_at = report.received_at.map(rfc3339);
+    status.changed_at = report.changed_at.map(rfc3339);
+    status.streams_open = from_listener(|listen| listen.streams_open);
+    status.streams_total = from_listener(|listen| listen.streams_total);
+    status.bytes_in_total = from_listener(|listen| listen.bytes_in_total);
+    status.bytes_out_total = from_listener(|listen| listen.bytes_out_total);
+    status.handed_off_total = from_listener(|listen| listen.handed_off_total);
+    status.streams_refused_total = from_listener(|listen| listen.streams_refused_total);
+    status
 }

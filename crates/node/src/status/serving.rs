@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 use crate::registry::ServiceShared;
 use crate::serving;
 use crate::stacks::Stacks;
-use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
 
 use crate::wiring::Components;
@@ -30,10 +29,9 @@ pub(super) fn of_service(components: &Components, service: &ServiceShared) -> Se
 /// Adds the answers of the stacks and of the process to a `status` that has those of the services.
 pub(super) fn add_answers(status: &mut FullStatus, components: &Components) {
     let stacks = &components.stacks;
-    status.extension.stacks = (0..stacks.count()).map(|number| of_stack(stacks, number)).collect();
-    let answer = of_process(status, components);
-    status.extension.ready = Some(answer.serves());
-    status.extension.serving = Some(answer);
+    status.stacks = (0..stacks.count()).map(|number| of_stack(stacks, number)).collect();
+    status.serving = of_process(status, components);
+    status.ready = status.serving.serves();
 }
 
 /// Returns a message about the first Tor stack that reaches no guard.
@@ -58,18 +56,15 @@ fn of_process(status: &FullStatus, components: &Components) -> ServingStatus {
             return down(ServingStep::Key, "this node has no service".to_owned());
         }
     }
-    let services = services_of(&status.process, &status.extension);
-    let configured = services.filter(|(_, extension)| !extension.added);
-    let answers = configured
-        .filter_map(|(service, extension)| Some((&service.name, extension.serving.as_ref()?)));
+    let configured = status.services.iter().filter(|service| !service.added);
     // A higher level is worse. `min_by_key` returns the first of several such services.
-    let Some((name, worst)) = answers.min_by_key(|(_, answer)| Reverse(answer.level)) else {
+    let Some(worst) = configured.min_by_key(|service| Reverse(service.serving.level)) else {
         let waiting_for = components.bootstrap.waiting_for();
         return waiting_for.map_or_else(up, |cause| down(ServingStep::Directory, cause));
     };
-    let mut answer = worst.clone();
+    let mut answer = worst.serving.clone();
     answer.ports.clear();
-    answer.cause = answer.cause.map(|cause| format!("{name}: {cause}"));
+    answer.cause = answer.cause.map(|cause| format!("{}: {cause}", worst.name));
     answer
 }
 

@@ -318,17 +318,19 @@ impl PowDefence {
         let time = |seconds| rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
         let seed_until =
             Some(self.seed_expiry_seconds.load(Relaxed)).filter(|at| *at > 0).map(time);
-        self.queue.with(|queue| PowStatus {
-            enabled: true,
-            suggested_effort: self.suggested_effort(),
-            queue: queue.waiting() as u64,
-            verified_total: self.verified_total.load(Relaxed),
-            invalid_total: self.invalid_total.load(Relaxed),
-            replayed_total: self.replayed_total.load(Relaxed),
-            trimmed_total: queue.trimmed_total(),
-            expired_total: queue.expired_total,
-            dropped_total: self.dropped_total.load(Relaxed),
-            seed_until,
+        self.queue.with(|queue| {
+            let mut status = PowStatus::default();
+            status.enabled = true;
+            status.suggested_effort = self.suggested_effort();
+            status.queue = queue.waiting() as u64;
+            status.verified_total = self.verified_total.load(Relaxed);
+            status.invalid_total = self.invalid_total.load(Relaxed);
+            status.replayed_total = self.replayed_total.load(Relaxed);
+            status.trimmed_total = queue.trimmed_total();
+            status.expired_total = queue.expired_total;
+            status.dropped_total = self.dropped_total.load(Relaxed);
+            status.seed_until = seed_until;
+            status
         })
     }
 

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use digest::Digest as _;
-use rustbalance_types::service_status::Position;
+use rustbalance_status::hsdirs::Position;
 use tor_hscrypto::pk::HsBlindId;
 use tor_hscrypto::time::TimePeriod;
 use tor_linkspec::{HasRelayIds as _, OwnedCircTarget};

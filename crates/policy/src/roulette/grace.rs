@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use crate::limits;
-use crate::roulette::{Level, Rules, Selection};
+use crate::roulette::{RouletteLevel, Rules, Selection};
 
 /// Whether clients that fetch a descriptor find this node in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,8 +68,8 @@ impl Grace {
             return None;
         }
         let default = match level {
-            Level::Panic => Duration::from_secs(limits::ROULETTE_PANIC_GRACE_SECONDS),
-            Level::Off | Level::Calm => epoch_length,
+            RouletteLevel::Panic => Duration::from_secs(limits::ROULETTE_PANIC_GRACE_SECONDS),
+            RouletteLevel::Off | RouletteLevel::Calm => epoch_length,
         };
         let grace_max = epoch_length.min(Duration::from_secs(limits::POINT_LINGER_SECONDS));
         Some(self.configured_grace.unwrap_or(default).min(grace_max))
@@ -82,7 +82,12 @@ mod tests {
     use super::*;
 
     /// Returns the state for a cluster that draws three nodes.
-    fn grace(level: Level, epoch_s: u64, reuse_points: bool, grace_s: Option<u64>) -> Grace {
+    fn grace(
+        level: RouletteLevel,
+        epoch_s: u64,
+        reuse_points: bool,
+        grace_s: Option<u64>,
+    ) -> Grace {
         let epoch = Duration::from_secs(epoch_s);
         let grace = grace_s.map(Duration::from_secs);
         Grace::new(Rules { level, draw: 3, epoch, ..Rules::default() }, reuse_points, grace)
@@ -96,7 +101,7 @@ mod tests {
 
     #[test]
     fn points_are_retired_once_a_turn_and_not_while_hsdirs_name_them() {
-        let mut grace = grace(Level::Calm, 600, false, None);
+        let mut grace = grace(RouletteLevel::Calm, 600, false, None);
         let seen = [Left, Selected, Leaving, Leaving, Left, Left, Leaving, Left, Selected, Left];
         let retires = |at: &usize| grace.poll(seen[*at], &Selection::default(), 9).is_some();
         assert_eq!((0..seen.len()).filter(retires).collect::<Vec<_>>(), [4, 9]);
@@ -104,16 +109,16 @@ mod tests {
 
     #[test]
     fn the_grace_is_the_configured_one_or_the_levels_and_an_epoch_at_most() {
-        assert_eq!(after_a_turn(grace(Level::Calm, 600, false, None)), Some(600));
-        assert_eq!(after_a_turn(grace(Level::Panic, 600, false, None)), Some(60));
-        assert_eq!(after_a_turn(grace(Level::Calm, 600, false, Some(500))), Some(500));
-        assert_eq!(after_a_turn(grace(Level::Panic, 600, false, Some(500))), Some(300));
+        assert_eq!(after_a_turn(grace(RouletteLevel::Calm, 600, false, None)), Some(600));
+        assert_eq!(after_a_turn(grace(RouletteLevel::Panic, 600, false, None)), Some(60));
+        assert_eq!(after_a_turn(grace(RouletteLevel::Calm, 600, false, Some(500))), Some(500));
+        assert_eq!(after_a_turn(grace(RouletteLevel::Panic, 600, false, Some(500))), Some(300));
     }
 
     #[test]
     fn points_are_kept_without_roulette_and_where_they_live_until_the_next_turn() {
-        assert_eq!(after_a_turn(grace(Level::Off, 600, false, Some(5))), None);
-        assert_eq!(after_a_turn(grace(Level::Calm, 600, true, Some(5))), None);
-        assert_eq!(after_a_turn(grace(Level::Calm, 8 * 3600, true, None)), Some(3 * 3600));
+        assert_eq!(after_a_turn(grace(RouletteLevel::Off, 600, false, Some(5))), None);
+        assert_eq!(after_a_turn(grace(RouletteLevel::Calm, 600, true, Some(5))), None);
+        assert_eq!(after_a_turn(grace(RouletteLevel::Calm, 8 * 3600, true, None)), Some(3 * 3600));
     }
 }

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::name32::Name32;
 
-use super::{Kept, Level, PointCounts, Pool, Rules, Scheduler, Selection};
+use super::{Kept, PointCounts, Pool, RouletteLevel, Rules, Scheduler, Selection};
 
 /// So many machines.
 fn machines(count: u8) -> BTreeSet<Name32> {
@@ -18,7 +18,7 @@ fn machines(count: u8) -> BTreeSet<Name32> {
 
 /// How they are drawn.
 fn rules(draw: usize) -> Rules {
-    Rules { level: Level::Calm, draw, epoch: Duration::from_secs(600), ..Rules::default() }
+    Rules { level: RouletteLevel::Calm, draw, epoch: Duration::from_secs(600), ..Rules::default() }
 }
 
 /// A leader and what was committed.
@@ -105,9 +105,9 @@ fn epochs_are_as_long_as_configured_or_a_tenth_longer_and_shorter_in_a_panic() {
     let all = machines(10);
     let mut table = Table::new(rules(3), 1);
     assert!(table.pass(&all, &all), "the first begins at once");
-    let mut length = |level: Option<Level>| {
+    let mut length = |level: Option<RouletteLevel>| {
         if let Some(level) = level {
-            table.selection = table.selection.at(level, Level::Calm);
+            table.selection = table.selection.at(level, RouletteLevel::Calm);
             table.shortest = Duration::from_secs(298);
             table.turn(&all);
         }
@@ -117,7 +117,7 @@ fn epochs_are_as_long_as_configured_or_a_tenth_longer_and_shorter_in_a_panic() {
     };
     let calm: BTreeSet<u64> = (0..50).map(|_| length(None)).collect();
     assert!(calm.iter().all(|length| (600..=661).contains(length)) && calm.len() > 10, "{calm:?}");
-    assert!((300..=331).contains(&length(Some(Level::Panic))));
+    assert!((300..=331).contains(&length(Some(RouletteLevel::Panic))));
 }
 
 /// A machine of the next epoch has its points only from this second of an epoch of 600 on. Returns
@@ -249,7 +249,7 @@ fn a_command_for_the_configured_level_causes_no_draw() {
     let all = machines(7);
     let mut table = Table::new(rules(3), 1);
     table.turn(&all);
-    table.selection = table.selection.at(Level::Calm, Level::Calm);
+    table.selection = table.selection.at(RouletteLevel::Calm, RouletteLevel::Calm);
     assert!(!table.pass(&all, &all));
 }
 

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_status::ServingLevel::{self, Degraded, Down, Up};
+use rustbalance_status::ServingStep::{self, Backend, Descriptor, Guards, Memory, Points};
 use rustbalance_types::clock;
-use rustbalance_types::serving::ServingLevel::{self, Degraded, Down, Up};
-use rustbalance_types::serving::ServingStep::{self, Backend, Descriptor, Guards, Memory, Points};
 
 use super::FaultScope::{self, All, Local, Partial, Port};
 use super::{ServingFault, ServingState};

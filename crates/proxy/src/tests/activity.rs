@@ -4,7 +4,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
 use rustbalance_types::counters::InstanceCounters;
-use rustbalance_types::histogram::Durations;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::serve::refused;
@@ -17,7 +16,7 @@ use crate::status::BackendState;
 async fn proxy_after(answer: &[u8]) -> Arc<ServiceProxy> {
     let (listener, address) = listen().await;
     let proxy = ServiceProxy::new(vec![port_80(vec![address])]);
-    assert!(proxy.full_status().1[0].untried);
+    assert!(proxy.status()[0].untried);
     let (begun, mut client, _) = begin(80);
     client.write_all(b"ping").await.expect("the pipe has room");
     let served = serve(&proxy, begun, &Arc::new(InstanceCounters::default()));
@@ -32,11 +31,11 @@ async fn proxy_after(answer: &[u8]) -> Arc<ServiceProxy> {
 #[tokio::test]
 async fn an_answered_stream_leaves_its_times_and_bytes() {
     let proxy = proxy_after(b"pong!").await;
-    let backend = proxy.full_status().1.remove(0);
+    let backend = proxy.status().remove(0);
     assert!(!backend.untried && backend.last_error.is_none(), "{backend:?}");
-    assert_eq!((backend.bytes_in_total, backend.bytes_out_total), (Some(4), Some(5)));
-    assert_eq!(backend.connect_times.as_ref().map(Durations::count), Some(1));
-    assert_eq!(backend.first_byte_times.as_ref().map(Durations::count), Some(1));
+    assert_eq!((backend.bytes_in_total, backend.bytes_out_total), (4, 5));
+    assert_eq!(backend.connect_times.count(), 1);
+    assert_eq!(backend.first_byte_times.count(), 1);
     let answers = proxy.answers();
     assert_eq!((answers.answered_total, answers.unanswered_total), (1, 0));
     assert!(answers.last_at.is_some());
@@ -45,7 +44,7 @@ async fn an_answered_stream_leaves_its_times_and_bytes() {
 #[tokio::test]
 async fn a_backend_that_accepts_and_sends_nothing_serves_no_client_and_stays_up() {
     let proxy = proxy_after(b"").await;
-    assert_eq!(proxy.full_status().1[0].unanswered_total, Some(1));
+    assert_eq!(proxy.status()[0].unanswered_total, 1);
     let answers = proxy.answers();
     assert_eq!((answers.answered_total, answers.unanswered_total, answers.last_at), (0, 1, None));
     assert_eq!(proxy.status()[0].state, BackendState::Up);
@@ -74,7 +73,7 @@ async fn the_status_has_the_error_of_a_socket_that_cannot_be_reached() {
     let expected = std::os::unix::net::UnixStream::connect(&path).expect_err("no socket");
     refused(&proxy, 80).await;
     set_mode(0o700);
-    let backend = proxy.full_status().1.remove(0);
+    let backend = proxy.status().remove(0);
     assert_eq!(backend.last_error, Some(format!("refused: {expected}")));
     assert!(!backend.untried && backend.last_error_at.is_some(), "{backend:?}");
 }

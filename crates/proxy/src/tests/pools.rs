@@ -113,7 +113,7 @@ async fn a_slow_backend_comes_after_a_backup_and_never_after_a_wrong_status() {
     let port = checked(backends);
     let proxy = watched(port.clone());
     let is_backup_up = || proxy.status()[1].state == BackendState::Up;
-    once(&proxy, |_| proxy.full_status().1[0].last_resort && is_backup_up()).await;
+    once(&proxy, |_| proxy.status()[0].last_resort && is_backup_up()).await;
     assert_eq!(visit(&proxy, 0..3).await, "bbb");
     backup.answer.send_replace((503, 0));
     until_port_is(&proxy, BackendAvailability::Slow).await;
@@ -150,10 +150,7 @@ async fn a_new_process_inherits_commands_and_verdicts_and_spares_an_unchecked_ba
     old.set_order(&out.address.to_string(), None, BackendCommand::Maintenance);
     once(&old, |bad| bad.state == BackendState::Down && old.status()[1].check.is_some()).await;
     let new = ServiceProxy::new(vec![checked(entries(&[&added, &bad, &good, &out]))]);
-    let (backends, extensions) = old.full_status();
-    for (backend, extension) in backends.iter().zip(&extensions) {
-        new.inherit_backend(backend, extension);
-    }
+    old.status().iter().for_each(|backend| new.inherit_backend(backend));
     assert_eq!(visit(&new, 0..4).await, "gggg");
     new.set_order(&good.address.to_string(), None, BackendCommand::Drain);
     assert_eq!(visit(&new, 0..4).await, "aaaa");
@@ -183,7 +180,7 @@ async fn each_address_of_a_name_is_balanced_and_checked_within_the_names_weight(
     };
     let status = once(&proxy, |_| ports[0].backends.iter().all(is_checked)).await;
     assert_eq!((status.state, status.check.as_deref()), (BackendState::Up, Some("ok")));
-    assert_eq!(proxy.full_status().1[0].addresses_up, Some(2));
+    assert_eq!(proxy.status()[0].addresses_up, Some(2));
     assert_eq!(visit(&proxy, 0..8).await, "1o2o1o2o");
     resolve(&proxy, &[&failing.address]);
     assert_eq!(proxy.status()[0].state, BackendState::Down);

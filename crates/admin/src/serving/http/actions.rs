@@ -13,7 +13,6 @@ use rustbalance_types::clock;
 use super::access::FormFields;
 use super::pages::{self, ActionNotice, Confirmation};
 use super::site::Site;
-use crate::status::view::effect_text;
 use crate::status::{RouletteLevel, TurboStatus};
 use crate::traffic::{BAN_TIME, CircuitAction};
 use crate::{
@@ -81,7 +80,7 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
         order: command,
     };
     let notice = match revocations::command_backend(&*site.source, request).await {
-        Ok(_) => ActionNotice::Done(format!("{address} {}.", effect_text(command))),
+        Ok(_) => ActionNotice::Done(format!("{address} {}.", command.effect())),
         Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
     };
     redirect(&site, &fields, notice)

@@ -76,7 +76,7 @@ fn not_found(detail: impl Into<String>) -> Refusal {
 #[utoipa::path(get, path = "/api/v1/status", tag = "status",
     responses((status = 200, description = "The status", body = StatusDocument), Refusals))]
 async fn status(_: Operator, State(site): SiteState) -> Json<FullStatus> {
-    Json(site.source.full_status())
+    Json(site.source.status())
 }
 
 /// The published descriptors, with the receipt of each HSDir.

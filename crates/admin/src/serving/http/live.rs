@@ -36,15 +36,13 @@ pub(super) async fn refresh(site: &Site) {
     loop {
         let now = ticks.tick().await.into_std();
         if sampled_at.is_none_or(|at| now.saturating_duration_since(at) >= sample_interval) {
-            let status = site.source.full_status();
+            let status = site.source.status();
             let mut history = site.history.lock();
-            history.note_full(clock::wall(), &status.process, &status.extension);
+            history.note(clock::wall(), &status);
             sampled_at = Some(now);
         }
         if site.live.snapshot.receiver_count() > 0 {
-            site.live
-                .snapshot
-                .send_replace(encode_event("live", &site.with_view(pages::full_live)));
+            site.live.snapshot.send_replace(encode_event("live", &site.with_view(pages::live)));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Renders the dashboard's pages, as HTML that works without JavaScript.
 //!
-//! The HTTP server calls `full_dashboard`, `full_live`, [`login`] and [`confirm`];
+//! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`];
 //! [`History`] collects the charts' data. `maud` escapes all external text (names, addresses,
 //! errors, events). A page holds no `style` attribute, no inline script and no address of another
 //! host, since the Content-Security-Policy allows none.
@@ -37,8 +37,6 @@ pub use self::history::History;
 use self::parts::csrf_field;
 pub use self::view::PageView;
 use self::words::without_green_if;
-use crate::status::StatusExtension;
-use crate::status::view::is_down;
 use crate::traffic::BusyCircuit;
 
 /// The style sheet, served at `/style.css`.
@@ -76,29 +74,18 @@ pub struct Confirmation<'a> {
 /// Renders the dashboard. The page never reloads itself, since that would discard the operator's
 /// input. `csrf` is the CSRF token for its forms.
 pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
-    full_dashboard(view, &StatusExtension::default(), csrf, notice)
-}
-
-/// As [`dashboard`], with the parts that need the status fields in `extension`.
-pub(super) fn full_dashboard(
-    view: &PageView<'_>,
-    extension: &StatusExtension,
-    csrf: &str,
-    notice: Option<&ActionNotice>,
-) -> Markup {
-    dashboard_page(view, extension, csrf, notice, false)
+    dashboard_page(view, csrf, notice, false)
 }
 
 /// Renders the dashboard for `/watch`. In a browser without JavaScript this page reloads itself,
 /// and hides its input fields.
-pub(super) fn watch(view: &PageView<'_>, extension: &StatusExtension, csrf: &str) -> Markup {
-    dashboard_page(view, extension, csrf, None, true)
+pub(super) fn watch(view: &PageView<'_>, csrf: &str) -> Markup {
+    dashboard_page(view, csrf, None, true)
 }
 
 /// Renders either variant of the dashboard; `reloads` selects the variant of [`watch`].
 fn dashboard_page(
     view: &PageView<'_>,
-    extension: &StatusExtension,
     csrf: &str,
     notice: Option<&ActionNotice>,
     reloads: bool,
@@ -137,19 +124,14 @@ fn dashboard_page(
             }
             None => {}
         }
-        main #live .reloads[reloads] { (content(view, extension, csrf, clock::wall())) }
+        main #live .reloads[reloads] { (content(view, csrf, clock::wall())) }
     };
     page("Dashboard", &head, &body)
 }
 
 /// Returns the content of the dashboard's `<main id="live">`, without CSRF tokens.
 pub fn live(view: &PageView<'_>) -> String {
-    full_live(view, &StatusExtension::default())
-}
-
-/// As [`live`], with the parts that need the status fields in `extension`.
-pub(super) fn full_live(view: &PageView<'_>, extension: &StatusExtension) -> String {
-    content(view, extension, "", clock::wall()).into_string()
+    content(view, "", clock::wall()).into_string()
 }
 
 /// Renders the page with the busiest circuits.
@@ -236,16 +218,11 @@ fn brand() -> Markup {
 }
 
 /// Renders all sections of the dashboard: the content of `<main id="live">`.
-fn content(
-    view: &PageView<'_>,
-    extension: &StatusExtension,
-    csrf: &str,
-    now: SystemTime,
-) -> Markup {
-    let is_down = is_down(extension.serving.as_ref());
-    let questions = questions::section(view.status, extension, now);
+fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
+    let is_down = !view.status.serving.serves();
+    let questions = questions::section(view.status, now);
     let alarms = process::alarms(view.status, now);
-    let overview = without_green_if(is_down, overview::section(view, extension, csrf, now));
+    let overview = without_green_if(is_down, overview::section(view, csrf, now));
     html! {
         (process::health(view.status, is_down))
         // The cluster comes first, unless the questions have to say why no client is served.
@@ -254,15 +231,15 @@ fn content(
         } @else {
             (questions) (alarms) (overview)
         }
-        (turbo::section(view.status, extension.capacity.as_ref(), csrf))
+        (turbo::section(view.status, view.status.capacity.as_ref(), csrf))
         (charts::section(view.history.process_series()))
-        (service::sections(view, extension, csrf, now))
+        (service::sections(view, csrf, now))
         div .columns {
             div { (process::events(view.events)) }
             div {
-                (without_green_if(is_down, cluster::nodes(view.status, extension)))
+                (without_green_if(is_down, cluster::nodes(view.status)))
                 (process::attack_signs(view))
-                (process::links(view.status, extension))
+                (process::links(view.status))
                 (process::details(view.status))
             }
         }

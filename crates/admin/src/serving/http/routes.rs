@@ -19,7 +19,6 @@ use super::pages::{self, PageView};
 use super::refusal::Refusal;
 use super::site::Site;
 use super::{actions, api, live};
-use crate::status::StatusExtension;
 use crate::{limits, metrics};
 
 /// The error text of a 405 answer.
@@ -76,16 +75,14 @@ pub(super) async fn catch_panic(request: Request, next: Next) -> Response {
 /// `GET /`
 async fn dashboard(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
     let notice = site.logins.take_notice(&browser.key, clock::now());
-    site.with_view(|view, extension| {
-        Html(pages::full_dashboard(view, extension, &browser.csrf, notice.as_ref()).into_string())
+    site.with_view(|view| {
+        Html(pages::dashboard(view, &browser.csrf, notice.as_ref()).into_string())
     })
 }
 
 /// `GET /watch`: the dashboard in a variant that reloads itself, for browsers without JavaScript.
 async fn watch(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
-    site.with_view(|view, extension| {
-        Html(pages::watch(view, extension, &browser.csrf).into_string())
-    })
+    site.with_view(|view| Html(pages::watch(view, &browser.csrf).into_string()))
 }
 
 /// `GET /circuits`
@@ -153,21 +150,14 @@ async fn scrape_metrics(
 
 impl Site {
     /// Call `render` with a fresh snapshot of the dashboard's data.
-    pub(super) fn with_view<T>(
-        &self,
-        render: impl FnOnce(&PageView<'_>, &StatusExtension) -> T,
-    ) -> T {
-        let status = self.source.full_status();
+    pub(super) fn with_view<T>(&self, render: impl FnOnce(&PageView<'_>) -> T) -> T {
+        let status = self.source.status();
         let published = self.source.descriptors();
         let events = self.source.events(0);
         let history = self.history.lock();
-        let view = PageView {
-            status: &status.process,
-            published: &published,
-            history: &history,
-            events: &events,
-        };
-        render(&view, &status.extension)
+        let view =
+            PageView { status: &status, published: &published, history: &history, events: &events };
+        render(&view)
     }
 
     /// Whether a new client gets through to every service. Any client can request `/readyz`
@@ -178,7 +168,7 @@ impl Site {
         match *cached {
             Some((at, ready)) if now.saturating_duration_since(at) < max_age => ready,
             _ => {
-                let ready = self.source.full_status().is_ready();
+                let ready = self.source.status().is_ready();
                 *cached = Some((now, ready));
                 ready
             }

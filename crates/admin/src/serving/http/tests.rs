@@ -20,7 +20,7 @@ use super::site::Site;
 use super::token::Token;
 use super::{listen_for_onion, serve_on};
 use crate::serving::tests::sample;
-use crate::status::{EventStatus, ProcessStatus, TurboStatus, VerifiedStatus};
+use crate::status::{EventStatus, FullStatus, TurboStatus, VerifiedStatus};
 use crate::{BackendRequest, CircuitId, StatusSource, TurboCommand, TurboRefused, VerdictRequest};
 
 /// The token of `metrics_token_file`.
@@ -39,7 +39,7 @@ impl Sample {
 }
 
 impl StatusSource for Sample {
-    fn status(&self) -> ProcessStatus {
+    fn status(&self) -> FullStatus {
         sample()
     }
 
@@ -48,7 +48,10 @@ impl StatusSource for Sample {
             TurboCommand::Set(0 | 100..) => Err(TurboRefused::OutOfBounds { most: 99 }),
             _ => {
                 self.note(format!("{command:?}"));
-                Ok(TurboStatus { enabled: true, instances: 4, ..TurboStatus::default() })
+                let mut turbo = TurboStatus::default();
+                turbo.enabled = true;
+                turbo.instances = 4;
+                Ok(turbo)
             }
         }
     }

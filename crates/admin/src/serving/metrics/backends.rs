@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use rustbalance_proxy::status::{BackendState, BackendStatus, ListenStatus};
 
 use super::family::{Family, MetricValue, Samples, counter, gauge};
-use crate::status::{ProcessStatus, ServiceStatus};
+use crate::status::{FullStatus, ServiceStatus};
 
 pub(super) const BACKEND_LABELS: &[&str] = &["service", "port", "backend"];
 const PORT_LABELS: &[&str] = &["service", "port"];
@@ -125,8 +125,8 @@ pub(super) static FAMILIES: &[Family] = &[
 /// Call `visit` for each backend of each service, with the backend's label value. That value is the
 /// configured address. No label may contain an onion address, so backends that are onion services
 /// get the values `onion-1`, `onion-2` and so on, in the order of the configuration.
-pub(super) fn visit_backends(
-    status: &ProcessStatus,
+fn visit_backends(
+    status: &FullStatus,
     mut visit: impl FnMut(&ServiceStatus, &BackendStatus, &str),
 ) {
     for service in &status.services {
@@ -144,8 +144,8 @@ pub(super) fn visit_backends(
 }
 
 /// Add a sample for each backend for which `value` returns `Some`.
-fn add_per_backend<V: Into<MetricValue>>(
-    status: &ProcessStatus,
+pub(super) fn add_per_backend<V: Into<MetricValue>>(
+    status: &FullStatus,
     out: &mut Samples,
     value: impl Fn(&BackendStatus) -> Option<V>,
 ) {
@@ -156,7 +156,7 @@ fn add_per_backend<V: Into<MetricValue>>(
 
 /// Add a sample for each port. The backends of a port share one queue and all report its numbers,
 /// so `value` is called only for the port's first backend.
-fn add_per_port(status: &ProcessStatus, out: &mut Samples, value: impl Fn(&BackendStatus) -> u64) {
+fn add_per_port(status: &FullStatus, out: &mut Samples, value: impl Fn(&BackendStatus) -> u64) {
     for service in &status.services {
         let mut last_port = None;
         for backend in &service.backends {
@@ -168,11 +168,7 @@ fn add_per_port(status: &ProcessStatus, out: &mut Samples, value: impl Fn(&Backe
 }
 
 /// Add a sample for each listener.
-fn add_per_listener(
-    status: &ProcessStatus,
-    out: &mut Samples,
-    value: impl Fn(&ListenStatus) -> u64,
-) {
+fn add_per_listener(status: &FullStatus, out: &mut Samples, value: impl Fn(&ListenStatus) -> u64) {
     for listener in &status.listens {
         out.add(&[&listener.service, &listener.address], value(listener));
     }

@@ -3,9 +3,8 @@
 //! A node's keys are *open* if the node can sign descriptors.
 
 use super::family::{Family, counter, gauge, seconds};
-use super::services::{HYDRA_STATES, coarse_timestamp};
-use crate::status::pairs::services_of;
-use crate::status::{ClusterStatus, FullStatus, HydraMode, KeysState, NodeState};
+use super::services::{HYDRA_MODES, HYDRA_STATES, coarse_timestamp};
+use crate::status::{ClusterStatus, FullStatus, KeysState, NodeState};
 
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
@@ -75,8 +74,8 @@ pub(super) static FAMILIES: &[Family] = &[
         "Whether a service runs on credentials while no node has its sealed master key open.",
         |status, out| {
             if status.cluster.is_some() {
-                for (service, extension) in services_of(&status.process, &status.extension) {
-                    out.add(&[&service.name], extension.needs_unlock);
+                for service in &status.services {
+                    out.add(&[&service.name], service.needs_unlock);
                 }
             }
         },
@@ -126,7 +125,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "Whether a flooded node is replaced automatically: 1 for the current mode.",
         |status, out| {
             let Some(cluster) = joined_cluster(status) else { return };
-            out.add_states(&[], HydraMode::ALL, &cluster.hydra.mode);
+            out.add_states(&[], HYDRA_MODES, &cluster.hydra.mode);
         },
     ),
     gauge(

@@ -5,7 +5,7 @@
 //! other work. Every second each core gets an empty task, the *probe*, whose wait is measured.
 
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram, info, seconds};
-use crate::status::{CoreStatus, ProcessStatus};
+use crate::status::{CoreStatus, FullStatus};
 
 pub(super) static FAMILIES: &[Family] = &[
     info(
@@ -55,7 +55,7 @@ fn core_label(core: &CoreStatus) -> String {
 
 /// Add a sample for each core for which `value` returns `Some`.
 fn add_per_core<V: Into<MetricValue>>(
-    status: &ProcessStatus,
+    status: &FullStatus,
     out: &mut Samples,
     value: impl Fn(&CoreStatus) -> Option<V>,
 ) {

@@ -10,7 +10,7 @@ use prometheus_client::registry::Unit;
 use rustbalance_types::histogram::Durations;
 
 use crate::status::view::instances_of;
-use crate::status::{FullStatus, InstanceStatus, ProcessStatus, ServiceStatus};
+use crate::status::{FullStatus, InstanceStatus, ServiceStatus};
 
 /// The extra labels that `encode_info` takes: none, since `encode_family` has written all labels.
 const NO_LABELS: [(&str, &str); 0] = [];
@@ -143,7 +143,7 @@ impl Samples {
     /// Add a sample for each service for which `value` returns `Some`.
     pub(super) fn add_per_service<V: Into<MetricValue>>(
         &mut self,
-        status: &ProcessStatus,
+        status: &FullStatus,
         value: impl Fn(&ServiceStatus) -> Option<V>,
     ) {
         for service in &status.services {
@@ -154,7 +154,7 @@ impl Samples {
     /// Call [`Samples::add_states`] for each service; `current` returns the service's state.
     pub(super) fn add_service_states<S: PartialEq>(
         &mut self,
-        status: &ProcessStatus,
+        status: &FullStatus,
         states: &[(S, &str)],
         current: impl Fn(&ServiceStatus) -> &S,
     ) {
@@ -166,7 +166,7 @@ impl Samples {
     /// Add a sample for each instance of each service for which `value` returns `Some`.
     pub(super) fn add_per_instance<V: Into<MetricValue>>(
         &mut self,
-        status: &ProcessStatus,
+        status: &FullStatus,
         value: impl Fn(&InstanceStatus) -> Option<V>,
     ) {
         for (service, instance) in instances_of(status) {

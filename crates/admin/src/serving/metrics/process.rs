@@ -29,10 +29,7 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "The age of the newest consensus. On the public network it expires after three hours.",
         |status, out| {
-            out.add_if_known(
-                &[],
-                status.extension.consensus.as_ref().map(|consensus| consensus.age_s),
-            )
+            out.add_if_known(&[], status.consensus.as_ref().map(|consensus| consensus.age_s))
         },
     ),
     counter(
@@ -182,14 +179,14 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "Free space on the disk of the state directory.",
         |status, out| {
-            out.add_if_known(&[], status.extension.disk.as_ref().and_then(|disk| disk.free_bytes));
+            out.add_if_known(&[], status.disk.as_ref().and_then(|disk| disk.free_bytes));
         },
     ),
     gauge("disk_free_files", &[], "Free inodes on that disk.", |status, out| {
-        out.add_if_known(&[], status.extension.disk.as_ref().and_then(|disk| disk.free_files));
+        out.add_if_known(&[], status.disk.as_ref().and_then(|disk| disk.free_files));
     }),
     gauge("disk_full", &[], "Whether that disk is full.", |status, out| {
-        out.add_if_known(&[], status.extension.disk.as_ref().map(|disk| disk.full));
+        out.add_if_known(&[], status.disk.as_ref().map(|disk| disk.full));
     }),
     gauge("memory_limit_bytes", &[], "Memory that the process may hold.", |status, out| {
         out.add_if_known(&[], status.memory.max_bytes);
@@ -205,7 +202,7 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "The kernel's buffers of the process's sockets.",
         |status, out| {
-            out.add(&[], status.extension.sockets_bytes);
+            out.add(&[], status.sockets_bytes);
         },
     ),
     gauge(
@@ -244,7 +241,7 @@ pub(super) static FAMILIES: &[Family] = &[
 ];
 
 fn capacity(status: &FullStatus, figure: fn(&CapacityStatus) -> Option<u64>) -> Option<u64> {
-    figure(status.extension.capacity.as_ref()?)
+    figure(status.capacity.as_ref()?)
 }
 
 /// Returns `None` if `status` has only default values. That is the case in a process that runs only

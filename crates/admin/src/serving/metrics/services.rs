@@ -8,8 +8,8 @@ use rustbalance_types::clock::unix_seconds;
 
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{
-    DescriptorStatus, HydraMode, HydraState, KeysState, ProcessStatus, RouletteLevel,
-    RouletteState, ServiceState,
+    DescriptorStatus, FullStatus, HydraMode, HydraState, KeysState, RouletteLevel, RouletteState,
+    ServiceState,
 };
 
 /// Each service state, with its label value. The three tables below have the same form.
@@ -20,6 +20,9 @@ const STATES: &[(ServiceState, &str)] = &[
     (ServiceState::Degraded, "degraded"),
     (ServiceState::Draining, "draining"),
 ];
+
+pub(super) const HYDRA_MODES: &[(HydraMode, &str)] =
+    &[(HydraMode::Off, "off"), (HydraMode::Manual, "manual"), (HydraMode::Auto, "auto")];
 
 pub(super) const HYDRA_STATES: &[(HydraState, &str)] = &[
     (HydraState::Calm, "calm"),
@@ -149,7 +152,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "hydra_mode",
         &["service", "mode"],
         "Whether a flooded instance is replaced automatically: 1 for the current mode.",
-        |status, out| out.add_service_states(status, HydraMode::ALL, |service| &service.hydra.mode),
+        |status, out| out.add_service_states(status, HYDRA_MODES, |service| &service.hydra.mode),
     ),
     gauge(
         "hydra_last_swap_timestamp_seconds",
@@ -306,7 +309,7 @@ pub(super) fn coarse_timestamp(text: &str) -> Option<u64> {
 
 /// Add a sample for each descriptor of each service for which `value` returns `Some`.
 fn add_per_descriptor<V: Into<MetricValue>>(
-    status: &ProcessStatus,
+    status: &FullStatus,
     out: &mut Samples,
     value: impl Fn(&DescriptorStatus) -> Option<V>,
 ) {

@@ -11,17 +11,13 @@ use serde_json::{Value, json};
 use super::{families, render};
 use crate::StatusSource;
 use crate::serving::tests::sample;
-use crate::status::{FullStatus, ProcessStatus};
+use crate::status::FullStatus;
 
 /// Says always the same.
 struct Says(FullStatus);
 
 impl StatusSource for Says {
-    fn status(&self) -> ProcessStatus {
-        self.0.process.clone()
-    }
-
-    fn full_status(&self) -> FullStatus {
+    fn status(&self) -> FullStatus {
         self.0.clone()
     }
 }
@@ -163,7 +159,7 @@ fn the_share_of_failed_clients_is_a_ratio() {
 
 /// The status that a document says.
 fn status(document: Value) -> FullStatus {
-    serde_json::from_value(document).expect("a status document")
+    rustbalance_status::testing::status(document)
 }
 
 /// A scrape in the text format 0.0.4, or as OpenMetrics.
@@ -335,7 +331,7 @@ fn what_is_not_known_is_left_out_and_a_state_is_exactly_one() {
 
 #[test]
 fn the_content_type_and_the_end_say_which_format_it_is() {
-    let source = Says(sample().into());
+    let source = Says(sample());
     let (plain, open) = (render(&source, false), render(&source, true));
     assert_eq!(plain.0, "text/plain; version=0.0.4; charset=utf-8");
     assert_eq!(open.0, "application/openmetrics-text; version=1.0.0; charset=utf-8");

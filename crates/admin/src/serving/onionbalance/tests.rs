@@ -4,42 +4,41 @@ use std::io::Read as _;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use rustbalance_types::service_status::Engine;
+use rustbalance_status::Engine;
 
 use super::{answer, serve};
 use crate::serving::tests::sample;
-use crate::status::{DescriptorStatus, InstanceStatus, ProcessStatus};
+use crate::status::FullStatus;
 use crate::{PathState, StatusSource};
 
 /// A service with a remote instance that was seen, one that was not, and one in this process.
-fn status() -> ProcessStatus {
+fn status() -> FullStatus {
     let mut status = sample();
     let service = &mut status.services[0];
     let published = service.descriptors[0].clone();
-    let descriptor = |period, at: &str| DescriptorStatus {
-        period,
-        published_at: at.to_owned(),
-        ..published.clone()
+    let descriptor = |period, at: &str| {
+        let mut descriptor = published.clone();
+        descriptor.period = period;
+        descriptor.published_at = at.to_owned();
+        descriptor
     };
     // In whatever order they are: the earlier period is OnionBalance's first.
     service.descriptors =
         vec![descriptor(8, "2026-11-28T03:00:01Z"), descriptor(7, "2026-11-28T03:00:00Z")];
     let instance = service.instances[0].clone();
-    let seen = InstanceStatus {
-        engine: Engine::Remote,
-        address: Some("seen.onion".to_owned()),
-        intro_points: 3,
-        received_at: Some("2026-11-28T02:59:59Z".to_owned()),
-        changed_at: Some("2026-11-27T12:00:00Z".to_owned()),
-        ..instance.clone()
-    };
-    let unseen = InstanceStatus {
-        address: Some("unseen.onion".to_owned()),
-        received_at: None,
-        changed_at: None,
-        ..seen.clone()
-    };
-    let here = InstanceStatus { engine: Engine::Arti, address: None, ..seen.clone() };
+    let mut seen = instance.clone();
+    seen.engine = Engine::Remote;
+    seen.address = Some("seen.onion".to_owned());
+    seen.intro_points = 3;
+    seen.received_at = Some("2026-11-28T02:59:59Z".to_owned());
+    seen.changed_at = Some("2026-11-27T12:00:00Z".to_owned());
+    let mut unseen = seen.clone();
+    unseen.address = Some("unseen.onion".to_owned());
+    unseen.received_at = None;
+    unseen.changed_at = None;
+    let mut here = seen.clone();
+    here.engine = Engine::Arti;
+    here.address = None;
     service.instances = vec![seen, unseen, here];
     service.onion = "service.onion".to_owned();
     status.services.truncate(1);
@@ -77,7 +76,7 @@ fn before_the_first_publication_there_is_no_time() {
 struct Told;
 
 impl StatusSource for Told {
-    fn status(&self) -> ProcessStatus {
+    fn status(&self) -> FullStatus {
         status()
     }
 }

@@ -97,7 +97,7 @@ pub(super) fn wait_for_node(
     let started = clock::now();
     loop {
         let status = client::status(&config.admin_socket()).ok();
-        if let Some(status) = status.and_then(|status| status.process.cluster).filter(&condition) {
+        if let Some(status) = status.and_then(|status| status.cluster).filter(&condition) {
             return Ok(status);
         }
         ensure!(

@@ -114,7 +114,7 @@ fn is_from_package(services: &toml::Value) -> bool {
 fn is_node_running(config: &Config) -> anyhow::Result<bool> {
     refuse_other_process(config).map_err(|error| anyhow!("{error}"))?;
     match client::status(&config.admin_socket()) {
-        Ok(status) if status.process.cluster.is_some() => Ok(true),
+        Ok(status) if status.cluster.is_some() => Ok(true),
         Ok(_) => bail!("this machine serves an address of its own; stop its service first"),
         Err(AskError::NotListening { .. }) => Ok(false),
         Err(error) => bail!("{error}"),

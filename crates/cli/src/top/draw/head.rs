@@ -8,11 +8,10 @@ use std::time::Instant;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
-use rustbalance_admin::status::pairs::services_of;
 use rustbalance_admin::status::questions;
-use rustbalance_admin::status::view::{StateLabel, is_down, service_label};
+use rustbalance_admin::status::view::{StateLabel, service_label};
 use rustbalance_admin::status::{
-    ClusterStatus, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
+    ClusterStatus, FullStatus, NodeRole, NodeState, ServiceState, ServiceStatus,
 };
 use rustbalance_types::clock;
 
@@ -81,8 +80,8 @@ fn truncated_line(text: &str, columns: usize, style: Style, palette: Palette) ->
 fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width).saturating_sub(QUESTION_COLUMNS);
     let replies_max = if area.height >= LARGE_SCREEN_LINES { 4 } else { 1 };
-    let mut replies = questions::replies(&sample.status, &sample.extension, clock::wall());
-    replies.extend(questions::capacity(&sample.extension));
+    let mut replies = questions::replies(&sample.status, clock::wall());
+    replies.extend(questions::capacity(&sample.status));
     let mut lines = Vec::new();
     for reply in replies.iter().take(replies_max) {
         let style = palette.tone(reply.grade.into());
@@ -111,20 +110,19 @@ fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<
 fn service_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width);
     let lines_max = (usize::from(area.height) / SERVICES_HEIGHT_DIVISOR).max(1);
-    let mut services: Vec<_> = services_of(&sample.status, &sample.extension).collect();
-    let reason_count = services.iter().filter(|(service, _)| service.reason.is_some()).count();
+    let mut services: Vec<_> = sample.status.services.iter().collect();
+    let reason_count = services.iter().filter(|service| service.reason.is_some()).count();
     let is_short_of_lines = services.len() + reason_count > lines_max;
     if is_short_of_lines {
-        services.sort_by_key(|(service, _)| service.state == ServiceState::Ready);
+        services.sort_by_key(|service| service.state == ServiceState::Ready);
     }
     let is_only_service = services.len() == 1;
-    let name_width =
-        services.iter().map(|(service, _)| width(&service.name)).max().unwrap_or_default();
+    let name_width = services.iter().map(|service| width(&service.name)).max().unwrap_or_default();
     let name_width = name_width.min(20).min(columns / 4);
     let mut lines = Vec::new();
-    for &(service, extension) in services.iter().take(lines_max) {
+    for service in services.iter().take(lines_max) {
         let StateLabel { word: state, grade } =
-            service_label(service.state, is_down(extension.serving.as_ref()));
+            service_label(service.state, !service.serving.serves());
         let tone = Tone::from(grade);
         let name = truncate(&service.name, name_width, palette.ellipsis());
         let (state, name) = if is_only_service {
@@ -180,7 +178,7 @@ fn traffic_items(samples: &StatusSamples) -> Vec<String> {
     ]
 }
 
-fn process_items(status: &ProcessStatus) -> Vec<String> {
+fn process_items(status: &FullStatus) -> Vec<String> {
     let turbo = &status.turbo_status;
     let mut items = Vec::new();
     if turbo.instances_max > 0 {
@@ -199,7 +197,7 @@ fn process_items(status: &ProcessStatus) -> Vec<String> {
 
 /// Formats the highest suggested proof-of-work effort and the total of queued introductions.
 /// Returns `None` if no service uses proof of work.
-fn pow_item(status: &ProcessStatus) -> Option<String> {
+fn pow_item(status: &FullStatus) -> Option<String> {
     let pow_statuses = status.services.iter().filter_map(|service| service.pow.as_ref());
     let effort = pow_statuses.clone().map(|pow| pow.suggested_effort).max()?;
     Some(format!("effort {effort}, {} queued", pow_statuses.map(|pow| pow.queue).sum::<u64>()))
@@ -229,7 +227,7 @@ fn cluster_items(cluster: &ClusterStatus) -> Vec<String> {
 }
 
 /// Formats the worst state of any service's keys, and the days until the first of them expire.
-fn keys_item(status: &ProcessStatus) -> Option<String> {
+fn keys_item(status: &FullStatus) -> Option<String> {
     let vaults = status.services.iter().map(|service| &service.vault);
     let state = variant_name(vaults.clone().map(|vault| vault.state).max()?);
     Some(match vaults.filter_map(|vault| vault.days_left).min() {
@@ -239,7 +237,7 @@ fn keys_item(status: &ProcessStatus) -> Option<String> {
 }
 
 /// Returns a line for each current problem, as many as the summary has room for.
-fn problems(status: &ProcessStatus) -> Vec<String> {
+fn problems(status: &FullStatus) -> Vec<String> {
     // Leave out a network problem that a service already shows as the reason for its state.
     let is_already_shown = |trouble: &String| {
         let mut reasons = status.services.iter().filter_map(|service| service.reason.as_ref());

@@ -8,7 +8,6 @@
 
 use crate::admission;
 use rustbalance_admin::client;
-use rustbalance_admin::status::pairs::{backends_of, services_of};
 
 use crate::lifecycle::context::ProcessContext;
 
@@ -21,16 +20,16 @@ pub(super) fn inherit(process: &ProcessContext) {
             return tracing::warn!("`backend` and `admission` commands may be lost: {error}");
         }
     };
-    for (old, extension) in services_of(&status.process, &status.extension) {
+    for old in &status.services {
         for shared in process.components.registry.generations(&old.onion) {
-            for (backend, figures) in backends_of(old, extension) {
-                shared.proxy.inherit_backend(backend, figures);
+            for backend in &old.backends {
+                shared.proxy.inherit_backend(backend);
             }
             let baselines = old.instances.iter().filter_map(|each| each.baseline_per_second);
             process.components.hydra.inherit_baseline(&shared, baselines.fold(0.0, f64::max));
             // The operator may have reset the admission since the first copy.
             admission::set_limits(&shared, None);
-            admission::set_limits(&shared, extension.tightened);
+            admission::set_limits(&shared, old.tightened);
         }
     }
 }

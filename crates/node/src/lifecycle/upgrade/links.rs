@@ -89,7 +89,7 @@ fn link_terms(arti: &ArtiSettings, sources: &[Ipv4Addr]) -> LinkTerms {
 /// answer. Blocks.
 pub(super) fn has_guard_link(path: &Path) -> bool {
     let Ok(status) = client::status(path) else { return true };
-    status.extension.links.iter().any(|link| link.purpose.as_deref() == Some("guard"))
+    status.links.iter().any(|link| link.purpose.as_deref() == Some("guard"))
 }
 
 impl LentLinks {

@@ -6,18 +6,12 @@ use maud::{Markup, html};
 use rustbalance_types::histogram::Percentiles;
 
 use super::parts::{csrf_field, table_head};
-use super::words::{UNKNOWN, ago, bytes, count, count_or_unknown, label, truncate};
-use crate::status::pairs::{FullBackend, backends_of};
+use super::words::{UNKNOWN, ago, bytes, count, label, truncate};
 use crate::status::view::{ShownBackendState, addresses_text};
-use crate::status::{BackendState, BackendStatus, ServiceStatus, ServiceStatusExtension};
+use crate::status::{BackendState, BackendStatus, ServiceStatus};
 
 /// Renders the table: a row for each backend, with its command buttons.
-pub(super) fn section(
-    service: &ServiceStatus,
-    extension: &ServiceStatusExtension,
-    csrf: &str,
-    now: SystemTime,
-) -> Markup {
+pub(super) fn section(service: &ServiceStatus, csrf: &str, now: SystemTime) -> Markup {
     html! {
         h3 { "Backends" }
         @if service.backends.is_empty() {
@@ -33,7 +27,7 @@ pub(super) fn section(
                         ],
                     ))
                     tbody {
-                        @for backend in backends_of(service, extension) {
+                        @for backend in &service.backends {
                             (row(service, backend, csrf, now))
                         }
                     }
@@ -43,48 +37,41 @@ pub(super) fn section(
     }
 }
 
-fn row(service: &ServiceStatus, full: FullBackend<'_>, csrf: &str, now: SystemTime) -> Markup {
-    let (backend, extension) = full;
+fn row(service: &ServiceStatus, backend: &BackendStatus, csrf: &str, now: SystemTime) -> Markup {
     let times =
         |times: Option<Percentiles>| times.map_or(UNKNOWN.to_owned(), |times| times.to_string());
-    let size = |total: Option<u64>| total.map_or(UNKNOWN.to_owned(), bytes);
     html! {
         tr data-key={ (backend.virtual_port) " " (backend.address) } {
             th .address scope="row" {
                 span .quiet { (backend.virtual_port) " → " }
                 span .address { (truncate(&backend.address)) }
             }
-            td { (state(full, now)) }
+            td { (state(backend, now)) }
             td { (commands(service, backend, csrf)) }
-            td .n { (times(extension.recent_connect)) }
-            td .n { (times(extension.recent_first_byte)) }
+            td .n { (times(backend.recent_connect)) }
+            td .n { (times(backend.recent_first_byte)) }
             td .n { (count(backend.open)) }
             td .n { (count(backend.queued.into())) }
             td .n { (count(backend.failed_total)) }
-            td .n { (count_or_unknown(extension.unanswered_total)) }
-            td .n { (size(extension.bytes_out_total)) }
-            td .n { (size(extension.bytes_in_total)) }
+            td .n { (count(backend.unanswered_total)) }
+            td .n { (bytes(backend.bytes_out_total)) }
+            td .n { (bytes(backend.bytes_in_total)) }
         }
     }
 }
 
 /// Renders a backend's state, the time in that state, and its last error.
-fn state(full: FullBackend<'_>, now: SystemTime) -> Markup {
-    let (backend, extension) = full;
-    let shown = ShownBackendState::of(full);
+fn state(backend: &BackendStatus, now: SystemTime) -> Markup {
+    let shown = ShownBackendState::of(backend);
     let is_silent = shown == ShownBackendState::Silent;
-    // `last_error` also covers failed health checks. The status of an earlier release lacks that
-    // field, so fall back on the result of the last check.
-    let failed_check = backend.check.as_deref().filter(|check| *check != "ok");
-    let error = extension.last_error.as_deref().or(failed_check);
     html! {
         (label(shown.label()))
-        @if let Some(age) = shown.age(extension, now) { " " span .age { "for " (age) } }
+        @if let Some(age) = shown.age(backend, now) { " " span .age { "for " (age) } }
         @if is_silent { span .why { "accepts connections and does not answer" } }
-        @if let Some(text) = addresses_text(extension) { span .why { (text) } }
-        @if let Some(error) = error {
+        @if let Some(text) = addresses_text(backend) { span .why { (text) } }
+        @if let Some(error) = &backend.last_error {
             span .why {
-                @if let Some(at) = &extension.last_error_at { (ago(at, now)) ": " }
+                @if let Some(at) = &backend.last_error_at { (ago(at, now)) ": " }
                 (truncate(error))
             }
         }

@@ -8,14 +8,11 @@ use maud::{Markup, html};
 use super::parts::table_head;
 use super::service::key_on_disk;
 use super::words::{UNKNOWN, byte_rate, count, duration, label, truncate};
-use crate::status::pairs::members_of;
 use crate::status::view::node_label;
-use crate::status::{
-    ClusterStatus, NodeState, NodeStatus, NodeStatusExtension, ProcessStatus, StatusExtension,
-};
+use crate::status::{ClusterStatus, FullStatus, NodeState, NodeStatus};
 
 /// Renders the table; empty if this process is not a member of a cluster.
-pub(super) fn nodes(status: &ProcessStatus, extension: &StatusExtension) -> Markup {
+pub(super) fn nodes(status: &FullStatus) -> Markup {
     let Some(cluster) = &status.cluster else { return html! {} };
     let sum = |rate: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(rate).sum();
     html! {
@@ -28,8 +25,8 @@ pub(super) fn nodes(status: &ProcessStatus, extension: &StatusExtension) -> Mark
                         &["Points", "To clients", "From clients", "Last heard"],
                     ))
                     tbody {
-                        @for (node, fields) in members_of(cluster, extension) {
-                            (node_row(cluster, node, fields))
+                        @for node in &cluster.members {
+                            (node_row(cluster, node))
                         }
                     }
                     tfoot {
@@ -47,7 +44,7 @@ pub(super) fn nodes(status: &ProcessStatus, extension: &StatusExtension) -> Mark
 }
 
 /// Renders a row of the table of nodes.
-fn node_row(cluster: &ClusterStatus, node: &NodeStatus, fields: &NodeStatusExtension) -> Markup {
+fn node_row(cluster: &ClusterStatus, node: &NodeStatus) -> Markup {
     let last_heard = match node.heard_ms {
         Some(ms @ 10_000..) => format!("{} ago", duration(Duration::from_millis(ms))),
         Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
@@ -65,8 +62,8 @@ fn node_row(cluster: &ClusterStatus, node: &NodeStatus, fields: &NodeStatusExten
                 @if let Some(reason) = &node.reason { span .why { (truncate(reason)) } }
             }
             td {
-                (key_on_disk(fields.key_on_disk))
-                @if fields.unstored {
+                (key_on_disk(node.key_on_disk))
+                @if node.unstored {
                     span .why { "cannot store changes" }
                 }
             }

@@ -10,9 +10,8 @@ use std::time::{Duration, SystemTime};
 
 use super::node_history::{NodeCondition, NodeHistory, NodeRow};
 use crate::limits;
-use crate::status::pairs::services_of;
-use crate::status::recent::{instance_failures, service_failures};
-use crate::status::{CoreStatus, InstanceStatus, ProcessStatus, ServiceStatus, StatusExtension};
+use crate::status::failures::{instance_failures, service_failures};
+use crate::status::{CoreStatus, FullStatus, InstanceStatus, ServiceStatus};
 
 /// The quantities that the history counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,17 +190,7 @@ impl History {
 
     /// Record a sample: `status`, taken at the time `at`. Call this several times a minute, so that
     /// counts fall into the right minute.
-    pub fn note(&mut self, at: SystemTime, status: &ProcessStatus) {
-        self.note_full(at, status, &StatusExtension::default());
-    }
-
-    /// As [`History::note`], with the failures that only `extension` counts.
-    pub(crate) fn note_full(
-        &mut self,
-        at: SystemTime,
-        status: &ProcessStatus,
-        extension: &StatusExtension,
-    ) {
+    pub fn note(&mut self, at: SystemTime, status: &FullStatus) {
         let (new_minutes, elapsed) = self.advance_to(at);
         if let Some(cluster) = &status.cluster {
             self.nodes.record(cluster, new_minutes);
@@ -218,12 +207,12 @@ impl History {
         let before = self.counters.replace(current).unwrap_or(current);
         let mut increase = current.since(&before);
         let mut previous = std::mem::take(&mut self.services);
-        for (service, extension) in services_of(status, extension) {
+        for service in &status.services {
             if self.services.contains_key(&service.name) {
                 continue;
             }
             let mut history = previous.remove(&service.name).unwrap_or_default();
-            let failures: u64 = service_failures(status, service, extension).iter().sum();
+            let failures: u64 = service_failures(status, service).iter().sum();
             let service_increase = history.record(service, failures, &status.cores, elapsed);
             history.series.add(&service_increase, new_minutes);
             increase.add(&service_increase);

@@ -12,24 +12,17 @@ use super::parts::csrf_field;
 use super::timeline;
 use super::view::PageView;
 use super::words::{StateGrade, duration, label, plural, state_label, truncate, within};
-use crate::status::pairs::members_of;
 use crate::status::view::{node_flood_label, variant_name};
 use crate::status::{
     ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, RouletteLevel, RouletteState,
-    RouletteStatus, StatusExtension,
+    RouletteStatus,
 };
 
 /// Renders the section; empty if this process is not a cluster node.
-pub(super) fn section(
-    view: &PageView<'_>,
-    extension: &StatusExtension,
-    csrf: &str,
-    now: SystemTime,
-) -> Markup {
+pub(super) fn section(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     let Some(cluster) = &view.status.cluster else { return html! {} };
-    let events = extension.cluster.as_ref().map_or(&[][..], |extension| &extension.events);
-    let mut members = members_of(cluster, extension);
-    let publisher = members.find(|(_, fields)| fields.publishes && cluster.quorum);
+    let events = &cluster.events;
+    let publisher = cluster.members.iter().find(|node| node.publishes && cluster.quorum);
     let rows = NodeRow::all(cluster);
     html! {
         div #cluster .cluster role="region" aria-label="Cluster" {
@@ -48,7 +41,7 @@ pub(super) fn section(
                     ul .nodes {
                         @for row in &rows {
                             li {
-                                (name(row, publisher.map(|(member, _)| member)))
+                                (name(row, publisher))
                                 (condition(row))
                                 (timeline::strip(&view.history.node_minutes(row, now)))
                             }

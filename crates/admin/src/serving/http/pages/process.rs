@@ -4,7 +4,6 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
-use rustbalance_types::link_status::LinkStatus;
 
 use super::history::{Series, SeriesKind};
 use super::parts::table_head;
@@ -14,11 +13,8 @@ use super::words::{
     time_until, truncate,
 };
 use crate::limits;
-use crate::status::pairs::links_of;
 use crate::status::view::{StateLabel, service_label};
-use crate::status::{
-    ClusterStatus, EventStatus, LinkStatusExtension, ProcessStatus, ServiceState, StatusExtension,
-};
+use crate::status::{ClusterStatus, EventStatus, FullStatus, LinkStatus, ServiceState};
 
 /// Introductions count as a flood above this multiple of their usual number.
 const FLOOD_FACTOR: u64 = 4;
@@ -34,7 +30,7 @@ const NORMAL_MAX: u64 = 100;
 /// Renders the process's health in one line. The line shows a problem of the cluster if there is
 /// one, and otherwise the state of the service that is worst off, with the reason.
 /// `is_down` says that no new client is served; the section below this line then shows the reason.
-pub(super) fn health(status: &ProcessStatus, is_down: bool) -> Markup {
+pub(super) fn health(status: &FullStatus, is_down: bool) -> Markup {
     let cluster_problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
     let unready = status.services.iter().filter(|service| service.state != ServiceState::Ready);
     // The first degraded service, or else the first service that is not ready.
@@ -60,7 +56,7 @@ pub(super) fn health(status: &ProcessStatus, is_down: bool) -> Markup {
 }
 
 /// Renders the alarms that need the operator's attention now.
-pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
+pub(super) fn alarms(status: &FullStatus, now: SystemTime) -> Markup {
     // `alarm` is set if another process seems to publish descriptors with the service's key.
     let with_key_alarm = status.services.iter().filter(|service| service.verification.alarm);
     html! {
@@ -156,7 +152,7 @@ fn introductions_sign(series: &Series) -> Sign {
 }
 
 /// Renders the table of links to relays, and a warning in single onion mode.
-pub(super) fn links(status: &ProcessStatus, extension: &StatusExtension) -> Markup {
+pub(super) fn links(status: &FullStatus) -> Markup {
     let figures = ["Circuits", "Received", "Sent", "Refusals", "Abandoned"];
     html! {
         @if status.single_onion {
@@ -172,8 +168,8 @@ pub(super) fn links(status: &ProcessStatus, extension: &StatusExtension) -> Mark
                 table {
                     (table_head(&["Relay"], &figures))
                     tbody {
-                        @for (link, extension) in links_of(status, extension) {
-                            (link_row(link, extension))
+                        @for link in &status.links {
+                            (link_row(link))
                         }
                     }
                 }
@@ -182,7 +178,7 @@ pub(super) fn links(status: &ProcessStatus, extension: &StatusExtension) -> Mark
     }
 }
 
-fn link_row(link: &LinkStatus, extension: &LinkStatusExtension) -> Markup {
+fn link_row(link: &LinkStatus) -> Markup {
     let traffic = |total: u64, rate: Option<u64>| {
         html! { (bytes(total)) @if rate.is_some() { span .why { (byte_rate(rate)) } } }
     };
@@ -193,24 +189,24 @@ fn link_row(link: &LinkStatus, extension: &LinkStatusExtension) -> Markup {
             th scope="row" {
                 (link.guard) " "
                 span .quiet {
-                    @if let Some(purpose) = &extension.purpose { (truncate(purpose)) ", " }
+                    @if let Some(purpose) = &link.purpose { (truncate(purpose)) ", " }
                     @match link.core { Some(core) => { "core " (core) }, None => "control core" }
                     // A stack is one set of arti's link, guard and circuit managers.
                     @if link.stack > 0 { ", stack " (link.stack) }
                 }
-                @if extension.full { " " (state_label(StateGrade::Warn, "full")) }
+                @if link.full { " " (state_label(StateGrade::Warn, "full")) }
             }
             td .n { (count_or_unknown(link.circuits)) }
-            td .n { (traffic(link.bytes_in_total, extension.bytes_in_per_second)) }
-            td .n { (traffic(link.bytes_out_total, extension.bytes_out_per_second)) }
+            td .n { (traffic(link.bytes_in_total, link.bytes_in_per_second)) }
+            td .n { (traffic(link.bytes_out_total, link.bytes_out_per_second)) }
             td .n.bad[has_refusals] { (count_or_unknown(link.creates_refused_total)) }
-            td .n { (count(extension.answers_abandoned_total)) }
+            td .n { (count(link.answers_abandoned_total)) }
         }
     }
 }
 
 /// Renders the process's version, id, memory, clock skew and other figures.
-pub(super) fn details(status: &ProcessStatus) -> Markup {
+pub(super) fn details(status: &FullStatus) -> Markup {
     let memory = &status.memory;
     let memory_used = memory.held_bytes.map_or_else(|| UNKNOWN.to_owned(), bytes);
     let skew = status.clock_skew_ms.map(|skew| match skew {

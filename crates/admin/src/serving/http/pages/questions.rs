@@ -5,27 +5,20 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 
 use super::words::{state_label, truncate};
+use crate::status::FullStatus;
 use crate::status::questions::{self, QuestionReply};
-use crate::status::{ProcessStatus, StatusExtension};
 
-/// Renders the three replies side by side; nothing if `extension` lacks their figures.
-pub(super) fn section(
-    status: &ProcessStatus,
-    extension: &StatusExtension,
-    now: SystemTime,
-) -> Markup {
-    let replies = questions::replies(status, extension, now);
+/// Renders the three replies side by side.
+pub(super) fn section(status: &FullStatus, now: SystemTime) -> Markup {
     html! {
-        @if !replies.is_empty() {
-            div #questions .questions {
-                @for reply in &replies { (column(reply)) }
-            }
-            p .legend.quiet {
-                "Times are the median and the 99th percentile."
-                @if let Some(cluster) = &status.cluster {
-                    " All figures are those of this node, " (truncate(&cluster.node))
-                    ", except in the lists of nodes and in the status line."
-                }
+        div #questions .questions {
+            @for reply in &questions::replies(status, now) { (column(reply)) }
+        }
+        p .legend.quiet {
+            "Times are the median and the 99th percentile."
+            @if let Some(cluster) = &status.cluster {
+                " All figures are those of this node, " (truncate(&cluster.node))
+                ", except in the lists of nodes and in the status line."
             }
         }
     }

@@ -12,27 +12,19 @@ use super::words::{
 };
 use super::{backends, charts, descriptor};
 use crate::limits;
-use crate::status::pairs::services_of;
-use crate::status::view::{
-    engine_word, flood_label, instance_label, is_down, service_label, variant_name,
-};
+use crate::status::view::{engine_word, flood_label, instance_label, service_label, variant_name};
 use crate::status::{
     AnswersStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
     KeyOnDisk, KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
-    ServiceStatusExtension, StatusExtension, VaultStatus,
+    VaultStatus,
 };
 
 /// Renders all services. If there are many, only the services that are not ready are expanded.
-pub(super) fn sections(
-    view: &PageView<'_>,
-    extension: &StatusExtension,
-    csrf: &str,
-    now: SystemTime,
-) -> Markup {
+pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     html! {
-        @for (index, (service, extension)) in services_of(view.status, extension).enumerate() {
-            @let markup = section(view, index, service, extension, csrf, now);
-            (without_green_if(is_down(extension.serving.as_ref()), markup))
+        @for (index, service) in view.status.services.iter().enumerate() {
+            @let markup = section(view, index, service, csrf, now);
+            (without_green_if(!service.serving.serves(), markup))
         }
     }
 }
@@ -42,32 +34,31 @@ fn section(
     view: &PageView<'_>,
     index: usize,
     service: &ServiceStatus,
-    extension: &ServiceStatusExtension,
     csrf: &str,
     now: SystemTime,
 ) -> Markup {
     let services = &view.status.services;
     let expand_all = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
-    let has_silent_backend = extension.backends.iter().any(|entry| entry.silent_since.is_some());
+    let has_silent_backend = service.backends.iter().any(|entry| entry.silent_since.is_some());
     let is_open = expand_all || service.state != ServiceState::Ready || has_silent_backend;
     html! {
         section .service.several[services.len() > 1] data-key=(service.name)
             aria-labelledby={ "service-" (index) } {
             details open[is_open] {
-                summary { (heading(view, service, extension, index)) }
+                summary { (heading(view, service, index)) }
                 @if let Some(reason) = &service.reason { p .reason { (truncate(reason)) } }
                 @if let Some(series) = view.history.service_series(&service.name)
                     && services.len() > 1 {
-                    @if let Some(answers) = &extension.answers { (last_served(answers, now)) }
+                    (last_served(&service.answers, now))
                     div .charts { (charts::charts_and_table(series)) }
                 }
-                div .wide { (backends::section(service, extension, csrf, now)) }
+                div .wide { (backends::section(service, csrf, now)) }
                 div .columns {
                     div { (instances(view, service, csrf, now)) }
                     div {
                         (descriptor::section(view, service, now))
                         @if let Some(status) = &service.pow { (pow(status, now)) }
-                        (keys(&service.vault, extension.key_on_disk, now))
+                        (keys(&service.vault, service.key_on_disk, now))
                     }
                 }
             }
@@ -82,12 +73,7 @@ fn last_served(answers: &AnswersStatus, now: SystemTime) -> Markup {
 }
 
 /// Renders a service's heading, which stays visible while the service's section is collapsed.
-fn heading(
-    view: &PageView<'_>,
-    service: &ServiceStatus,
-    extension: &ServiceStatusExtension,
-    index: usize,
-) -> Markup {
+fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup {
     let serving =
         service.instances.iter().filter(|instance| instance.state == InstanceState::Serving);
     let streams = service.instances.iter().filter_map(|instance| instance.streams_open).sum();
@@ -98,7 +84,7 @@ fn heading(
     let bytes_out = rates.filter_map(|rate| rate.bytes_out).sum();
     html! {
         h2 id={ "service-" (index) } { (service.name) }
-        (label(service_label(service.state, is_down(extension.serving.as_ref()))))
+        (label(service_label(service.state, !service.serving.serves())))
         span .fact { (serving.count()) "/" (plural(service.instances.len() as u64, "instance")) }
         span .fact { (plural(streams, "stream")) }
         span .fact { (byte_rate(Some(bytes_out))) " to clients" }
@@ -166,7 +152,7 @@ pub(super) fn key_on_disk(key: Option<KeyOnDisk>) -> Markup {
         Some(KeyOnDisk::Plain) => state_label(StateGrade::Warn, "plain"),
         Some(KeyOnDisk::Sealed) => state_label(StateGrade::Good, "sealed"),
         Some(KeyOnDisk::None) => html! { "none" },
-        None => html! { (super::words::UNKNOWN) },
+        _ => html! { (super::words::UNKNOWN) },
     }
 }
 

@@ -6,15 +6,15 @@ mod failures;
 
 use std::time::{Duration, SystemTime};
 
+use rustbalance_status::testing;
 use serde_json::{Value, json};
 
 use super::view::PageView;
 use super::{
-    ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, full_dashboard, live,
-    login, watch,
+    ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, live, login, watch,
 };
 use crate::limits;
-use crate::status::{EventStatus, ProcessStatus, PublishedStatus, StatusExtension};
+use crate::status::{EventStatus, FullStatus, PublishedStatus};
 
 /// Ends every context of HTML that it could stand in.
 const HOSTILE: &str = "\"'><script>alert(1)</script><!-- &amp; </title></textarea>";
@@ -38,7 +38,7 @@ fn service(text: &str, instances: u16) -> Value {
 }
 
 /// A process whose every text is this, with so many services.
-fn status(text: &str, services: usize) -> ProcessStatus {
+fn status(text: &str, services: usize) -> FullStatus {
     let status = json!({ "version": text, "turbo": true, "io": text, "clock_skew_ms": -5,
         "turbo_status": { "enabled": true, "instances": 4, "instances_max": 256, "cores": 2,
             "chosen_by": "operator", "serving": 3, "leaving": 1, "settled": false },
@@ -52,7 +52,7 @@ fn status(text: &str, services: usize) -> ProcessStatus {
             "members": [{ "node": text, "member": 1, "state": "suspect",
                 "points": 3, "skew_ms": -5, "heard_ms": 6 }] },
         "services": vec![service(text, 3); services] });
-    serde_json::from_value(status).expect("it has the document's form")
+    testing::status(status)
 }
 
 /// The published descriptors of a service with this name, whose every text is the name.
@@ -69,7 +69,17 @@ fn published(text: &str) -> Vec<PublishedStatus> {
 
 /// The dashboard with every text from outside being this.
 fn dashboard_of(text: &str, services: usize) -> String {
-    let (status, published) = (status(text, services), published(text));
+    let mut status = json!(status(text, services));
+    status["serving"] = json!({ "level": "down", "step": "guards", "cause": text });
+    status["links"][0]["purpose"] = json!(text);
+    status["cluster"]["events"] = json!([
+        { "at": text, "kind": text, "reason": text, "added": [text] },
+        { "at": "2999-01-01T00:00:00Z", "kind": "swap", "removed": [text] }]);
+    let backend = &mut status["services"][0]["backends"][0];
+    backend["last_error"] = json!(text);
+    backend["recent_connect"] = json!({ "median_ms": 1, "p99_ms": 2 });
+    let status = testing::status(status);
+    let published = published(text);
     let event = EventStatus {
         number: 1,
         at: text.to_owned(),
@@ -80,15 +90,8 @@ fn dashboard_of(text: &str, services: usize) -> String {
     let history = History::new();
     let view =
         PageView { status: &status, published: &published, history: &history, events: &[event] };
-    let backend = json!({ "last_error": text, "recent_connect": { "median_ms": 1, "p99_ms": 2 } });
-    let extension = json!({ "recent": {}, "links": [{ "purpose": text }],
-        "cluster": { "events": [{ "at": text, "kind": text, "reason": text, "added": [text] },
-            { "at": "2999-01-01T00:00:00Z", "kind": "swap", "removed": [text] }] },
-        "serving": { "level": "down", "step": "guards", "cause": text },
-        "services": [{ "serving": { "level": "down" }, "backends": [backend] }] });
-    let extension: StatusExtension = serde_json::from_value(extension).expect("it has the form");
     let notice = ActionNotice::Refused(text.to_owned());
-    full_dashboard(&view, &extension, text, Some(&notice)).into_string()
+    dashboard(&view, text, Some(&notice)).into_string()
 }
 
 /// Every page, with every text from outside being this.
@@ -113,8 +116,8 @@ fn tags(page: &str) -> Vec<&str> {
 #[test]
 fn a_node_with_a_plain_key_and_a_failed_write_is_marked() {
     let member = json!({ "key_on_disk": "plain", "unstored": true });
-    let extension = serde_json::from_value(json!({ "cluster": { "members": [member] } }));
-    let table = super::cluster::nodes(&status("a", 1), &extension.expect("it has the form")).0;
+    let status = testing::status(json!({ "cluster": { "members": [member] } }));
+    let table = super::cluster::nodes(&status).0;
     assert!(table.contains("plain<") && table.contains("cannot store changes"), "{table}");
 }
 
@@ -186,7 +189,7 @@ fn only_the_page_that_hides_its_fields_reloads_itself() {
     let page = dashboard(&view, "t0ken", None).into_string();
     assert!(!page.contains("http-equiv") && !page.contains("class=\"reloads"), "{page}");
     assert!(page.contains("<a href=\"/watch\">every 30 s</a>"), "{page}");
-    let page = watch(&view, &StatusExtension::default(), "t0ken").into_string();
+    let page = watch(&view, "t0ken").into_string();
     assert!(page.contains("<noscript><meta http-equiv=\"refresh\" content=\"30\">"), "{page}");
     assert!(page.contains("class=\"reloads\""), "{page}");
     assert!(STYLE.contains("html:not(.script) .reloads .controls { display: none; }"));
@@ -212,7 +215,7 @@ fn without_javascript_the_slider_is_sent_and_has_an_even_scale() {
 fn a_process_that_just_starts_has_a_dashboard() {
     let status = json!({ "version": "1", "turbo": true, "io": "uring", "clock_skew_ms": null,
         "links": [], "services": [] });
-    let status: ProcessStatus = serde_json::from_value(status).expect("it has the form");
+    let status = testing::status(status);
     let view = PageView { status: &status, published: &[], history: &History::new(), events: &[] };
     let page = dashboard(&view, "t0ken", None).into_string();
     assert!(page.contains("No service yet"), "{page}");
@@ -272,7 +275,7 @@ fn charts_show_what_was_noted() {
 #[test]
 fn hydras_figures_are_shown_once_an_instance_was_replaced() {
     let mut status = status("plain", 1);
-    let page = |status: &ProcessStatus| {
+    let page = |status: &FullStatus| {
         live(&PageView { status, published: &[], history: &History::new(), events: &[] })
     };
     status.services[0].instances[0].baseline_per_second = Some(12.34);

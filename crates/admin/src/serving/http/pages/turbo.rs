@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::parts::csrf_field;
-use super::words::plural;
+use super::words::{grade_class, plural};
 use crate::limits;
 use crate::status::view::instance_label;
 use crate::status::{
-    CapacityStatus, ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus,
+    CapacityStatus, ChosenBy, Engine, FullStatus, InstanceState, ServiceStatus, TurboStatus,
 };
 
 /// With up to this many services, each has a status line of its own. With more, services with the
@@ -25,7 +25,7 @@ const SCALE_LABELS_MAX: u16 = 12;
 
 /// Renders the section at the top of the dashboard.
 pub(super) fn section(
-    status: &ProcessStatus,
+    status: &FullStatus,
     capacity: Option<&CapacityStatus>,
     csrf: &str,
 ) -> Markup {
@@ -130,7 +130,7 @@ fn progress(turbo: &TurboStatus) -> Markup {
 
 /// Renders a row of boxes, one for each instance of this machine. A box's colour is the worst state
 /// that the instance has at any service.
-fn state_boxes(status: &ProcessStatus) -> Markup {
+fn state_boxes(status: &FullStatus) -> Markup {
     let mut worst_states = BTreeMap::<u16, InstanceState>::new();
     // `Arti` runs in this process, and `Ctor` in a C tor daemon that this process has started.
     let is_local = |engine| matches!(engine, Engine::Arti | Engine::Ctor);
@@ -145,7 +145,7 @@ fn state_boxes(status: &ProcessStatus) -> Markup {
         @if !worst_states.is_empty() && worst_states.len() <= limits::PAGES_STRIP_MAX {
             div .strip aria-hidden="true" {
                 @for state in worst_states.values() {
-                    i class=(instance_label(*state, None).grade.class()) {}
+                    i class=(grade_class(instance_label(*state, None).grade)) {}
                 }
             }
         }

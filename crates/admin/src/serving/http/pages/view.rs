@@ -1,13 +1,13 @@
 //! The data from which each part of the dashboard is rendered.
 
 use super::history::History;
-use crate::status::{EventStatus, ProcessStatus, PublishedStatus};
+use crate::status::{EventStatus, FullStatus, PublishedStatus};
 
 /// One snapshot of the process, for the dashboard.
 #[derive(Clone, Copy, Debug)]
 pub struct PageView<'a> {
     /// The status of the process and its services.
-    pub status: &'a ProcessStatus,
+    pub status: &'a FullStatus,
     /// The published descriptors of each service, with the state of the upload to each HSDir.
     pub published: &'a [PublishedStatus],
     /// The last hour's samples, for the charts.

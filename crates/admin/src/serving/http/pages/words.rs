@@ -98,23 +98,21 @@ pub(super) fn label(StateLabel { word, grade }: StateLabel) -> Markup {
     state_label(grade, word)
 }
 
-impl StateGrade {
-    /// Returns the grade's CSS class.
-    pub(super) fn class(self) -> &'static str {
-        match self {
-            StateGrade::Good => "good",
-            StateGrade::Pending => "soon",
-            StateGrade::Inactive => "idle",
-            StateGrade::Plain => "plain",
-            StateGrade::Warn => "warn",
-            StateGrade::Bad => "bad",
-        }
+/// Returns the grade's CSS class.
+pub(super) fn grade_class(grade: StateGrade) -> &'static str {
+    match grade {
+        StateGrade::Good => "good",
+        StateGrade::Pending => "soon",
+        StateGrade::Inactive => "idle",
+        StateGrade::Plain => "plain",
+        StateGrade::Warn => "warn",
+        StateGrade::Bad => "bad",
     }
 }
 
 /// Renders `word`, the name of a state, with the colour and the mark of `grade`.
 pub(super) fn state_label(grade: StateGrade, word: &str) -> Markup {
-    html! { span class={ "state " (grade.class()) } { (word) } }
+    html! { span class={ "state " (grade_class(grade)) } { (word) } }
 }
 
 /// If `is_down`, shows every good state in `markup` as a plain one. A green mark on a working part
@@ -126,7 +124,7 @@ pub(super) fn without_green_if(is_down: bool, markup: Markup) -> Markup {
     if !is_down {
         return markup;
     }
-    let class = |grade: StateGrade| format!("class=\"state {}\"", grade.class());
+    let class = |grade: StateGrade| format!("class=\"state {}\"", grade_class(grade));
     PreEscaped(markup.into_string().replace(&class(StateGrade::Good), &class(StateGrade::Plain)))
 }
 

@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 
 use super::{Served, while_served};
 use crate::serving::tests::sample;
-use crate::status::FullStatus;
 
 /// Ask the API with the token: the status code and the JSON.
 fn ask(served: &Served, what: &str, body: &str) -> (u16, Value) {
@@ -17,7 +16,7 @@ fn ask(served: &Served, what: &str, body: &str) -> (u16, Value) {
 fn the_status_is_the_status_document_and_parts_of_it_can_be_asked_for() {
     while_served(|served| {
         let (code, status) = ask(served, "GET /api/v1/status", "");
-        let document = serde_json::to_value(FullStatus::from(sample())).expect("JSON");
+        let document = serde_json::to_value(sample()).expect("JSON");
         assert_eq!((code, status), (200, document));
         let (_, published) = ask(served, "GET /api/v1/descriptors", "");
         assert_eq!(published[0]["descriptors"][0]["revision"], 123);

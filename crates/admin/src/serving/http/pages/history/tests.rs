@@ -2,25 +2,22 @@
 
 use std::time::{Duration, SystemTime};
 
+use rustbalance_status::testing;
 use serde_json::json;
 
 use super::{History, InstanceRates, MINUTES_MAX, SeriesCounts, SeriesKind};
-use crate::status::{CoreStatus, ProcessStatus, StatusExtension};
+use crate::status::FullStatus;
 
 /// Services by name with their instances: number, introductions, bytes to clients, CPU time.
 type Services<'a> = &'a [(&'a str, &'a [(u16, u64, u64, u64)])];
 
 /// A status that counts this.
-fn status(services: Services<'_>) -> ProcessStatus {
+fn status(services: Services<'_>) -> FullStatus {
     let instance = |&(id, introductions, bytes_out, _): &(u16, u64, u64, u64)| {
         json!({ "id": id, "engine": "arti", "core": id, "state": "serving", "intro_points": 3,
             "introductions_total": introductions, "bytes_out_total": bytes_out })
     };
-    let core = |&(id, _, _, cpu_ms): &(u16, u64, u64, u64)| CoreStatus {
-        core: Some(id),
-        cpu_ms: Some(cpu_ms),
-        ..CoreStatus::default()
-    };
+    let core = |&(id, _, _, cpu_ms): &(u16, u64, u64, u64)| json!({ "core": id, "cpu_ms": cpu_ms });
     let cores = services.iter().flat_map(|(_, instances)| instances.iter().map(core));
     let service = |(name, instances): &(&str, &[(u16, u64, u64, u64)])| {
         json!({ "name": name, "onion": "", "state": "ready", "reason": null, "summary": "",
@@ -30,7 +27,7 @@ fn status(services: Services<'_>) -> ProcessStatus {
     let status = json!({ "version": "1", "turbo": true, "io": "uring", "clock_skew_ms": null,
         "cores": cores.collect::<Vec<_>>(),
         "links": [], "services": services.iter().map(service).collect::<Vec<_>>() });
-    serde_json::from_value(status).expect("it has the document's form")
+    testing::status(status)
 }
 
 /// So many seconds after some full minute.
@@ -121,9 +118,8 @@ fn refused_and_unanswered_streams_are_failures() {
     for (seconds, refused, unanswered) in [(0, 0, 0), (10, 15, 20)] {
         let mut status = status(&[("main", &[(0, 0, 0, 0)])]);
         status.services[0].instances[0].streams_refused_total = Some(refused);
-        let extension = json!({ "services": [{ "answers": { "unanswered_total": unanswered } }] });
-        let extension: StatusExtension = serde_json::from_value(extension).expect("the form");
-        history.note_full(at(seconds), &status, &extension);
+        status.services[0].answers.unanswered_total = unanswered;
+        history.note(at(seconds), &status);
     }
     assert_eq!(history.process_series().sum(SeriesKind::Failures), 35);
 }

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, SystemTime};
 
+use rustbalance_status::testing;
 use rustbalance_types::clock::{self, rfc3339};
 use serde_json::{Value, json};
 
 use super::failures::{assert_has, healthy, page_with};
 use crate::serving::http::pages::{History, PageView, overview};
-use crate::status::{FullStatus, RouletteStatus};
 
 /// Returns a status in which each letter of `conditions` is the initial of a node's condition.
 fn status(conditions: &str) -> Value {
@@ -23,14 +23,10 @@ fn status(conditions: &str) -> Value {
     status
 }
 
-fn parse(status: Value) -> FullStatus {
-    serde_json::from_value(status).expect("it has the document's form")
-}
-
 fn section(status: Value, history: &History, now: SystemTime) -> String {
-    let status = parse(status);
+    let status = testing::status(status);
     let view = PageView { status: &status, published: &[], history, events: &[] };
-    overview::section(&view, &status.extension, "", now).into_string().replace('\u{a0}', " ")
+    overview::section(&view, "", now).into_string().replace('\u{a0}', " ")
 }
 
 #[test]
@@ -41,7 +37,7 @@ fn the_first_screen_has_each_node_the_publisher_the_next_draw_and_the_last_hour(
     let steps = [(70, "ppsss"), (45, "sspps"), (20, "psssp"), (14, "pspsg"), (4, "psfpg")];
     for (since, conditions) in steps {
         let until = steps.iter().map(|step| step.0).find(|next| *next < since).unwrap_or(0);
-        let sample = parse(status(conditions));
+        let sample = testing::status(status(conditions));
         (until + 1..=since).rev().for_each(|minutes| history.note(ago(minutes), &sample));
     }
     let event = |minutes, kind: &str, reason: &str, added: &[&str], removed: &[&str]| {
@@ -57,10 +53,8 @@ fn the_first_screen_has_each_node_the_publisher_the_next_draw_and_the_last_hour(
         event(4, "swap", "flood", &["node-d"], &["node-c"]),
     ]);
     let next_at = Some(rfc3339(now + Duration::from_secs(330)));
-    let roulette = &mut status["services"][0]["roulette"];
-    *roulette = json!(RouletteStatus { next_at, epoch: 3, ..RouletteStatus::default() });
-    roulette["level"] = json!("calm");
-    roulette["state"] = json!("running");
+    status["services"][0]["roulette"] =
+        json!({ "level": "calm", "state": "running", "epoch": 3, "next_at": next_at });
 
     let page = page_with("cluster", status.clone(), &history);
     let (top, _) = page.split_once("id=\"questions\"").expect("the page has the questions");
@@ -79,7 +73,7 @@ fn a_short_fault_stays_in_the_strip_and_a_time_without_members_is_not_filled_in(
     let at = |seconds: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds);
     let mut history = History::new();
     for (seconds, conditions) in [(0, "p"), (10, "f"), (20, "s"), (60, ""), (120, "")] {
-        history.note(at(seconds), &parse(status(conditions)));
+        history.note(at(seconds), &testing::status(status(conditions)));
     }
     let top = section(status("p"), &history, at(180));
     assert_has(&top, &["56 min, then flooded 1 min, then not recorded 2 min, then published 1"]);

@@ -4,11 +4,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rustbalance_status::testing;
 use rustbalance_types::clock::{self, rfc3339};
 use serde_json::{Value, json};
 
-use crate::serving::http::pages::{History, ICON, PageView, STYLE, full_dashboard};
-use crate::status::{FullStatus, PublishedStatus};
+use crate::serving::http::pages::{History, ICON, PageView, STYLE, dashboard};
+use crate::status::PublishedStatus;
 
 /// The class of a state with a green mark.
 const GREEN: &str = "class=\"state good\"";
@@ -68,13 +69,14 @@ fn page(name: &str, status: Value) -> String {
 
 /// As [`page`], with this last hour.
 pub(super) fn page_with(name: &str, status: Value, history: &History) -> String {
-    let status: FullStatus = serde_json::from_value(status).expect("it has the document's form");
+    let status = testing::status(status);
     let published = json!([{ "service": "main", "onion": "", "descriptors": [
         { "period": 20_805, "revision": 2, "variants": 1, "intro_points": 6, "size_bytes": 14_000,
-          "hsdirs_ok": 8, "hsdirs_total": 8, "published_at": ago(1800) }] }]);
+          "hsdirs_ok": 8, "hsdirs_total": 8, "published_at": ago(1800), "documents": [],
+          "hsdirs": [] }] }]);
     let published: Vec<PublishedStatus> = serde_json::from_value(published).expect("the form");
-    let view = PageView { status: &status.process, published: &published, history, events: &[] };
-    let page = full_dashboard(&view, &status.extension, "", None).into_string();
+    let view = PageView { status: &status, published: &published, history, events: &[] };
+    let page = dashboard(&view, "", None).into_string();
     if let Some(directory) = std::env::var_os("RUSTBALANCE_PAGES").map(PathBuf::from) {
         let file = format!("{name}.html");
         let local = page.replace("\"/style.css\"", "\"style.css\"");

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rustbalance_policy::limits::HYDRA_SWAPS_PER_HOUR_DEFAULT;
-use rustbalance_policy::roulette::{Level, Rules};
+use rustbalance_policy::roulette::{RouletteLevel, Rules};
 use rustbalance_types::clock;
 
 use self::attacker::{Aim, SimulatedFlood};
@@ -64,8 +64,8 @@ struct ClusterOutcome {
 impl FloodCase {
     fn cluster(self, is_auto: bool, seed: u64, now: Instant) -> SimulatedCluster {
         let (size, level) = match self.shape {
-            ClusterShape::Roulette(size) => (size, Level::Calm),
-            ClusterShape::Standby => (3, Level::Off),
+            ClusterShape::Roulette(size) => (size, RouletteLevel::Calm),
+            ClusterShape::Standby => (3, RouletteLevel::Off),
         };
         let rules = Rules {
             level,

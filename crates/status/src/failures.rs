@@ -1,9 +1,9 @@
 //! Adds up the counters of the status that stand for clients who were not served. The dashboard's
-//! chart and [`RecentStatus::failed`](super::RecentStatus::failed) both use these sums.
+//! chart and [`RecentStatus::failed`](crate::RecentStatus::failed) both use these sums.
 //!
 //! Both also add `memory.refused_total`, which belongs to no service or instance.
 
-use super::{Engine, InstanceStatus, ProcessStatus, ServiceStatus, ServiceStatusExtension};
+use crate::{Engine, FullStatus, InstanceStatus, ServiceStatus};
 
 /// Returns the introductions that an instance could not serve, and the streams that it refused.
 pub fn instance_failures(instance: &InstanceStatus) -> u64 {
@@ -22,16 +22,11 @@ pub fn instance_failures(instance: &InstanceStatus) -> u64 {
 /// Returns the failures that belong to no instance: streams without a whole answer, streams that a
 /// listener refused, and introductions that were dropped in or after the queue of proof of work. A
 /// reload can reset each of the three counts separately.
-pub fn service_failures(
-    status: &ProcessStatus,
-    service: &ServiceStatus,
-    extension: &ServiceStatusExtension,
-) -> [u64; 3] {
+pub fn service_failures(status: &FullStatus, service: &ServiceStatus) -> [u64; 3] {
     let listeners = status.listens.iter().filter(|listener| listener.service == service.name);
-    let answers = extension.answers.as_ref();
     let pow = service.pow.as_ref();
     [
-        answers.map_or(0, |answers| answers.unanswered_total + answers.interrupted_total),
+        service.answers.unanswered_total + service.answers.interrupted_total,
         listeners.map(|listener| listener.streams_refused_total).sum::<u64>(),
         pow.map_or(0, |pow| pow.trimmed_total + pow.expired_total + pow.dropped_total),
     ]

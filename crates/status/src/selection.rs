@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// A change of the nodes whose introduction points the descriptors list. Displays as a sentence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[non_exhaustive]
 pub struct SelectionEvent {
     /// The time of the decision (RFC 3339, UTC).

@@ -1,40 +1,46 @@
-//! The types in which the status report describes a service: its state, descriptors, uploads, keys
-//! and proof of work. The crates `onion` and `vault` fill them in, and the crate `admin` shows
-//! them.
+//! The answers of `descriptor show` and `descriptor verify`, which list each HSDir. They are not
+//! part of [`FullStatus`](crate::FullStatus).
 //!
 //! A *live* time period is one for which descriptors are published now.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-/// The state of a service.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ServiceState {
-    /// The service has never been ready; the status has the reason.
-    #[default]
-    Starting,
-    /// The first descriptors are being uploaded.
-    Publishing,
-    /// At least half of each live period's HSDirs have a descriptor.
-    Ready,
-    /// The service was ready, and now has a problem; the status has the reason.
-    Degraded,
-    /// The service accepts no new client, and waits for the open streams to end.
-    Draining,
+use crate::DescriptorStatus;
+
+/// The published descriptors of one service, HSDir by HSDir: `rustbalance descriptor show`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishedStatus {
+    /// Name of the service.
+    pub service: String,
+    /// The onion address, with `.onion`.
+    pub onion: String,
+    /// One descriptor for each time period that is published now.
+    pub descriptors: Vec<PublishedDescriptor>,
 }
 
-/// The program that runs an instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Engine {
-    /// This process.
-    Arti,
-    /// A C tor daemon that this process runs.
-    Ctor,
-    /// Another machine: this process fetches the instance's descriptor.
-    Remote,
-    /// Another node of the cluster.
-    Node,
+/// One published descriptor, HSDir by HSDir.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishedDescriptor {
+    /// The descriptor's fields as they appear in the status.
+    #[serde(flatten)]
+    pub descriptor: DescriptorStatus,
+    /// The descriptor's variants: different documents with the same revision counter.
+    pub documents: Vec<VariantStatus>,
+    /// The state of the upload to each HSDir.
+    pub hsdirs: Vec<UploadStatus>,
+}
+
+/// One variant of a descriptor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VariantStatus {
+    /// Its number, from 0.
+    pub variant: usize,
+    /// Its size.
+    pub size_bytes: usize,
+    /// How many points of each instance are in it.
+    pub points: Vec<Share>,
 }
 
 /// How many of its points an instance has in a descriptor.
@@ -54,17 +60,6 @@ impl Share {
         instances.for_each(|instance| *counts.entry(instance).or_default() += 1);
         counts.into_iter().map(|(instance, points)| Share { instance, points }).collect()
     }
-}
-
-/// One variant of a descriptor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VariantStatus {
-    /// Its number, from 0.
-    pub variant: usize,
-    /// Its size.
-    pub size_bytes: usize,
-    /// How many points of each instance are in it.
-    pub points: Vec<Share>,
 }
 
 /// An HSDir's position on the hash ring of a time period.
@@ -111,6 +106,32 @@ pub enum UploadState {
     Ok,
     /// The last attempt failed; it is tried again.
     Failed,
+}
+
+/// The descriptors that the HSDirs of one service hold: `rustbalance descriptor verify`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifiedStatus {
+    /// Name of the service.
+    pub service: String,
+    /// The onion address, with `.onion`.
+    pub onion: String,
+    /// A problem, as a sentence for the operator: nothing is published, or another process has the
+    /// key.
+    pub reason: Option<String>,
+    /// Whether another process seems to have the service's key.
+    pub alarm: bool,
+    /// The names of the cluster's other nodes. The map's key is the instance number under which a
+    /// node's introduction points are listed.
+    pub nodes: BTreeMap<usize, String>,
+    /// The result for each HSDir; `None` if no HSDir could be asked.
+    pub verification: Option<Verification>,
+}
+
+impl VerifiedStatus {
+    /// Whether every HSDir holds the newest descriptor, and no other process has the key.
+    pub fn is_good(&self) -> bool {
+        !self.alarm && self.verification.as_ref().is_some_and(Verification::is_good)
+    }
 }
 
 /// The result of a full check, which fetches the descriptor from every HSDir.
@@ -188,84 +209,4 @@ pub enum HeldState {
     Unreachable,
     /// A document that our key did not sign, or whose signature has expired.
     Unreadable,
-}
-
-/// Counts the attempts to upload a descriptor, by their outcome.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UploadCounts {
-    /// The HSDir accepted the descriptor.
-    pub taken_total: u64,
-    /// The HSDir refused the descriptor.
-    pub refused_total: u64,
-    /// The descriptor was sent, but the HSDir did not confirm it.
-    pub no_receipt_total: u64,
-    /// The descriptor could not be sent.
-    pub failed_total: u64,
-}
-
-/// Proof of work of one service, on this machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PowStatus {
-    /// Whether proof of work is enabled.
-    pub enabled: bool,
-    /// The effort that descriptors suggest, or are about to.
-    pub suggested_effort: u32,
-    /// The number of introductions in the queue, which is ordered by effort.
-    pub queue: u64,
-    /// Solutions that were valid.
-    pub verified_total: u64,
-    /// Solutions that were wrong, or for an unknown seed.
-    pub invalid_total: u64,
-    /// Solutions that were refused because they had been used before.
-    pub replayed_total: u64,
-    /// Introductions that a full queue has dropped.
-    pub trimmed_total: u64,
-    /// Introductions that waited too long.
-    pub expired_total: u64,
-    /// Introductions that reached the front of the queue, but that no core or node could serve.
-    pub dropped_total: u64,
-    /// When the first of the current seeds expires (RFC 3339, UTC).
-    pub seed_until: Option<String>,
-}
-
-/// Whether descriptors can be signed. The variants are ordered from best to worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum KeysState {
-    /// Descriptors can be signed.
-    #[default]
-    Open,
-    /// The encrypted (sealed) keys are locked. Only the time periods that began before the locking
-    /// are still published.
-    Locked,
-    /// The credentials have expired. Credentials allow publishing for some time periods without the
-    /// master key.
-    Expired,
-    /// There are no credentials for the current time, or none that match this network's time
-    /// periods.
-    Missing,
-}
-
-/// Whether a service's keys are the master key or credentials.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum KeysKind {
-    /// The master key.
-    #[default]
-    Master,
-    /// Credentials for a window of time periods.
-    Credentials,
-}
-
-/// The protection of a secret in memory, weakest first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Protection {
-    /// The secret may be swapped, and root can read it.
-    #[default]
-    Plain,
-    /// The secret is neither swapped nor in core dumps; root can read it.
-    Locked,
-    /// Only this process can read the secret.
-    Secret,
 }

@@ -1,11 +1,12 @@
-//! The part of the status document that describes the cluster.
+//! The cluster and its nodes.
 
 use serde::{Deserialize, Serialize};
 
-use super::{KeysState, NodesHydraStatus, SelectionEvent};
+use crate::{KeyOnDisk, KeysState, NodesHydraStatus, SelectionEvent};
 
 /// A cluster, as one of its nodes knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ClusterStatus {
     /// The cluster's id in hexadecimal; `None` while this node is in no cluster.
     pub id: Option<String>,
@@ -35,58 +36,24 @@ pub struct ClusterStatus {
     pub takeovers_total: u64,
     /// Frames from other machines that were not valid requests. The connection was closed after
     /// each such frame.
-    #[serde(default)]
     pub wrong_frames_total: u64,
     /// Nodes that were missing when the cluster was re-created, and that have neither returned nor
     /// been evicted. They may be running a cluster of their own. So while this list is not empty,
     /// this cluster takes the address over only if they serve no visitor.
-    #[serde(default)]
     pub lost: Vec<String>,
     /// Nodes that are absent but not evicted: they can return without a new ticket.
-    #[serde(default)]
     pub away: Vec<String>,
     /// The state of Hydra, which replaces a flooded node with a standby node.
-    #[serde(default)]
     pub hydra: NodesHydraStatus,
     /// The problem that keeps this node from taking part in the cluster, if there is one.
     pub trouble: Option<String>,
     /// Services that are configured to get their keys from the cluster (`key = "cluster"`), and
     /// whose keys have not arrived. They are missing from the status document's `services`.
-    #[serde(default)]
     pub services_without_keys: Vec<String>,
     /// The descriptors that were last published, by any node of the cluster.
-    #[serde(default)]
     pub published: Vec<ClusterDescriptor>,
-}
-
-/// The cluster fields that were added after the release of [`ClusterStatus`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct ClusterStatusExtension {
-    /// One entry for each of [`ClusterStatus::members`], in the same order.
-    pub members: Vec<NodeStatusExtension>,
     /// The recent changes of the published nodes, oldest first.
     pub events: Vec<SelectionEvent>,
-}
-
-impl ClusterStatusExtension {
-    /// Returns an extension with an empty entry for each member of `cluster`.
-    pub(super) fn empty_for(cluster: &ClusterStatus) -> ClusterStatusExtension {
-        let members = vec![NodeStatusExtension::default(); cluster.members.len()];
-        ClusterStatusExtension { members, ..Default::default() }
-    }
-}
-
-/// The last descriptor that a node of the cluster has announced for a time period.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterDescriptor {
-    /// The service's name.
-    pub service: String,
-    /// Number of the time period.
-    pub period: u64,
-    /// The descriptor's revision counter.
-    pub revision: u64,
 }
 
 impl ClusterStatus {
@@ -122,6 +89,18 @@ impl ClusterStatus {
     }
 }
 
+/// The last descriptor that a node of the cluster has announced for a time period.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterDescriptor {
+    /// The service's name.
+    pub service: String,
+    /// Number of the time period.
+    pub period: u64,
+    /// The descriptor's revision counter.
+    pub revision: u64,
+}
+
 /// A node's role in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -140,7 +119,8 @@ pub enum NodeRole {
 }
 
 /// A node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct NodeStatus {
     /// The node's name.
     pub node: String,
@@ -155,11 +135,9 @@ pub struct NodeStatus {
     /// The time since the last message from the node; `None` for the local node.
     pub heard_ms: Option<u64>,
     /// Whether the descriptors list the node's introduction points; if not, the node is a standby.
-    #[serde(default)]
     pub named: bool,
     /// Whether the node's introduction points are flooded, and the node could not replace them with
     /// standby points of its own.
-    #[serde(default)]
     pub flooded: bool,
     /// Whether the node can use the services' keys; `None` if that is not known.
     pub keys: Option<KeysState>,
@@ -169,15 +147,8 @@ pub struct NodeStatus {
     pub bytes_in_per_second: Option<u64>,
     /// Bytes a second to the node's clients.
     pub bytes_out_per_second: Option<u64>,
-}
-
-/// The node fields that were added after the release of [`NodeStatus`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct NodeStatusExtension {
     /// The service keys on the node's disk, as it has last reported them; `None` if unknown.
-    pub key_on_disk: Option<super::KeyOnDisk>,
+    pub key_on_disk: Option<KeyOnDisk>,
     /// Whether the node holds a change in memory that it has failed to write to its disk.
     pub unstored: bool,
     /// Whether the node is the publisher. Unlike its name, this tells two nodes of one name apart.
@@ -187,7 +158,6 @@ pub struct NodeStatusExtension {
 impl NodeStatus {
     /// Returns the node's state as a short text for display. If a joining or serving node cannot
     /// use its keys, the text gives the state of the keys instead.
-    #[cfg(feature = "admin")]
     pub fn word(&self) -> &'static str {
         match (self.state, self.keys) {
             (NodeState::Suspect, _) => "suspect",
@@ -201,10 +171,11 @@ impl NodeStatus {
 }
 
 /// The state of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
     /// The node has no introduction point yet.
+    #[default]
     Joining,
     /// The node has introduction points.
     Serving,

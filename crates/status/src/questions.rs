@@ -9,13 +9,10 @@ use std::time::SystemTime;
 
 use rustbalance_types::histogram::Percentiles;
 
-use super::pairs::{FullBackend, backends_of, links_of, services_of};
-use super::view::{
+use crate::view::{
     ShownBackendState, StateGrade, age, format_bytes, format_seconds, guard_links, tightening_text,
 };
-use super::{
-    LinkStatusExtension, ProcessStatus, RecentStatus, ServingLevel, ServingStatus, StatusExtension,
-};
+use crate::{BackendStatus, FullStatus, LinkStatus, RecentStatus, ServingLevel, ServingStatus};
 
 /// The reply is a warning if at least this percentage of all clients fails. Some clients always
 /// fail, since they choose the rendezvous point and may leave.
@@ -56,26 +53,19 @@ impl QuestionReply {
     }
 }
 
-/// Returns the three replies; none if the status comes from an earlier release.
-pub fn replies(
-    status: &ProcessStatus,
-    extension: &StatusExtension,
-    now: SystemTime,
-) -> Vec<QuestionReply> {
-    let Some(recent) = &extension.recent else { return Vec::new() };
-    let backends: Vec<FullBackend<'_>> = services_of(status, extension)
-        .flat_map(|(service, extension)| backends_of(service, extension))
-        .collect();
+/// Returns the three replies.
+pub fn replies(status: &FullStatus, now: SystemTime) -> Vec<QuestionReply> {
+    let backends = Vec::from_iter(status.services.iter().flat_map(|service| &service.backends));
     vec![
-        reachability(extension, recent, &backends, now),
-        speed(recent, &backends),
-        bottleneck(status, extension, recent, &backends),
+        reachability(status, &backends, now),
+        speed(&status.recent, &backends),
+        bottleneck(status, &backends),
     ]
 }
 
 /// Returns the capacity in the form of a further reply, for a terminal.
-pub fn capacity(extension: &StatusExtension) -> Option<QuestionReply> {
-    let capacity = extension.capacity.as_ref()?;
+pub fn capacity(status: &FullStatus) -> Option<QuestionReply> {
+    let capacity = status.capacity.as_ref()?;
     let grade = if capacity.limit.is_some() { StateGrade::Warn } else { StateGrade::Plain };
     let headline = capacity.to_string();
     Some(QuestionReply { question: "Capacity", grade, headline, facts: Vec::new() })
@@ -85,39 +75,37 @@ fn fact(label: &str, value: String) -> (String, String) {
     (label.to_owned(), value)
 }
 
-fn count_in_state(backends: &[FullBackend<'_>], state: ShownBackendState) -> usize {
-    backends.iter().filter(|backend| ShownBackendState::of(**backend) == state).count()
+fn count_in_state(backends: &[&BackendStatus], state: ShownBackendState) -> usize {
+    backends.iter().filter(|backend| ShownBackendState::of(backend) == state).count()
 }
 
 /// Answers whether clients get through: the failing step if there is one, and how clients fare.
 fn reachability(
-    extension: &StatusExtension,
-    recent: &RecentStatus,
-    backends: &[FullBackend<'_>],
+    status: &FullStatus,
+    backends: &[&BackendStatus],
     now: SystemTime,
 ) -> QuestionReply {
-    let serving = extension.serving.as_ref();
+    let FullStatus { serving, recent, .. } = status;
     let RecentStatus { served, refused, abandoned, .. } = *recent;
     let failed = recent.failed.saturating_sub(refused);
     let total = served.saturating_add(failed);
     let percent = failed.saturating_mul(100) / total.max(1);
     let many_fail = percent >= FAILED_PERCENT_MIN && (failed >= FAILED_MIN || served == 0);
     let has_silent = count_in_state(backends, ShownBackendState::Silent) > 0;
-    let (grade, headline) = match serving.map(|serving| serving.level) {
-        Some(ServingLevel::Down) => (StateGrade::Bad, "no"),
-        Some(ServingLevel::Degraded) => (StateGrade::Warn, "in part"),
+    let (grade, headline) = match serving.level {
+        ServingLevel::Down => (StateGrade::Bad, "no"),
+        ServingLevel::Degraded => (StateGrade::Warn, "in part"),
         _ if has_silent => (StateGrade::Warn, "a backend does not answer"),
-        _ if extension.full_links > 0 && abandoned >= FAILED_MIN => {
+        _ if status.full_links > 0 && abandoned >= FAILED_MIN => {
             (StateGrade::Warn, "clients leave before their answers")
         }
         _ if many_fail => (StateGrade::Warn, "clients fail"),
         _ if served == 0 && refused >= FAILED_MIN => (StateGrade::Warn, "defences refuse clients"),
-        None => (StateGrade::Plain, "not known"),
         _ if recent.last_served_at.is_none() => (StateGrade::Plain, "ready, no client yet"),
         _ => (StateGrade::Good, "yes"),
     };
     let mut facts = Vec::new();
-    if let Some(ServingStatus { step: Some(step), cause, .. }) = serving {
+    if let ServingStatus { step: Some(step), cause, .. } = serving {
         let cause = cause.as_ref().map(|cause| format!(" ({cause})")).unwrap_or_default();
         facts.push(fact("failing step", format!("{step}{cause}")));
     }
@@ -135,26 +123,24 @@ fn reachability(
 }
 
 /// Answers how long a rendezvous takes, and how long the slowest backends take.
-fn speed(recent: &RecentStatus, backends: &[FullBackend<'_>]) -> QuestionReply {
+fn speed(recent: &RecentStatus, backends: &[&BackendStatus]) -> QuestionReply {
     let headline = match recent.rendezvous {
         Some(times) => format!("rendezvous {times}"),
         None => format!("no rendezvous in {}", format_seconds(recent.seconds)),
     };
     let mut used = backends.to_vec();
-    used.retain(|(_, extension)| {
-        extension.recent_connect.is_some() || extension.recent_first_byte.is_some()
-    });
+    used.retain(|backend| backend.recent_connect.is_some() || backend.recent_first_byte.is_some());
     // Sort the slowest backend first. A backend that has sent no byte counts as the slowest.
-    used.sort_by_key(|(_, extension)| {
-        let p99_ms = extension.recent_first_byte.and_then(|times| times.p99_ms);
+    used.sort_by_key(|backend| {
+        let p99_ms = backend.recent_first_byte.and_then(|times| times.p99_ms);
         std::cmp::Reverse(p99_ms.unwrap_or(u64::MAX))
     });
     let text =
         |times: Option<Percentiles>| times.map_or("none".to_owned(), |times| times.to_string());
     let mut facts = Vec::new();
-    for (backend, extension) in used.iter().take(BACKENDS_LISTED_MAX) {
-        facts.push((format!("{} connect", backend.address), text(extension.recent_connect)));
-        facts.push(fact("first byte", text(extension.recent_first_byte)));
+    for backend in used.iter().take(BACKENDS_LISTED_MAX) {
+        facts.push((format!("{} connect", backend.address), text(backend.recent_connect)));
+        facts.push(fact("first byte", text(backend.recent_first_byte)));
     }
     if used.len() > BACKENDS_LISTED_MAX {
         facts.push(fact("other backends", (used.len() - BACKENDS_LISTED_MAX).to_string()));
@@ -163,12 +149,8 @@ fn speed(recent: &RecentStatus, backends: &[FullBackend<'_>]) -> QuestionReply {
 }
 
 /// Answers what slows clients down, with the figures of links, cores, introductions and backends.
-fn bottleneck(
-    status: &ProcessStatus,
-    extension: &StatusExtension,
-    recent: &RecentStatus,
-    backends: &[FullBackend<'_>],
-) -> QuestionReply {
+fn bottleneck(status: &FullStatus, backends: &[&BackendStatus]) -> QuestionReply {
+    let recent = &status.recent;
     let instances = status.services.iter().flat_map(|service| &service.instances);
     let queues = instances
         .flat_map(|instance| [instance.introductions_waiting, instance.rendezvous_waiting]);
@@ -178,15 +160,15 @@ fn bottleneck(
     let is_stuck = status.cores.iter().any(|core| core.core.is_some() && core.waiting_ms > 1000);
     let lags = recent.lag.is_some_and(|lag| lag.p99_ms.is_none_or(|ms| ms > LAG_MS_MAX));
     let count = |state| count_in_state(backends, state);
-    let tightened = extension.services.iter().find_map(|service| service.tightened);
+    let tightened = status.services.iter().find_map(|service| service.tightened);
     let limits = [
         (tightened.is_some(), "admission is tightened"),
         (status.memory.refusing, "memory is short"),
-        (extension.full_links > 0, "a link is full"),
+        (status.full_links > 0, "a link is full"),
         (count(ShownBackendState::Down) > 0, "a backend is down"),
         (count(ShownBackendState::Slow) > 0, "a backend is slow"),
         (count(ShownBackendState::Silent) > 0, "a backend does not answer"),
-        (backends.iter().any(|(backend, _)| backend.queued > 0), "backends are full"),
+        (backends.iter().any(|backend| backend.queued > 0), "backends are full"),
         (is_stuck || lags, "a core lags"),
         (recent.creates_refused > 0, "a guard refuses circuits"),
         (waiting >= INTRODUCTIONS_WAITING_MIN, "introductions wait"),
@@ -197,12 +179,12 @@ fn bottleneck(
     };
     let lag = recent.lag.map_or("not known".to_owned(), |lag| lag.to_string());
     let mut facts = vec![
-        fact("guard links", links_text(&extension.links)),
+        fact("guard links", links_text(&status.links)),
         fact("core lag", lag),
         fact("introductions", format!("{waiting} waiting")),
     ];
     if !backends.is_empty() {
-        let open: u64 = backends.iter().map(|(backend, _)| backend.open).sum();
+        let open: u64 = backends.iter().map(|backend| backend.open).sum();
         let up = count(ShownBackendState::Up);
         let total = backends.len();
         let states = match count(ShownBackendState::Untried) {
@@ -212,7 +194,7 @@ fn bottleneck(
         };
         facts.push(fact("backends", format!("{states}, {open} open")));
     }
-    facts.splice(0..0, full_link_facts(status, extension));
+    facts.splice(0..0, full_link_facts(status));
     if let Some(limits) = tightened {
         facts.insert(0, fact("admission", tightening_text(limits)));
     }
@@ -220,21 +202,20 @@ fn bottleneck(
 }
 
 /// Returns which links are full, and what to do about it; nothing if no link is full.
-fn full_link_facts(status: &ProcessStatus, extension: &StatusExtension) -> Vec<(String, String)> {
-    if extension.full_links == 0 {
+fn full_link_facts(status: &FullStatus) -> Vec<(String, String)> {
+    if status.full_links == 0 {
         return Vec::new();
     }
-    let links = links_of(status, extension);
-    let full = links.filter(|(_, link)| link.full).map(|(link, _)| link.guard.to_string());
+    let full = status.links.iter().filter(|link| link.full).map(|link| link.guard.to_string());
     let full = Vec::from_iter(full);
-    let which = match extension.full_links.saturating_sub(full.len() as u64) {
+    let which = match status.full_links.saturating_sub(full.len() as u64) {
         0 => format!("to relay {}", full.join(", ")),
         direct if full.is_empty() => format!("{direct} direct"),
         direct => format!("to relay {}, and {direct} direct", full.join(", ")),
     };
     let advice = if status.single_onion {
         "if many are full, add bandwidth or a node"
-    } else if guard_links(&extension.links).all(|link| link.full) {
+    } else if guard_links(&status.links).all(|link| link.full) {
         "if the uplink has room, raise [turbo] bandwidth_mbit; else add bandwidth or a node"
     } else {
         "if answers are abandoned, raise [turbo] bandwidth_mbit"
@@ -243,7 +224,7 @@ fn full_link_facts(status: &ProcessStatus, extension: &StatusExtension) -> Vec<(
 }
 
 /// Formats the number of links to guards, and the rates of the busiest link.
-fn links_text(links: &[LinkStatusExtension]) -> String {
+fn links_text(links: &[LinkStatus]) -> String {
     let rate = |bytes: u64| format!("{}/s", format_bytes(bytes));
     let count = guard_links(links).count();
     let rates = guard_links(links)

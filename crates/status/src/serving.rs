@@ -51,7 +51,6 @@ pub enum ServingStep {
 
 /// Whether a new client gets through to a service, or to all services of a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[non_exhaustive]
 pub struct ServingStatus {
     /// Whether all, some or no clients are served.
@@ -68,7 +67,6 @@ pub struct ServingStatus {
 
 /// Whether a new client gets through to one port of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[non_exhaustive]
 pub struct PortServingStatus {
     /// The virtual port.

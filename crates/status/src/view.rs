@@ -5,16 +5,11 @@ use std::time::SystemTime;
 
 use rustbalance_types::clock::unix_seconds;
 
-use super::pairs::FullBackend;
-use super::{
-    BackendState, BackendStatusExtension, Engine, HydraState, HydraStatus, InstanceRole,
-    InstanceState, InstanceStatus, LinkStatusExtension, NodesHydraStatus, ProcessStatus,
-    ServiceState, ServiceStatus, ServingStatus,
+use crate::{
+    AdmissionLimits, BackendState, BackendStatus, ClusterStatus, Engine, FullStatus, HydraState,
+    HydraStatus, InstanceRole, InstanceState, InstanceStatus, LinkStatus, NodeState, NodeStatus,
+    NodesHydraStatus, ServiceState, ServiceStatus,
 };
-#[cfg(feature = "admin")]
-use super::{ClusterStatus, NodeState, NodeStatus};
-use crate::BackendCommand;
-use crate::traffic::AdmissionLimits;
 
 /// How good a state is. Each display gives a grade its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,12 +58,12 @@ pub enum ShownBackendState {
 
 impl ShownBackendState {
     /// Returns the state to show for a backend.
-    pub fn of((backend, extension): FullBackend<'_>) -> ShownBackendState {
+    pub fn of(backend: &BackendStatus) -> ShownBackendState {
         match backend.state {
-            BackendState::Up if extension.silent_since.is_some() => Self::Silent,
-            BackendState::Up if extension.untried => Self::Untried,
+            BackendState::Up if backend.silent_since.is_some() => Self::Silent,
+            BackendState::Up if backend.untried => Self::Untried,
             BackendState::Up => Self::Up,
-            BackendState::Down if extension.last_resort => Self::Slow,
+            BackendState::Down if backend.last_resort => Self::Slow,
             BackendState::Down => Self::Down,
             BackendState::Draining => Self::Draining,
             BackendState::Maintenance => Self::Maintenance,
@@ -88,10 +83,9 @@ impl ShownBackendState {
         }
     }
 
-    /// Returns for how long the backend with these fields has been in this state.
-    pub fn age(self, extension: &BackendStatusExtension, now: SystemTime) -> Option<String> {
-        let since =
-            if self == Self::Silent { &extension.silent_since } else { &extension.state_since };
+    /// Returns for how long `backend` has been in this state.
+    pub fn age(self, backend: &BackendStatus, now: SystemTime) -> Option<String> {
+        let since = if self == Self::Silent { &backend.silent_since } else { &backend.state_since };
         age(since.as_deref()?, now)
     }
 }
@@ -130,7 +124,6 @@ pub fn instance_label(state: InstanceState, role: Option<InstanceRole>) -> State
 }
 
 /// Returns the label of a node of `cluster`.
-#[cfg(feature = "admin")]
 pub fn node_label(cluster: &ClusterStatus, node: &NodeStatus) -> StateLabel {
     // A replaced node closes its points, and a node without points is `Joining`.
     let is_replaced = cluster.hydra.out.contains(&node.node);
@@ -184,7 +177,7 @@ pub fn node_flood_label(hydra: &NodesHydraStatus) -> StateLabel {
 }
 
 /// Says how many addresses of a host name are up, if the name has several.
-pub fn addresses_text(backend: &BackendStatusExtension) -> Option<String> {
+pub fn addresses_text(backend: &BackendStatus) -> Option<String> {
     let count = backend.addresses.filter(|count| *count > 1)?;
     Some(format!("{} of {count} addresses are up", backend.addresses_up?))
 }
@@ -197,19 +190,14 @@ pub fn tightening_text(AdmissionLimits { rate, effort, seconds }: AdmissionLimit
 
 /// Returns the instances of all services, each with its service.
 pub fn instances_of(
-    status: &ProcessStatus,
+    status: &FullStatus,
 ) -> impl Iterator<Item = (&ServiceStatus, &InstanceStatus)> {
     status.services.iter().flat_map(|service| std::iter::repeat(service).zip(&service.instances))
 }
 
 /// Returns the links to guards.
-pub fn guard_links(links: &[LinkStatusExtension]) -> impl Iterator<Item = &LinkStatusExtension> {
+pub fn guard_links(links: &[LinkStatus]) -> impl Iterator<Item = &LinkStatus> {
     links.iter().filter(|link| link.purpose.as_deref() == Some("guard"))
-}
-
-/// Whether it is known that no new client is served.
-pub fn is_down(serving: Option<&ServingStatus>) -> bool {
-    serving.is_some_and(|serving| !serving.serves())
 }
 
 /// Returns the name of an enum's variant in lower case, such as `draining`.
@@ -217,20 +205,10 @@ pub fn variant_name(variant: impl std::fmt::Debug) -> String {
     format!("{variant:?}").to_lowercase()
 }
 
-/// Describes a backend's state after `command`, as the rest of a sentence about the backend.
-pub fn effect_text(command: BackendCommand) -> &'static str {
-    match command {
-        BackendCommand::Ready => "gets streams when it is up",
-        BackendCommand::Drain => "gets no new stream",
-        BackendCommand::Maintenance => "gets no new stream and is not checked",
-    }
-}
-
 /// Returns the word for what runs an instance. [`Engine::Arti`] stands for any instance in this
 /// process, so the word is that of the process's circuit engine.
-pub fn engine_word(status: &ProcessStatus, engine: Engine) -> &str {
+pub fn engine_word(status: &FullStatus, engine: Engine) -> &str {
     match engine {
-        Engine::Arti if status.circuits.is_empty() => "arti",
         Engine::Arti => status.circuits.as_str(),
         Engine::Ctor => "ctor",
         Engine::Remote => "remote",

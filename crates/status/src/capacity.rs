@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 /// What a process can carry, and how much of that it has used in about the last half minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 #[non_exhaustive]
 pub struct CapacityStatus {
     /// What the guards and vanguards are estimated to carry, in Mbit/s. It is a power of two, so
