@@ -33,6 +33,8 @@ mod paths;
 mod scripts;
 #[path = "tidy/shape.rs"]
 mod shape;
+#[path = "tidy/status.rs"]
+mod status;
 #[path = "tidy/tree.rs"]
 mod tree;
 #[path = "tidy/words.rs"]
@@ -66,6 +68,11 @@ fn errors_below_components_are_types() {
 #[test]
 fn files_have_a_doc_and_are_of_a_size_to_read() {
     expect_none("shape", shape::check(Tree::of_this_repository()));
+}
+
+#[test]
+fn a_program_can_name_each_type_of_the_status() {
+    expect_none("status", status::check(Tree::of_this_repository()));
 }
 
 #[test]

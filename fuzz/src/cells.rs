@@ -16,8 +16,8 @@ use rustbalance_circuit::crypto::Backend;
 use rustbalance_circuit::handshake::{HandshakeKind, RelayKeys};
 use rustbalance_circuit::message::{DATA_BYTES_MAX, command};
 use rustbalance_circuit::{
-    CircuitKey, ClientArrival, CloseCause, Engine, Event, Hop, LinkKey, Parameters, Rendezvous,
-    StreamError, StreamKey, VegasParameters,
+    CircuitKey, ClientArrival, CloseCause, Event, Hop, LinkKey, NativeEngine, Parameters,
+    Rendezvous, StreamError, StreamKey, VegasParameters,
 };
 use rustbalance_types::clock;
 
@@ -74,7 +74,7 @@ pub enum Milestone {
 
 /// An engine with one link, and the far sides of its circuits.
 struct FuzzedEngine {
-    engine: Engine,
+    engine: NativeEngine,
     link: LinkKey,
     now: Instant,
     /// Every circuit that was created. The identities of its relays begin with its index.
@@ -120,7 +120,7 @@ pub fn cells(mut input: &[u8]) -> Vec<Milestone> {
 
 impl FuzzedEngine {
     fn new() -> Self {
-        let mut engine = Engine::new(Backend::detect(), [0; 32], MEMORY_BYTES_MAX);
+        let mut engine = NativeEngine::new(Backend::detect(), [0; 32], MEMORY_BYTES_MAX);
         Self {
             link: engine.add_link(),
             engine,

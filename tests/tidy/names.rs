@@ -8,18 +8,7 @@ use crate::tree::{File, Tree};
 /// One concept with a type in each of two areas: as it is configured, as it runs, as it is
 /// reported, or for each of two inputs.
 const ONE_CONCEPT: &[&str] = &[
-    "Cluster",
-    "DescriptorStatus",
-    "Frontend",
-    "Grant",
-    "Hydra",
-    "HydraMode",
-    "Instance",
-    "Reader",
-    "RouletteLevel",
-    "Service",
-    "Tone",
-    "Turbo",
+    "Cluster", "Frontend", "Grant", "Hydra", "Instance", "Reader", "Service", "Tone", "Turbo",
     "Vault",
 ];
 

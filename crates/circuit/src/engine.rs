@@ -1,17 +1,19 @@
 //! The circuit engine, which holds the circuits of one core and does no I/O itself.
 //!
-//! The caller begins a circuit with [`Engine::create`] and adds relays with [`Engine::extend`];
-//! [`Event::Extended`] reports each completed hop. The circuit then gets one of two uses:
+//! The caller begins a circuit with [`NativeEngine::create`] and adds relays with
+//! [`NativeEngine::extend`]; [`Event::Extended`] reports each completed hop. The circuit then gets
+//! one of two uses:
 //!
-//! * [`Engine::join_client`] makes it a rendezvous circuit. [`Event::Begin`] reports each stream,
-//!   which the caller accepts, reads, writes and ends.
-//! * [`Engine::establish`] makes its last relay an introduction point. After
-//!   [`Event::Established`], [`Engine::poll_introduction`] returns the introductions.
+//! * [`NativeEngine::join_client`] makes it a rendezvous circuit. [`Event::Begin`] reports each
+//!   stream, which the caller accepts, reads, writes and ends.
+//! * [`NativeEngine::establish`] makes its last relay an introduction point. After
+//!   [`Event::Established`], [`NativeEngine::poll_introduction`] returns the introductions.
 //!
-//! After any call, the caller takes the events with [`Engine::poll_event`]. For each link for which
-//! [`Engine::has_cells`] is true, it takes a batch of cells with [`Engine::transmit`], and sends
-//! it. Streams' cells are encrypted only in that call. So a link that accepts no cells blocks the
-//! streams' writes, and a circuit's cells never change their order.
+//! After any call, the caller takes the events with [`NativeEngine::poll_event`]. For each link for
+//! which [`NativeEngine::has_cells`] is true, it takes a batch of cells with
+//! [`NativeEngine::transmit`], and sends it. Streams' cells are encrypted only in that call. So a
+//! link that accepts no cells blocks the streams' writes, and a circuit's cells never change their
+//! order.
 
 mod answers;
 mod build;
@@ -62,14 +64,14 @@ pub struct Hop {
 }
 
 /// Builds circuits, and carries their streams.
-pub struct Engine {
+pub struct NativeEngine {
     /// The instruction set for the cryptography.
     backend: Backend,
     /// Random numbers for circuit IDs, handshakes and padding.
     rng: StdRng,
     /// The open links.
     links: Table<Link>,
-    /// Links for which cells were queued since [`Engine::poll_link`] last returned them.
+    /// Links for which cells were queued since [`NativeEngine::poll_link`] last returned them.
     sendable: VecDeque<LinkKey>,
     /// The open circuits.
     circuits: Table<Circuit>,
@@ -91,7 +93,7 @@ pub struct Engine {
     memory_bytes_max: usize,
     /// Scratch vectors that every batch reuses.
     batch: Batch,
-    /// When cells were last received; [`Engine::trim`] uses this as the current time.
+    /// When cells were last received; [`NativeEngine::trim`] uses this as the current time.
     received_at: Option<Instant>,
     build_allowance: BuildAllowance,
     /// Whether an overloaded link is treated like any other, for comparison.
@@ -150,8 +152,8 @@ enum Timer {
 #[derive(Default)]
 struct Batch {
     /// Inbound: one entry for each sequence of consecutive cells of one circuit. An entry has the
-    /// circuit, an index into the `inputs` of [`Engine::receive_together`], and the range of the
-    /// cells in that input.
+    /// circuit, an index into the `inputs` of [`NativeEngine::receive_together`], and the range of
+    /// the cells in that input.
     segments: Vec<(CircuitKey, usize, Range<usize>)>,
     /// Inbound: the cells, grouped by circuit.
     cells: Vec<Cell>,
@@ -166,10 +168,10 @@ struct Batch {
     is_data: Vec<bool>,
 }
 
-impl Engine {
+impl NativeEngine {
     /// Returns an engine without links. `seed` has to be secret and random.
-    pub fn new(backend: Backend, seed: [u8; 32], memory_bytes_max: usize) -> Engine {
-        Engine {
+    pub fn new(backend: Backend, seed: [u8; 32], memory_bytes_max: usize) -> NativeEngine {
+        NativeEngine {
             backend,
             rng: StdRng::from_seed(seed),
             links: Table::new(),
@@ -224,12 +226,12 @@ impl Engine {
     }
 
     /// Returns the data of the next INTRODUCE2, with its circuit. Call this before
-    /// [`Engine::poll_event`], because [`Event::Closed`] makes the circuit's key invalid.
+    /// [`NativeEngine::poll_event`], because [`Event::Closed`] makes the circuit's key invalid.
     pub fn poll_introduction(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
         self.introductions.pop_front()
     }
 
-    /// Returns when [`Engine::handle_timeout`] has to be called next.
+    /// Returns when [`NativeEngine::handle_timeout`] has to be called next.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.timers.first().map(|(at, _)| *at)
     }
@@ -258,7 +260,8 @@ impl Engine {
         self.memory.used_bytes
     }
 
-    /// Change the limit of [`Engine::memory_bytes`]. Above the new limit, circuits are closed.
+    /// Change the limit of [`NativeEngine::memory_bytes`]. Above the new limit, circuits are
+    /// closed.
     pub fn set_memory_bytes_max(&mut self, bytes: usize) {
         self.memory_bytes_max = bytes;
         self.enforce_memory_limit();

@@ -2,16 +2,16 @@
 //! received cells and the current time, and takes out cells to send, events and the next deadline.
 //!
 //! ```text
-//!   Engine -- link -- guard -- vanguards -- middle -- rendezvous point == client (virtual hop)
+//!   engine -- link -- guard -- vanguards -- middle -- rendezvous point == client (virtual hop)
 //! ```
 //!
 //! Each core has one engine. A link may carry circuits of several engines and of arti. The crate
 //! `rustbalance_link` routes each cell by its circuit ID, on the core that owns the link.
 //!
-//! An [`Engine`] builds circuits along the relays that its caller has chosen, joins each circuit
-//! with a client's circuit, and carries the client's streams. If a client or relay breaks the
-//! protocol, the engine closes only that circuit, with a [`CloseCause`]. `rustbalance_tor::engine`
-//! drives the engine and does its I/O.
+//! A [`NativeEngine`] builds circuits along the relays that its caller has chosen, joins each
+//! circuit with a client's circuit, and carries the client's streams. If a client or relay breaks
+//! the protocol, the engine closes only that circuit, with a [`CloseCause`].
+//! `rustbalance_tor::engine` drives the engine and does its I/O.
 
 mod answer;
 mod buffer;
@@ -31,7 +31,7 @@ pub mod speed;
 mod stream;
 
 pub use self::answer::{CircuitPreference, ClientArrival};
-pub use self::engine::{Backlog, BuildError, Engine, Hop, LinkBatch, Rendezvous};
+pub use self::engine::{Backlog, BuildError, Hop, LinkBatch, NativeEngine, Rendezvous};
 pub use self::event::{CircuitKey, CloseCause, Delivery, Event, LinkKey, StreamError, StreamKey};
 pub use self::parameters::{Parameters, VegasParameters};
 pub use self::pressure::{LinkCondition, LinkPressure};

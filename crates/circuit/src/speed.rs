@@ -1,5 +1,5 @@
-//! Measures how fast an [`Engine`] sends on the calling thread, for `rustbalance speed`. This is
-//! the only part of this crate that reads a clock.
+//! Measures how fast a [`NativeEngine`] sends on the calling thread, for `rustbalance speed`. This
+//! is the only part of this crate that reads a clock.
 //!
 //! The engine sends to relays and clients that are simulated in memory (`far_side`). They decrypt
 //! each cell, compare every byte with what was written, and answer with SENDMEs.
@@ -19,7 +19,7 @@ use self::far_side::{FarCircuit, HANDSHAKE_AT};
 use crate::cell::{self, COMMAND_AT, Cell};
 pub use crate::crypto::Backend;
 use crate::handshake::{self, Handshake, HandshakeKind, RelayKeys};
-use crate::{Engine, Event, LinkKey, StreamKey};
+use crate::{Event, LinkKey, NativeEngine, StreamKey};
 
 /// The number of circuits that send at once, each with one stream.
 const CIRCUITS: usize = 8;
@@ -57,7 +57,7 @@ pub enum SpeedError {
 /// The engine under test, with its circuits and their simulated far ends.
 struct Workload {
     /// The engine under test.
-    engine: Engine,
+    engine: NativeEngine,
     /// The engine's only link (connection to a relay), which carries all circuits.
     link: LinkKey,
     /// The stream of each circuit, and its position in the byte pattern.
@@ -123,7 +123,7 @@ impl Workload {
     /// Builds every circuit, and opens a stream on each.
     fn new(backend: Backend, relays: u8) -> Result<Workload, SpeedError> {
         // No cell leaves this thread, so the seed need not be secret.
-        let mut engine = Engine::new(backend, [0; 32], usize::MAX);
+        let mut engine = NativeEngine::new(backend, [0; 32], usize::MAX);
         let link = engine.add_link();
         let mut streams = Vec::new();
         let mut far_ends = Vec::new();

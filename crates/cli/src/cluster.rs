@@ -151,7 +151,7 @@ fn format_roulette(roulette: &RouletteStatus) -> String {
             "the next draw is postponed until its nodes have introduction points and are not \
              flooded; published: {published}\n"
         ),
-        RouletteState::Running => {
+        _ => {
             let RouletteStatus { epoch, relays_today: relays, .. } = roulette;
             format!(
                 "epoch {epoch}, until {next_draw} at the latest; published: {published}; relays \

@@ -43,11 +43,10 @@ fn format_status(turbo: &TurboStatus) -> String {
         return "this process runs no instance that Turbo controls\n".to_owned();
     }
     let mut text = format!("{}\n{}\n", setting_text(turbo), progress_text(turbo));
-    text.push_str(match turbo.chosen_by {
-        ChosenBy::Configuration => "chosen by the configuration\n",
-        ChosenBy::Operator => {
-            "chosen at run time; `rustbalance turbo reset` returns to the configuration\n"
-        }
+    text.push_str(if turbo.chosen_by == ChosenBy::Operator {
+        "chosen at run time; `rustbalance turbo reset` returns to the configuration\n"
+    } else {
+        "chosen by the configuration\n"
     });
     text
 }

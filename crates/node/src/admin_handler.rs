@@ -40,7 +40,7 @@ use rustbalance_admin::{
 };
 use rustbalance_onion::probe::ProbeReport;
 use rustbalance_onion::service::clients::ExportedClients;
-use rustbalance_onion::status::DescriptorStatus as Published;
+use rustbalance_onion::status::LiveDescriptor;
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused};
 use rustbalance_types::redact::REDACTED;
@@ -356,7 +356,7 @@ fn command_backend(registry: &ServiceRegistry, request: &BackendRequest) -> usiz
 
 /// The published descriptors, with the result of the upload to each HSDir.
 fn descriptors(registry: &ServiceRegistry) -> Vec<PublishedStatus> {
-    let published = |current: &Published| PublishedDescriptor {
+    let published = |current: &LiveDescriptor| PublishedDescriptor {
         descriptor: descriptor(current),
         documents: current.variants.clone(),
         hsdirs: current.uploads.clone(),

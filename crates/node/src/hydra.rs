@@ -18,7 +18,7 @@ use rustbalance_admin::{SwapAnswer, SwapRefused, SwapRequest};
 use rustbalance_config::{Hydra as Rules, HydraMode};
 use rustbalance_onion::Instances;
 use rustbalance_onion::instance_table::LocalInstance;
-use rustbalance_onion::status::DescriptorStatus;
+use rustbalance_onion::status::LiveDescriptor;
 use rustbalance_policy::hydra::detector::{Counts, Detector};
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::hydra::swaps::{LocalSnapshot, Refused, Swaps, UpdatedHsDirs};
@@ -525,8 +525,8 @@ fn reported_hsdirs_without(service: &ServiceShared, local: &LocalInstance) -> Up
 
 /// Returns how many HSDirs have a descriptor that no longer lists this instance. Of several
 /// descriptors, the one that has reached the fewest HSDirs counts.
-fn hsdirs_without(descriptors: &[DescriptorStatus], instance: usize) -> UpdatedHsDirs {
-    let updated = |descriptor: &DescriptorStatus| match descriptor.reach() {
+fn hsdirs_without(descriptors: &[LiveDescriptor], instance: usize) -> UpdatedHsDirs {
+    let updated = |descriptor: &LiveDescriptor| match descriptor.reach() {
         _ if descriptor.names(instance) => UpdatedHsDirs::Zero,
         // Every HSDir that clients ask has accepted the descriptor.
         _ if descriptor.is_with_clients() => UpdatedHsDirs::All,

@@ -23,8 +23,7 @@ use rustbalance_link::group::SpawnKind;
 use rustbalance_link::trusted_time::{self, ClockError};
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{
-    DescriptorStatus as PublishedDescriptor, HeldState, KeysState, KeysStatus, PublisherStatus,
-    ServiceState,
+    HeldState, KeysState, KeysStatus, LiveDescriptor, PublisherStatus, ServiceState,
 };
 use rustbalance_runtime::{CoreHandle, LookUpCounts, net};
 use rustbalance_status::NetworkStatus;
@@ -325,7 +324,7 @@ fn dns_look_up_status() -> LookUpsStatus {
 }
 
 /// Returns the status of a published descriptor.
-pub(crate) fn descriptor(published: &PublishedDescriptor) -> DescriptorStatus {
+pub(crate) fn descriptor(published: &LiveDescriptor) -> DescriptorStatus {
     let mut status = DescriptorStatus::default();
     status.period = published.period;
     status.revision = published.revision;

@@ -21,7 +21,7 @@ use rustbalance_admin::{TurboCommand, TurboRefused};
 use rustbalance_host::sizing::TurboOptions;
 use rustbalance_host::sizing::choice::{self, TurboSetting};
 use rustbalance_onion::service::eviction::close_idle;
-use rustbalance_onion::status::{DescriptorStatus, Engine};
+use rustbalance_onion::status::{Engine, LiveDescriptor};
 use rustbalance_onion::{ExternalInstance, InstanceEntry, Instances, InstancesError};
 use rustbalance_policy::turbo::{InstanceSnapshot, TurboStep};
 use rustbalance_runtime as runtime;
@@ -352,9 +352,8 @@ impl Turbo {
 /// * Another node publishes. It learns of new points at once, and its descriptors are unknown here.
 fn is_published(service: &ServiceShared, instance: usize) -> bool {
     let points_max = usize::from(service.service.settings.intro_points_max);
-    let lists_or_is_full = |descriptor: &DescriptorStatus| {
-        descriptor.names(instance) || descriptor.is_full(points_max)
-    };
+    let lists_or_is_full =
+        |descriptor: &LiveDescriptor| descriptor.names(instance) || descriptor.is_full(points_max);
     let publisher = service.publisher.borrow();
     let descriptors = &publisher.descriptors;
     publisher.by_another || !descriptors.is_empty() && descriptors.iter().all(lists_or_is_full)
@@ -368,7 +367,7 @@ fn is_out_of_descriptors(service: &ServiceShared, instance: usize, waited: Durat
     let half_is_enough = waited >= Duration::from_secs(limits::TURBO_UPLOADS_SECONDS_MAX);
     // `names`: the descriptor lists the instance. `is_with_clients`: all HSDirs that clients ask
     // have accepted the descriptor.
-    let omits_instance = |descriptor: &DescriptorStatus| {
+    let omits_instance = |descriptor: &LiveDescriptor| {
         !descriptor.names(instance)
             && (descriptor.is_with_clients()
                 || half_is_enough && descriptor.hsdirs_ok * 2 >= descriptor.hsdirs_total)

@@ -33,7 +33,7 @@ pub enum ExternalState {
 /// with the same revision counter, but with different introduction points. Each HSDir gets one
 /// variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DescriptorStatus {
+pub struct LiveDescriptor {
     /// Number of the time period.
     pub period: u64,
     /// The descriptor's revision counter.
@@ -58,7 +58,7 @@ pub struct DescriptorStatus {
     pub uploads: Vec<UploadStatus>,
 }
 
-impl DescriptorStatus {
+impl LiveDescriptor {
     /// Returns the numbers of the instances whose points the descriptor lists. An instance is
     /// repeated for each variant that lists it.
     pub fn named(&self) -> impl Iterator<Item = usize> {
@@ -130,7 +130,7 @@ pub struct PublisherStatus {
     /// The blinded keys of these periods.
     pub live_keys: Vec<[u8; 32]>,
     /// Descriptors, one for each live period.
-    pub descriptors: Vec<DescriptorStatus>,
+    pub descriptors: Vec<LiveDescriptor>,
     /// How far our clock is off; positive when it is behind. `None` until a relay has reported its
     /// time.
     pub clock_skew_ms: Option<i64>,

@@ -1,5 +1,5 @@
 //! Gives a backend the state that it has in the old process of an upgrade. The source is that
-//! process's status, so that the state of every earlier release passes too.
+//! process's status.
 
 use crate::ServiceProxy;
 use crate::check_record::CheckVerdict;
@@ -21,7 +21,7 @@ impl ServiceProxy {
         let command = match old.state {
             BackendState::Draining => BackendCommand::Drain,
             BackendState::Maintenance => BackendCommand::Maintenance,
-            BackendState::Up | BackendState::Down => BackendCommand::Ready,
+            _ => BackendCommand::Ready,
         };
         self.command_backend(port, backend, command);
         let Some(result) = old.check.as_deref() else { return };
@@ -30,7 +30,7 @@ impl ServiceProxy {
             BackendState::Down if old.last_resort => CheckVerdict::Slow,
             BackendState::Down if result.starts_with("status ") => CheckVerdict::Failing,
             // A stream finds any other fault by itself, and goes to another backend.
-            BackendState::Down | BackendState::Draining | BackendState::Maintenance => return,
+            _ => return,
         };
         if port.check_rule != CheckRule::None && !backend.is_host_name() {
             backend.update_checks(|checks| checks.inherit(verdict, result));

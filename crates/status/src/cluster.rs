@@ -104,6 +104,7 @@ pub struct ClusterDescriptor {
 /// A node's role in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum NodeRole {
     /// The node is in no cluster.
     #[default]
@@ -158,7 +159,7 @@ pub struct NodeStatus {
 impl NodeStatus {
     /// Returns the node's state as a short text for display. If a joining or serving node cannot
     /// use its keys, the text gives the state of the keys instead.
-    pub fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match (self.state, self.keys) {
             (NodeState::Suspect, _) => "suspect",
             (NodeState::Leaving, _) => "leaving",
@@ -173,6 +174,7 @@ impl NodeStatus {
 /// The state of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum NodeState {
     /// The node has no introduction point yet.
     #[default]

@@ -62,6 +62,7 @@ impl HydraMode {
 /// Whether a service is flooded, and what Hydra does about it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum HydraState {
     /// No published instance is flooded.
     #[default]

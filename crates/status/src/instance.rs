@@ -122,6 +122,7 @@ pub fn counted_instance(counters: &InstanceCounters) -> InstanceStatus {
 /// The state of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum InstanceState {
     /// No introduction point yet.
     #[default]
@@ -137,6 +138,7 @@ pub enum InstanceState {
 /// The role of an instance that runs in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum InstanceRole {
     /// The descriptors list ("name") the instance's introduction points.
     Named,
@@ -152,6 +154,7 @@ pub enum InstanceRole {
 /// The program that runs an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Engine {
     /// This process.
     #[default]

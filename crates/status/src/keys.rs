@@ -35,6 +35,7 @@ pub enum KeysKind {
 /// Whether descriptors can be signed. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum KeysState {
     /// Descriptors can be signed.
     #[default]
@@ -53,6 +54,7 @@ pub enum KeysState {
 /// The protection of a secret in memory, weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Protection {
     /// The secret may be swapped, and root can read it.
     #[default]

@@ -12,9 +12,12 @@
 //!
 //! # Adding a field
 //!
-//! The structs are `#[non_exhaustive]`, so another crate begins with `default()` and assigns the
-//! fields. A new binary reads the status of the running release, so a field that this release lacks
-//! is an `Option`, or has `#[serde(default)]`.
+//! The types are `#[non_exhaustive]`, so another crate begins with `default()` and assigns the
+//! fields. The exceptions are [`HydraMode`], [`RouletteLevel`] and [`KeysKind`]: other crates
+//! decide by them, and the compiler has to ask for each case.
+//!
+//! A new binary reads the status of the running release. So a field that this release lacks is an
+//! `Option`, or has `#[serde(default)]`.
 
 mod capacity;
 mod cluster;

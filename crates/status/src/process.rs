@@ -124,6 +124,7 @@ pub struct TurboStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
 pub enum ChosenBy {
     /// `[turbo]` of the configuration.
     #[default]

@@ -63,6 +63,7 @@ pub struct BackendStatus {
 /// Whether a backend gets streams.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum BackendState {
     /// Health checks pass, and the last connection was accepted or none was tried yet.
     #[default]

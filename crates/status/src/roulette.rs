@@ -48,6 +48,7 @@ impl RouletteLevel {
 /// The state of Roulette.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum RouletteState {
     /// No draws take place.
     #[default]

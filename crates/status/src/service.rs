@@ -83,6 +83,7 @@ impl ServiceStatus {
 /// The state of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum ServiceState {
     /// The service has never been ready; the status has the reason.
     #[default]

@@ -7,8 +7,8 @@ use rustbalance_types::clock::unix_seconds;
 
 use crate::{
     AdmissionLimits, BackendState, BackendStatus, ClusterStatus, Engine, FullStatus, HydraState,
-    HydraStatus, InstanceRole, InstanceState, InstanceStatus, LinkStatus, NodeState, NodeStatus,
-    NodesHydraStatus, ServiceState, ServiceStatus,
+    HydraStatus, InstanceRole, InstanceState, InstanceStatus, KeysState, LinkStatus, NodeState,
+    NodeStatus, NodesHydraStatus, ServiceState, ServiceStatus,
 };
 
 /// How good a state is. Each display gives a grade its colour.
@@ -120,6 +120,26 @@ pub fn instance_label(state: InstanceState, role: Option<InstanceRole>) -> State
         (InstanceState::Serving, _) => label("serving", StateGrade::Good),
         (InstanceState::Draining, _) => label("draining", StateGrade::Inactive),
         (InstanceState::Failed, _) => label("failed", StateGrade::Bad),
+    }
+}
+
+/// Ranks the states that one instance has at several services; higher is worse.
+pub fn severity(state: InstanceState) -> u8 {
+    match state {
+        InstanceState::Serving => 0,
+        InstanceState::Draining => 1,
+        InstanceState::Starting => 2,
+        InstanceState::Failed => 3,
+    }
+}
+
+/// Returns the label of the state of a service's keys.
+pub fn keys_label(state: KeysState) -> StateLabel {
+    match state {
+        KeysState::Open => label("open", StateGrade::Good),
+        KeysState::Locked => label("locked", StateGrade::Warn),
+        KeysState::Expired => label("expired", StateGrade::Bad),
+        KeysState::Missing => label("missing", StateGrade::Bad),
     }
 }
 

@@ -27,6 +27,7 @@ pub struct Histogram {
 
 /// A snapshot of a [`Histogram`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Durations {
     /// The inclusive upper bound of each bucket, in milliseconds.
     pub bounds_ms: Vec<u64>,
@@ -40,6 +41,7 @@ pub struct Durations {
 /// The median and the 99th percentile of some durations. Each is the upper bound of the bucket in
 /// which it lies, and `None` if it is above all bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Percentiles {
     /// Half of the durations are at most this many milliseconds.
     pub median_ms: Option<u64>,

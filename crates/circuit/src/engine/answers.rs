@@ -2,7 +2,7 @@
 //! replies to handshakes, and the messages of an introduction point. Any other cell ends the
 //! circuit.
 
-use super::Engine;
+use super::NativeEngine;
 use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
 use crate::circuit::{Circuit, PendingHandshake, PointState};
 use crate::crypto::RelayLayer;
@@ -10,7 +10,7 @@ use crate::event::{CircuitKey, CloseCause, Event};
 use crate::handshake::HandshakeReply;
 use crate::message::{self, Message, command};
 
-impl Engine {
+impl NativeEngine {
     /// Handle the cells of a circuit that has no client.
     pub(super) fn receive_from_relays(
         &mut self,

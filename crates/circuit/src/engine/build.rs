@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use rand::RngExt as _;
 
-use super::{Engine, Hop};
+use super::{Hop, NativeEngine};
 use crate::answer::ClientArrival;
 use crate::circuit::{Circuit, Client, PendingHandshake, PointState};
 use crate::congestion::Window;
@@ -51,7 +51,7 @@ pub enum BuildError {
     TooLong,
 }
 
-impl Engine {
+impl NativeEngine {
     /// Begin a circuit whose first hop is the relay at the other end of `link`. The event
     /// `Extended` or `Closed` follows.
     ///

@@ -5,14 +5,14 @@
 //! same call that receives its reply. So no handshake is delayed to fill a group: groups form only
 //! when a core has several handshakes to do at the same moment.
 
-use super::{Engine, Hop};
+use super::{Hop, NativeEngine};
 use crate::cell::{self, BODY_AT};
 use crate::circuit::PendingHandshake;
 use crate::event::{CircuitKey, CloseCause, Event, LinkKey};
 use crate::handshake::Handshake;
 use crate::message::{Message, command};
 
-impl Engine {
+impl NativeEngine {
     /// Queues a circuit's handshake with `hop`. It begins before the next batch of cells is made.
     pub(super) fn queue_handshake(&mut self, key: CircuitKey, link: LinkKey, hop: &Hop) {
         let Some(link_state) = self.links.get_mut(link.0) else { return };

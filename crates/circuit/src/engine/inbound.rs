@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustbalance_types::copy;
 
 use super::answers::remove_layers;
-use super::{Batch, Engine, client, mark_ended, wake_reader, wake_writer};
+use super::{Batch, NativeEngine, client, mark_ended, wake_reader, wake_writer};
 use crate::buffer::wipe;
 use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
 use crate::circuit::Slot;
@@ -21,13 +21,13 @@ use crate::limits;
 use crate::message::{self, Message, command, reason};
 use crate::stream::{Signal, Stream};
 
-impl Engine {
+impl NativeEngine {
     /// Handle cells that were received on a link. Cells of closed circuits are dropped.
     pub fn receive(&mut self, link: LinkKey, cells: &[Cell], now: Instant) {
         self.receive_together(&[(link, cells.as_flattened())], now);
     }
 
-    /// [`Engine::receive`] for several inputs, each a link and the bytes of whole cells from it.
+    /// [`Self::receive`] for several inputs, each a link and the bytes of whole cells from it.
     /// All inputs form one batch, so that the SIMD code can hash several circuits at once.
     pub fn receive_together(&mut self, inputs: &[(LinkKey, impl AsRef<[u8]>)], now: Instant) {
         self.received_at = Some(now);

@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Batch, Engine, Timer, client, wake_writer};
+use super::{Batch, NativeEngine, Timer, client, wake_writer};
 use crate::answer::Answer;
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 use crate::crypto::{self, Run, Tag};
@@ -32,7 +32,7 @@ pub struct Backlog {
     pub has_bulk: bool,
 }
 
-/// A batch that [`Engine::transmit_together`] fills.
+/// A batch that [`NativeEngine::transmit_together`] fills.
 pub struct LinkBatch {
     /// The link on which the caller sends the batch.
     pub link: LinkKey,
@@ -51,14 +51,14 @@ impl LinkBatch {
     }
 }
 
-impl Engine {
-    /// Whether [`Engine::transmit`] may have cells for this link.
+impl NativeEngine {
+    /// Whether [`NativeEngine::transmit`] may have cells for this link.
     pub fn has_cells(&self, link: LinkKey) -> bool {
         let link = self.links.get(link.0);
         link.is_some_and(|link| link.control_cell_count() + link.sparse.len() + link.bulk.len() > 0)
     }
 
-    /// Returns the size of the batch that [`Engine::transmit`] would make for `cells_max`.
+    /// Returns the size of the batch that [`NativeEngine::transmit`] would make for `cells_max`.
     pub fn backlog(&self, link: LinkKey, cells_max: usize) -> Backlog {
         let Some(link) = self.links.get(link.0) else { return Backlog::default() };
         let scheduled = link.sparse.iter().chain(link.bulk.iter());
@@ -109,7 +109,7 @@ impl Engine {
         Some(key)
     }
 
-    /// Whether [`Engine::poll_link`] would return a link.
+    /// Whether [`NativeEngine::poll_link`] would return a link.
     pub fn has_links_to_poll(&self) -> bool {
         !self.sendable.is_empty()
     }
@@ -123,7 +123,7 @@ impl Engine {
         [LinkBatch { wire: *wire, .. }] = batches;
     }
 
-    /// [`Engine::transmit`] for several links. Their cells are encrypted together, so that the SIMD
+    /// [`Self::transmit`] for several links. Their cells are encrypted together, so that the SIMD
     /// code can hash several circuits at once.
     pub fn transmit_together(&mut self, outputs: &mut [LinkBatch], now: Instant) {
         self.begin_handshakes();

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Engine, Link, client};
+use super::{Link, NativeEngine, client};
 use crate::answer::{AnswerStage, CircuitPreference};
 use crate::circuit::Client;
 use crate::event::{CircuitKey, Event, LinkKey};
@@ -39,7 +39,7 @@ pub(super) struct BuildAllowance {
     overloaded_links: Vec<LinkKey>,
 }
 
-impl Engine {
+impl NativeEngine {
     /// Whether to build a circuit for a new client. While an overloaded link is congested, builds
     /// get only a part of what is sent. A refusal counts as an abandoned answer. The caller should
     /// ask only if none of its guards has room.

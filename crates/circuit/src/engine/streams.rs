@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rustbalance_types::copy;
 
-use super::{Engine, Timer, client};
+use super::{NativeEngine, Timer, client};
 use crate::circuit::Slot;
 use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
 use crate::limits;
@@ -16,7 +16,7 @@ use crate::stream::{Allowance, Stream};
 /// The error of a stream that the caller has ended.
 const ENDED_LOCALLY: StreamError = StreamError::Closed(CloseCause::Local);
 
-impl Engine {
+impl NativeEngine {
     /// Returns how many of a circuit's cells the client has acknowledged, and how many are
     /// outstanding. Both are 0 once the circuit has closed.
     pub fn delivery(&self, key: CircuitKey) -> Delivery {
@@ -84,7 +84,7 @@ impl Engine {
 
     /// Take all received bytes, without a copy. Returns `None` if their number is outside
     /// `limits::TAKE_UNREAD_BYTES`, or if a part of the buffer was already read; call
-    /// [`Engine::read`] then.
+    /// [`NativeEngine::read`] then.
     pub fn take_unread(&mut self, key: StreamKey, now: Instant) -> Option<Vec<u8>> {
         let unread = &mut self.streams.get_mut(key.0)?.unread;
         if !limits::TAKE_UNREAD_BYTES.contains(&unread.as_slice().len()) {
@@ -119,7 +119,7 @@ impl Engine {
         self.queue_write(key, bytes, None, now)
     }
 
-    /// [`Engine::write`] that keeps a reference to the bytes until they are sent, instead of a
+    /// [`Self::write`] that keeps a reference to the bytes until they are sent, instead of a
     /// copy. Their buffer must be no larger than [`limits::SHARED_BUFFER_BYTES_MAX`].
     ///
     /// # Errors
@@ -133,7 +133,7 @@ impl Engine {
         self.queue_write(key, bytes, Some(bytes), now)
     }
 
-    /// Implements [`Engine::write`] and [`Engine::write_shared`]. `owner`, if given, is the buffer
+    /// Implements [`Self::write`] and [`Self::write_shared`]. `owner`, if given, is the buffer
     /// that contains `bytes`; the queue may then keep a reference to it instead of a copy.
     fn queue_write(
         &mut self,

@@ -16,7 +16,8 @@ use crate::crypto::{self, Backend, RelayLayer, Run, Tag, VirtualHop};
 use crate::handshake::{self, HandshakeKind, RelayKeys};
 use crate::message::{Message, command};
 use crate::{
-    ClientArrival, Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamKey, VegasParameters,
+    ClientArrival, Event, Hop, LinkKey, NativeEngine, Parameters, Rendezvous, StreamKey,
+    VegasParameters,
 };
 
 /// The congestion control parameters of every simulated circuit.
@@ -47,13 +48,13 @@ impl FarCircuit {
     /// Makes `engine` build a circuit, complete the rendezvous and accept the client's stream.
     /// `backend` selects the implementation of the ciphers. Returns `None` if a step fails.
     pub(super) fn build(
-        engine: &mut Engine,
+        engine: &mut NativeEngine,
         link: LinkKey,
         backend: Backend,
         relay_count: u8,
     ) -> Option<(FarCircuit, StreamKey)> {
         let now = clock::now();
-        let next_cell = |engine: &mut Engine| {
+        let next_cell = |engine: &mut NativeEngine| {
             let mut cells = Vec::new();
             engine.transmit(link, &mut cells, 1, now);
             Cell::try_from(cells).ok()

@@ -48,7 +48,6 @@ impl StatusPoller {
     /// [`AskError`].
     pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
         let status = client::status(&self.socket)?;
-        // An earlier version of the service has no event log, and lists no circuits.
         let events = self.fetch_log_events().unwrap_or_default();
         if self.listed_at.is_none_or(|at| clock::since(at) >= CIRCUITS_INTERVAL) {
             self.listed_at = Some(clock::now());

@@ -17,7 +17,7 @@ use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::node::{Node, SeenSwap};
 use rustbalance_cluster::state::State;
 use rustbalance_config::{Cluster as Config, HydraMode};
-use rustbalance_onion::status::DescriptorStatus;
+use rustbalance_onion::status::LiveDescriptor;
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::roulette::grace::{Grace, Visibility};
 use rustbalance_policy::roulette::{Kept, Rules};
@@ -137,7 +137,7 @@ pub(super) fn follow_hsdirs(
 fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
     let publisher = service.publisher.borrow();
     let own_descriptors = &publisher.descriptors;
-    let is_done = |descriptor: &DescriptorStatus| {
+    let is_done = |descriptor: &LiveDescriptor| {
         descriptor.is_accepted()
             && descriptor.named().all(|instance| service.service.is_machine_selected(instance))
     };

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use rustbalance_onion::status::{DescriptorStatus, Engine, PublisherStatus};
+use rustbalance_onion::status::{Engine, LiveDescriptor, PublisherStatus};
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
@@ -58,7 +58,7 @@ fn weight(external: &ExternalInstance) -> usize {
 
 /// Counts the instances that one of this process's descriptors lists, without those that the next
 /// descriptor will leave out.
-fn listed_in(service: &Service, descriptor: &DescriptorStatus) -> usize {
+fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
     let locals = service.local_instances();
     let externals = service.external_instances();
     let count = |number: usize| {

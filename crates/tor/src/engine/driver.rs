@@ -21,7 +21,7 @@ use futures::task::AtomicWaker;
 use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_circuit::crypto::Backend;
 use rustbalance_circuit::limits::{CIRCUITS_TOGETHER_MAX, GATHER_MS, RECEIVED_TOGETHER_CELLS};
-use rustbalance_circuit::{CircuitKey, Engine, Event, LinkBatch, LinkKey, StreamKey};
+use rustbalance_circuit::{CircuitKey, Event, LinkBatch, LinkKey, NativeEngine, StreamKey};
 use rustbalance_link::shared::{LinkPort, SharedLink};
 use rustbalance_runtime::{self as runtime, Sleep, time};
 use rustbalance_types::sync::Mutex;
@@ -42,7 +42,7 @@ pub(super) struct EngineDriver(Mutex<DrivenEngine>);
 
 /// The engine together with its ports, and the tasks that wait for it.
 pub(super) struct DrivenEngine {
-    pub(super) engine: Engine,
+    pub(super) engine: NativeEngine,
     /// The port of each link. A link wakes its port when it has received cells or has room again.
     /// That adds the port to `ready`.
     ports: BTreeMap<LinkKey, LinkPort>,
@@ -107,7 +107,7 @@ pub(super) enum StreamSide {
 impl EngineDriver {
     pub(super) fn start(counts: Arc<EngineCounts>, memory: EngineAccount) -> Arc<EngineDriver> {
         let driver = Arc::new(EngineDriver(Mutex::new(DrivenEngine {
-            engine: Engine::new(Backend::detect(), rand::random(), memory.equal_part()),
+            engine: NativeEngine::new(Backend::detect(), rand::random(), memory.equal_part()),
             ports: BTreeMap::new(),
             ready: Arc::default(),
             sendable: VecDeque::new(),

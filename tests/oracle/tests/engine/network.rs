@@ -1,7 +1,7 @@
 //! An engine with links, and at their far ends relays and clients.
 //!
 //! ```text
-//!   Engine <-- Link: a delay each way --> Path: Relay, Relay, ..., Client
+//!   NativeEngine <-- Link: a delay each way --> Path: Relay, Relay, ..., Client
 //! ```
 
 #![expect(clippy::disallowed_methods, reason = "the simulated clock needs an origin")]
@@ -16,7 +16,7 @@ use rustbalance_circuit::crypto::Backend;
 use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::command::{ESTABLISH_INTRO, EXTEND2, EXTENDED2, RENDEZVOUS1};
 use rustbalance_circuit::{
-    CircuitKey, ClientArrival, Engine, Event, LinkBatch, LinkKey, Parameters, Rendezvous,
+    CircuitKey, ClientArrival, Event, LinkBatch, LinkKey, NativeEngine, Parameters, Rendezvous,
     StreamError, StreamKey, VegasParameters,
 };
 
@@ -38,7 +38,7 @@ pub const HANDSHAKES: [HandshakeKind; 4] = [
 
 /// The engine and all that it speaks with. The engine's allocations are counted.
 pub struct Network {
-    pub engine: Engine,
+    pub engine: NativeEngine,
     pub now: Instant,
     pub rng: StdRng,
     pub links: Vec<Link>,
@@ -95,7 +95,7 @@ impl Network {
     pub fn new(seed: u64) -> Network {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut network = Network {
-            engine: Engine::new(Backend::detect(), rng.random(), usize::MAX),
+            engine: NativeEngine::new(Backend::detect(), rng.random(), usize::MAX),
             now: Instant::now(),
             rng,
             links: Vec::new(),

@@ -23,8 +23,8 @@ use crate::limits::BUILD_CELLS;
 use crate::message::{Message, command, reason};
 use crate::speed::far_side::swap_directions;
 use crate::{
-    CircuitKey, CircuitPreference, ClientArrival, Engine, Event, LinkKey, LinkPressure, Parameters,
-    StreamKey, VegasParameters,
+    CircuitKey, CircuitPreference, ClientArrival, Event, LinkKey, LinkPressure, NativeEngine,
+    Parameters, StreamKey, VegasParameters,
 };
 
 const STEP: Duration = Duration::from_millis(10);
@@ -95,7 +95,7 @@ enum Action {
 
 pub(super) struct World {
     uplink: Uplink,
-    cores: [(Engine, LinkKey); 2],
+    cores: [(NativeEngine, LinkKey); 2],
     pub(super) pressure: Arc<LinkPressure>,
     pub(super) visitors: Vec<Visitor>,
     /// The visitor of each stream, by the core and the stream's index.
@@ -122,7 +122,7 @@ impl World {
     pub(super) fn new(uplink: Uplink, seed: u64) -> World {
         let pressure = Arc::<LinkPressure>::default();
         let core = |number| {
-            let mut engine = Engine::new(Backend::detect(), [number; 32], usize::MAX);
+            let mut engine = NativeEngine::new(Backend::detect(), [number; 32], usize::MAX);
             engine.keeps_equal_shares = uplink.keeps_equal_shares;
             let link = engine.add_shared_link(Arc::clone(&pressure));
             (engine, link)

@@ -22,7 +22,7 @@ use super::timetable::{Timetable, Urgency};
 use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::{Period, PeriodError};
 use crate::limits;
-use crate::status::DescriptorStatus;
+use crate::status::LiveDescriptor;
 
 pub(super) struct LivePeriod {
     pub(super) period: Period,
@@ -208,7 +208,7 @@ impl Periods {
     }
 
     /// Returns the status of the last round of each period.
-    pub(super) fn status(&self) -> Vec<DescriptorStatus> {
+    pub(super) fn status(&self) -> Vec<LiveDescriptor> {
         let period_status = |live: &LivePeriod| {
             let timetable = &live.timetable;
             let next = timetable.next_round().into_iter().chain(timetable.republish_at()).min();

@@ -30,7 +30,7 @@ use crate::limits;
 use crate::publish::history::Digest;
 use crate::publish::hsdir::HeldDescriptor;
 use crate::publish::revision::{RevisionError, Revisions};
-use crate::status::{DescriptorStatus, Position, Share, UploadState, UploadStatus, VariantStatus};
+use crate::status::{LiveDescriptor, Position, Share, UploadState, UploadStatus, VariantStatus};
 
 /// Why a round could not be built; then nothing was published.
 #[derive(Debug, thiserror::Error)]
@@ -492,15 +492,15 @@ impl Round {
     }
 
     /// Returns the status, with `next` as the time of the next round.
-    pub(super) fn status_with_next_round(&self, next: Option<Instant>) -> DescriptorStatus {
+    pub(super) fn status_with_next_round(&self, next: Option<Instant>) -> LiveDescriptor {
         let time = |at: Instant| self.published_at + at.saturating_duration_since(self.built_at);
-        DescriptorStatus { replaced_at: next.map(time), ..self.status() }
+        LiveDescriptor { replaced_at: next.map(time), ..self.status() }
     }
 
     /// Returns the status, without the time of the next round.
-    pub(super) fn status(&self) -> DescriptorStatus {
+    pub(super) fn status(&self) -> LiveDescriptor {
         let done = |target: &&UploadTarget| target.progress == UploadProgress::Done;
-        DescriptorStatus {
+        LiveDescriptor {
             period: self.period,
             revision: self.revision,
             intro_points: self.points().map(point_id).collect::<BTreeSet<_>>().len(),

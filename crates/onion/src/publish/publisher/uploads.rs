@@ -20,7 +20,7 @@ use crate::descriptor::spread::{SetLayout, spread};
 use crate::descriptor::{self, DescriptorError, short_point_id};
 use crate::limits::{ACCEPTED_BY_ALL_SECONDS_MAX, DESCRIPTOR_BYTES_GOOD_MAX};
 use crate::publish::hsdir::HeldDescriptor;
-use crate::status::DescriptorStatus;
+use crate::status::LiveDescriptor;
 
 impl Publisher {
     pub(super) fn begin_rounds(&mut self, view: &NetworkView, now: Now, rng: &mut dyn CryptoRng) {
@@ -198,7 +198,7 @@ impl Publisher {
         });
         let is_half_enough =
             self.periods.rounds().all(|round| now >= round.built_at + wait_for_all);
-        let has_enough_hsdirs = |descriptor: &DescriptorStatus| {
+        let has_enough_hsdirs = |descriptor: &LiveDescriptor| {
             descriptor.is_with_clients() || (is_half_enough && descriptor.is_accepted())
         };
         let mut point_ids = Vec::new();

@@ -81,11 +81,9 @@ fn state(backend: &BackendStatus, now: SystemTime) -> Markup {
 /// Renders the buttons that take a backend out of service, or put it back.
 fn commands(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> Markup {
     let commands: &[(&str, &str)] = match backend.state {
-        BackendState::Up | BackendState::Down => {
-            &[("drain", "Drain"), ("maintenance", "Maintenance")]
-        }
         BackendState::Draining => &[("ready", "Ready"), ("maintenance", "Maintenance")],
         BackendState::Maintenance => &[("ready", "Ready")],
+        _ => &[("drain", "Drain"), ("maintenance", "Maintenance")],
     };
     html! {
         form .commands method="post" action="/actions/backend" {

@@ -197,6 +197,6 @@ fn remark(row: &NodeRow<'_>) -> Option<String> {
         (NodeState::Leaving, ..) => "about to stop".to_owned(),
         (_, _, Some(reason)) => truncate(reason),
         (NodeState::Joining, ..) => "no points yet".to_owned(),
-        (NodeState::Serving, ..) => return None,
+        _ => return None,
     })
 }

@@ -12,11 +12,12 @@ use super::words::{
 };
 use super::{backends, charts, descriptor};
 use crate::limits;
-use crate::status::view::{engine_word, flood_label, instance_label, service_label, variant_name};
+use crate::status::view::{
+    engine_word, flood_label, instance_label, keys_label, service_label, variant_name,
+};
 use crate::status::{
     AnswersStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
-    KeyOnDisk, KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
-    VaultStatus,
+    KeyOnDisk, KeysKind, PowStatus, Protection, ServiceState, ServiceStatus, VaultStatus,
 };
 
 /// Renders all services. If there are many, only the services that are not ready are expanded.
@@ -118,12 +119,7 @@ fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
 /// Renders the state of the service's keys, and when they expire. The keys are either the master
 /// key or *credentials*, which allow publishing for a limited number of time periods.
 fn keys(vault: &VaultStatus, on_disk: Option<KeyOnDisk>, now: SystemTime) -> Markup {
-    let (grade, word) = match vault.state {
-        KeysState::Open => (StateGrade::Good, "open"),
-        KeysState::Locked => (StateGrade::Warn, "locked"),
-        KeysState::Expired => (StateGrade::Bad, "expired"),
-        KeysState::Missing => (StateGrade::Bad, "missing"),
-    };
+    let state = label(keys_label(vault.state));
     let kind = match vault.kind {
         KeysKind::Master => "Master key",
         KeysKind::Credentials => "Credentials",
@@ -131,12 +127,12 @@ fn keys(vault: &VaultStatus, on_disk: Option<KeyOnDisk>, now: SystemTime) -> Mar
     let memory = match vault.memory {
         Protection::Secret => Some("in memory that only this process can read"),
         Protection::Locked => Some("in memory that is not swapped"),
-        Protection::Plain => None,
+        _ => None,
     };
     html! {
         h3 { "Keys" }
         p {
-            (kind) " " (state_label(grade, word))
+            (kind) " " (state)
             @if let Some(memory) = memory { ", " (memory) }
             @if let Some(until) = &vault.until { ". Publishing ends " (time_until(until, now)) }
             "."

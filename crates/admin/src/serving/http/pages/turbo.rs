@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::parts::csrf_field;
 use super::words::{grade_class, plural};
 use crate::limits;
-use crate::status::view::instance_label;
+use crate::status::view::{instance_label, severity};
 use crate::status::{
     CapacityStatus, ChosenBy, Engine, FullStatus, InstanceState, ServiceStatus, TurboStatus,
 };
@@ -149,16 +149,6 @@ fn state_boxes(status: &FullStatus) -> Markup {
                 }
             }
         }
-    }
-}
-
-/// Ranks the states that one instance has at several services; higher is worse.
-fn severity(state: InstanceState) -> u8 {
-    match state {
-        InstanceState::Serving => 0,
-        InstanceState::Draining => 1,
-        InstanceState::Starting => 2,
-        InstanceState::Failed => 3,
     }
 }
 
