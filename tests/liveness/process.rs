@@ -90,34 +90,31 @@ impl Process {
     fn new(machine: usize, text: &str, state_dir: &Path) -> Process {
         let full = FullConfig::from_text(text, &state_dir.with_extension("toml"));
         let full = full.unwrap_or_else(|error| panic!("{error}\n{text}"));
-        let service = full.config.services[0].clone();
-        let resolved = full.extension.service("main").resolve(
-            service.settings,
-            service.ports,
-            service.circuit_limits,
-        );
+        let service = full.services[0].clone();
         let instances = Arc::new(Instances::new(1, 1));
         let common = Common { state_dir: state_dir.to_owned(), instances, ..Common::default() };
         let registry = Arc::new(ServiceRegistry::new(common));
         let key_file = state_dir.join("main.key");
         if key_file.exists() {
             let (master, _) = MasterKey::load_or_create(&key_file).expect("the key is valid");
-            let shared = registry.make(resolved.clone(), Arc::new(master.into()), Vec::new());
+            let shared = registry.make(service.clone(), Arc::new(master.into()), Vec::new());
             registry.add(vec![shared.expect("the state directory can be read")]);
         }
         let credentials_file = state_dir.join("main.periods");
-        let receiving =
-            ReceivingService { resolved, key_file, credentials_file, warn_before: Duration::ZERO };
+        let receiving = ReceivingService {
+            config: service.clone(),
+            key_file,
+            credentials_file,
+            warn_before: Duration::ZERO,
+        };
         let receiving = Vec::from_iter(service.has_clusters_key.then_some(receiving));
         let lock = Arc::new(ChangeLock::new(|_| Ok(())));
         let daemons = Arc::new(Daemons::new(DaemonOptions::default(), &registry));
         let listeners = Arc::new(Listeners::new(1, PassedSockets::default(), &registry, &daemons));
         let vault = Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &registry, &lock));
         let cores = Arc::new(Cores::new(CoreGroup::new(), 1, Io::Epoll, false, Duration::ZERO));
-        let hydra = Hydra::new(full.config.hydra, &registry.common().instances, &cores, &lock);
-        let (config, is_auto) = (&full.config.cluster, full.extension.is_draw_auto);
-        let cluster =
-            Cluster::new(config, is_auto, receiving, &registry, &lock, &listeners, &vault);
+        let hydra = Hydra::new(full.hydra, &registry.common().instances, &cores, &lock);
+        let cluster = Cluster::new(&full.cluster, receiving, &registry, &lock, &listeners, &vault);
         Process { machine, registry, cluster: Arc::new(cluster.expect("it can be a node")), hydra }
     }
 

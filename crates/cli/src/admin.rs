@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, local_url, login_url};
-use rustbalance_config::{Config, DASHBOARD_SERVICE, Overrides};
+use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, Overrides, from_backends, with_overrides};
 use rustbalance_vault::MasterKey;
 
 use crate::args::{AdminArgs, AdminSubcommand, TokenArgs};
@@ -25,15 +25,15 @@ pub fn run(args: &AdminArgs) -> ExitCode {
 /// Loads the configuration, or the default one if no file is given. `--state-dir` overrides the
 /// state directory. Without that flag, if a process runs this configuration, the result has the
 /// state directory of that process.
-fn load_config(args: &TokenArgs) -> Result<Config, TargetError> {
+fn load_config(args: &TokenArgs) -> Result<FullConfig, TargetError> {
     let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     // A link needs the dashboard's settings, and the default configuration has none.
     let needs_file = (args.url || args.onion) && args.state_dir.is_none();
     let default_file = package::file().filter(|_| needs_file);
     let config = config.or_else(|| configuration::from_files(default_file, None));
-    let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()));
+    let config = config.unwrap_or_else(|| Ok(from_backends(&[], true)));
     let overrides = Overrides { state_dir: args.state_dir.clone(), ..Overrides::default() };
-    let config = config.and_then(|full| full.config.with_overrides(&overrides));
+    let config = config.and_then(|full| with_overrides(full, &overrides));
     let config = config.map_err(TargetError::of_configuration)?;
     match args.state_dir {
         Some(_) => Ok(config),
@@ -44,7 +44,7 @@ fn load_config(args: &TokenArgs) -> Result<Config, TargetError> {
 }
 
 /// Returns the text to print: a token, or a login URL that contains the admin token.
-fn token_or_url(args: &TokenArgs, config: &Config) -> Result<String, String> {
+fn token_or_url(args: &TokenArgs, config: &FullConfig) -> Result<String, String> {
     let load_token =
         |file| Token::load(&config.state_dir.join(file)).map_err(|error| error.to_string());
     if args.metrics {

@@ -8,11 +8,10 @@ use std::process::ExitCode;
 
 use rustbalance_config::import::escape::{printable_path, shell_word};
 use rustbalance_config::import::torrc;
-use rustbalance_config::{Config, ConfigError, FullConfig, Overrides, explain};
+use rustbalance_config::{ConfigError, FullConfig, Overrides, explain, with_overrides, workload};
 use rustbalance_host::sizing::chosen_instances;
 use rustbalance_node::capacity;
-use rustbalance_node::launch::existing_keys;
-use rustbalance_node::preflight::{self, Lasts, StartProblem};
+use rustbalance_node::preflight::{self, Lasts, StartProblem, existing_keys};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
@@ -68,7 +67,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     if problems.is_empty() {
         warnings.extend(local_backends::try_each(&config).into_iter().filter_map(Result::err));
     }
-    for warning in warnings.iter().chain(&capacity::machine_warnings(&config)) {
+    for warning in warnings.iter().chain(&capacity::warnings(&config)) {
         writeln!(err, "{file}: warning: {warning}")?;
     }
     for problem in &problems {
@@ -113,11 +112,11 @@ fn print_notes(
             writeln!(out, "# service {name:?} would get a new key, and so a new onion address")?;
         }
     }
-    if let Some(mbit) = config.extension.bandwidth_mbit() {
+    if let Some(mbit) = config.turbo.bandwidth_mbit {
         let plan = capacity::configured_plan(config);
         writeln!(out, "# bandwidth_mbit = {mbit}, stacks = {}: {}", plan.stacks, plan.price())?;
     }
-    if let Some(instances) = chosen_instances(&config.workload()) {
+    if let Some(instances) = chosen_instances(&workload(config)) {
         writeln!(
             out,
             "# `rustbalance turbo` has set the number of instances to {instances}, which holds in \
@@ -134,7 +133,7 @@ fn load(args: &CheckArgs, default_file: &Path) -> Result<FullConfig, ConfigError
     if args.state_dir.is_none() {
         return package::as_its_unit(config);
     }
-    config.with_overrides(&Overrides { state_dir: args.state_dir.clone(), instances: None })
+    with_overrides(config, &Overrides { state_dir: args.state_dir.clone(), instances: None })
 }
 
 /// Prints the error, and returns the exit code. If `file` looks like a torrc, also prints the
@@ -155,7 +154,7 @@ fn print_error(
 
 /// Returns warnings about problems with files that do not keep `rustbalance run` from starting.
 /// Returns no warnings if the state directory itself has a problem.
-fn file_warnings(config: &Config, start_problems: &[StartProblem]) -> Vec<String> {
+fn file_warnings(config: &FullConfig, start_problems: &[StartProblem]) -> Vec<String> {
     if start_problems.iter().any(|problem| problem.what == "state_dir") {
         Vec::new()
     } else {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
 use rustbalance_config::import::onionbalance::OnionBalance;
-use rustbalance_config::{Config, ConfigError, FullConfig};
+use rustbalance_config::{ConfigError, FullConfig, from_backends, trust_group, with_overrides};
 
 use crate::args::RunArgs;
 use crate::errors::{error_lines, error_text};
@@ -20,9 +20,9 @@ pub(crate) fn from_run_args(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
     let config = match (&args.onionbalance, &args.config) {
         (Some(file), _) => onionbalance::config(file.as_deref(), args)?,
         (None, Some(file)) => FullConfig::load(file).map_err(error_lines)?,
-        (None, None) => Config::from_backends(&args.backend, args.hello).into(),
+        (None, None) => from_backends(&args.backend, args.hello),
     };
-    config.with_overrides(&args.overrides()).map_err(error_lines)
+    with_overrides(config, &args.overrides()).map_err(error_lines)
 }
 
 /// Loads the files of `--config` and `--onionbalance`; returns `None` if neither is given. If both
@@ -33,17 +33,15 @@ pub(crate) fn from_files(
     onionbalance: Option<&Path>,
 ) -> Option<Result<FullConfig, ConfigError>> {
     let loaded = match onionbalance {
-        Some(file) => {
-            OnionBalance::load(file).and_then(|parsed| parsed.into_full_config(config, None))
-        }
+        Some(file) => OnionBalance::load(file).and_then(|parsed| parsed.into_config(config, None)),
         None => FullConfig::load(config?),
     };
-    Some(loaded.inspect(FullConfig::trust_group))
+    Some(loaded.inspect(trust_group))
 }
 
 /// Makes root the service's user for good, if the state directory needs that. Returns a warning if
 /// that user cannot read the configuration's file.
-pub(crate) fn enter_service_user(config: &Config) -> Result<Option<String>, String> {
+pub(crate) fn enter_service_user(config: &FullConfig) -> Result<Option<String>, String> {
     let user = ServiceUser::needed_for(&config.state_dir);
     user.enter().map_err(error_text)?;
     let file = config.file.as_ref().filter(|_| user != ServiceUser::Current);

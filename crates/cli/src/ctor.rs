@@ -5,9 +5,9 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use rustbalance_config::generate::{GenerateError, GenerateRequest, generate};
-use rustbalance_config::{Config, ConfigError, FullConfig, Problem, Service};
-use rustbalance_node::launch::existing_keys;
+use rustbalance_config::generate::{GenerateError, GenerateRequest, generate, ignored_keys};
+use rustbalance_config::{FullConfig, ServiceConfig, from_backends, trust_group};
+use rustbalance_node::preflight::existing_keys;
 use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::secret::SecretText;
 use rustbalance_vault::unlock::Found;
@@ -33,30 +33,17 @@ pub fn run(args: &CtorArgs) -> ExitCode {
     }
 }
 
-/// Returns the part of the configuration that the generated files can express. A [`FullConfig`] is
-/// a [`Config`] plus further settings, and the files cannot express those further settings. Adds a
-/// warning for each configuration key that is left out.
-fn supported_config(full: FullConfig) -> Config {
-    let mut config = full.config.clone();
-    for Problem { key, .. } in Config::try_from(full).err().iter().flat_map(ConfigError::problems) {
-        config.warnings.push(format!("{key}: the generated programs do not follow this key"));
-    }
-    config
-}
-
 /// Writes the files, and prints the onion addresses. An error holds the exit code and the messages.
 fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<String>)> {
     let config_error = |errors: Vec<String>| (EXIT_CONFIG, errors);
     let failed = |error: String| (EXIT_FAILED, vec![error]);
     let config = match &args.config {
-        Some(file) => {
-            let full = FullConfig::load(file).map_err(|error| config_error(error_lines(error)))?;
-            full.trust_group();
-            supported_config(full)
-        }
+        Some(file) => FullConfig::load(file)
+            .inspect(trust_group)
+            .map_err(|error| config_error(error_lines(error)))?,
         None => {
             // Look for keys in the output directory. A service without a key there gets a new key.
-            let mut config = Config::from_backends(&args.backend, false);
+            let mut config = from_backends(&args.backend, false);
             config.state_dir.clone_from(&args.directory);
             config
         }
@@ -89,6 +76,9 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     for warning in &config.warnings {
         warn(warning);
     }
+    for key in ignored_keys(&config) {
+        warn(&format_args!("{key}: the generated programs do not follow this key"));
+    }
     let keys = read_keys(&config).map_err(config_error)?;
     let report = generate(&config, keys, &request).map_err(|error| match error {
         GenerateError::Config(errors) => {
@@ -113,7 +103,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
 }
 
 /// Reads the keys as [`master_keys`] returns them. For root, the service's user reads its own keys.
-fn read_keys(config: &Config) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
+fn read_keys(config: &FullConfig) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
     let files = config.services.iter().map(|service| config.key_file(service));
     let mut users = files.map(|file| ServiceUser::of_key_file(&file));
     let Some(user) = users.find(|user| *user != ServiceUser::Current) else {
@@ -131,7 +121,7 @@ fn read_keys(config: &Config) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
 }
 
 /// Reads the keys with the rights of this process.
-fn open_keys(config: &Config) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
+fn open_keys(config: &FullConfig) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
     existing_keys(config, &passphrase::prompting_unlocker(&config.vault.unlock))
         .map_err(|problems| problems.into_iter().map(|problem| problem.text).collect())
         .and_then(|keys| master_keys(config, keys))
@@ -141,10 +131,10 @@ fn open_keys(config: &Config) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
 /// that is still sealed (encrypted), and for credentials (keys derived for some time periods),
 /// because OnionBalance can use neither.
 fn master_keys(
-    config: &Config,
+    config: &FullConfig,
     keys: Vec<Option<Found>>,
 ) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
-    let master_key = |(service, found): (&Service, Option<Found>)| {
+    let master_key = |(service, found): (&ServiceConfig, Option<Found>)| {
         let keys = match found {
             Some(Found::Keys(keys)) => keys,
             None => return Ok(None),

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use rustbalance_admin::client;
 use rustbalance_admin::status::NodeStatus;
-use rustbalance_config::{Config, ConfigError, FullConfig, Service};
+use rustbalance_config::{ConfigError, FullConfig, ServiceConfig, from_backends, workload};
 use rustbalance_host::doctor::{Finding, Grade, capacity, finding, guards, machine};
 use rustbalance_host::{sizing, tune};
 use rustbalance_node::capacity::configured_plan;
@@ -30,12 +30,12 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let loaded = loaded.or_else(|| configuration::from_files(package::file_for_root(), None));
     let loaded = loaded.map(|loaded| loaded.and_then(package::as_its_unit));
     let valid_config = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
-    let workload = valid_config.map(|config| config.workload());
+    let workload = valid_config.map(workload);
     let tuning = machine::tuning(&tune::pending_changes(workload.as_ref()));
-    let defaults = Config::from_backends(&[], true).into();
+    let defaults = from_backends(&[], true);
     let config = if loaded.is_none() { Some(&defaults) } else { valid_config };
     let capacity = config.map(|config| {
-        if config.single_onion().is_some() {
+        if config.single_onion.is_some() {
             return capacity::of_single_onion();
         }
         capacity::capacity(configured_plan(config), args.rate)
@@ -53,13 +53,13 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
     let config = match loaded {
         Some(Ok(config)) => config,
         Some(Err(error)) => return vec![finding(Grade::Fail, "configuration", error.to_string())],
-        None => Config::from_backends(&[], true).into(),
+        None => from_backends(&[], true),
     };
     let user_warning = match configuration::enter_service_user(&config) {
         Ok(warning) => warning,
         Err(error) => return vec![finding(Grade::Fail, "state_dir", error)],
     };
-    let problems = preflight::problems_without_control_port(&config);
+    let problems = preflight::problems(&config);
     let mut findings: Vec<Finding> = problems.iter().map(start_problem_finding).collect();
     let warnings = user_warning.into_iter().chain(preflight::metrics_token_warning(&config));
     findings.extend(warnings.map(|text| finding(Grade::Warn, "configuration", text)));
@@ -93,7 +93,7 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
     let log = crate::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
     // Check that each core that carries data can get an io_uring.
-    findings.push(machine::rings(sizing::plan(&config.workload()).data.len()));
+    findings.push(machine::rings(sizing::plan(&workload(&config)).data.len()));
     findings.push(guards(configured_plan(&config)));
     let over_tcp = |listen: &ListenConfig| matches!(listen.address, BackendAddress::Tcp(_));
     findings.extend(config.listens.iter().any(over_tcp).then(machine::listeners));
@@ -102,7 +102,7 @@ fn configuration_findings(loaded: Option<Result<FullConfig, ConfigError>>) -> Ve
 
 /// Warns of each node for which the running process of a cluster reports a problem, such as a port
 /// that the node lacks.
-fn node_findings(config: &Config) -> Vec<Finding> {
+fn node_findings(config: &FullConfig) -> Vec<Finding> {
     let status = config.cluster.enabled.then(|| client::status(&config.admin_socket()).ok());
     let cluster = status.flatten().and_then(|status| status.cluster);
     let members = cluster.into_iter().flat_map(|cluster| cluster.members);
@@ -113,10 +113,10 @@ fn node_findings(config: &Config) -> Vec<Finding> {
 /// Reports when each service's credentials (keys derived for some time periods) expire. On a
 /// cluster node, also warns of each master key that is not sealed (encrypted on disk). Skips the
 /// check if a key file is unreadable, because [`preflight`] reports that.
-fn key_findings(config: &Config) -> Vec<Finding> {
+fn key_findings(config: &FullConfig) -> Vec<Finding> {
     // A closed `Unlocker` decrypts nothing, so `Found::Keys` comes only from an unsealed file.
     let keys = preflight::existing_keys(config, &Unlocker::closed()).unwrap_or_default();
-    let check_keys = |(service, keys): (&Service, Option<Found>)| {
+    let check_keys = |(service, keys): (&ServiceConfig, Option<Found>)| {
         let Some(Found::Keys(keys)) = keys else { return None };
         let Some(until) = keys.until() else {
             // Only a master key has no expiry.
@@ -133,7 +133,7 @@ fn key_findings(config: &Config) -> Vec<Finding> {
 }
 
 /// Returns the warning about a node's unsealed master key, with the command that seals it.
-fn unsealed_key_warning(config: &Config, service: &Service) -> Finding {
+fn unsealed_key_warning(config: &FullConfig, service: &ServiceConfig) -> Finding {
     let name = &service.settings.name;
     let file = config.key_file(service);
     let text = format!(
@@ -245,6 +245,19 @@ mod tests {
         };
         assert!(checked("127.0.0.1:8090"));
         assert!(!checked("unix:front.sock"));
+    }
+
+    #[test]
+    fn a_control_port_that_cannot_be_opened_fails() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
+        let address = taken.local_addr().expect("it is bound");
+        let text =
+            format!("state_dir = 'state'\n[control]\nlisten = '{address}'\ncookie_file = 'cookie'");
+        let config = FullConfig::from_text(&text, &directory.path().join("rustbalance.toml"));
+        let findings = configuration_findings(Some(config));
+        let found = findings.iter().find(|finding| finding.what == "control port");
+        assert_eq!(found.map(|finding| finding.grade), Some(Grade::Fail), "{findings:?}");
     }
 
     #[test]

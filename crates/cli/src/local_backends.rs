@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use rustbalance_config::{Config, DASHBOARD_SERVICE};
+use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_proxy::config::{BackendAddress, PortTarget};
 use rustbalance_types::socket_file;
 
@@ -15,7 +15,7 @@ use crate::limits;
 
 /// Tries each local backend. Returns a sentence for each: `Ok` if the backend has accepted the
 /// connection, and `Err` if not.
-pub(crate) fn try_each(config: &Config) -> Vec<Result<String, String>> {
+pub(crate) fn try_each(config: &FullConfig) -> Vec<Result<String, String>> {
     let uid = nix::unistd::geteuid();
     let result = |address: &BackendAddress| {
         Some(match connect(address)? {
@@ -31,7 +31,7 @@ pub(crate) fn try_each(config: &Config) -> Vec<Result<String, String>> {
 
 /// Returns each backend's address once. Leaves out the dashboard's onion service, whose backend is
 /// RustBalance itself.
-fn addresses(config: &Config) -> Vec<&BackendAddress> {
+fn addresses(config: &FullConfig) -> Vec<&BackendAddress> {
     let services = config.services.iter();
     let has_dashboard = config.admin.listen.is_some();
     let sites =

@@ -16,7 +16,7 @@ use std::io::{IsTerminal as _, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, OnceLock};
 
-use rustbalance_config::{Log, LogFormat};
+use rustbalance_config::{LogConfig, LogFormat};
 use rustbalance_node::Notice;
 use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
 use rustbalance_types::redact::{RedactingWriter, scrub};
@@ -68,7 +68,7 @@ impl LogBook for ProcessLogBook {
 ///
 /// # Errors
 /// A message that names the configuration key and the mistake.
-pub(crate) fn check(log: &Log) -> Result<(), String> {
+pub(crate) fn check(log: &LogConfig) -> Result<(), String> {
     let level = &log.level;
     match EnvFilter::try_new(level) {
         Ok(_) => Ok(()),
@@ -79,7 +79,7 @@ pub(crate) fn check(log: &Log) -> Result<(), String> {
 }
 
 /// Builds the log filter from `RUSTBALANCE_LOG` if that is set and valid, else from `[log] level`.
-fn filter(log: &Log) -> EnvFilter {
+fn filter(log: &LogConfig) -> EnvFilter {
     // `EnvFilter::new` skips invalid directives, but `check` has already rejected those. `openraft`
     // is off unless a directive turns it on: it warns several times a second while a cluster node
     // is absent, and RustBalance logs the absence itself.
@@ -119,7 +119,7 @@ impl<'a> MakeWriter<'a> for WriterByLevel {
 ///
 /// # Errors
 /// A message, if the log thread cannot be started.
-pub(crate) fn init(log: &Log) -> Result<(), String> {
+pub(crate) fn init(log: &LogConfig) -> Result<(), String> {
     let format = match log.format {
         LogFormat::Auto if std::io::stderr().is_terminal() => LogFormat::Human,
         LogFormat::Auto if is_journal() => LogFormat::Journald,
@@ -160,7 +160,7 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
 }
 
 /// Apply the level of a reloaded configuration.
-pub(crate) fn set_level(log: &Log) {
+pub(crate) fn set_level(log: &LogConfig) {
     if let Some(handle) = FILTER.get() {
         let _ = handle.reload(filter(log));
     }

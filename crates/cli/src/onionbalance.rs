@@ -11,7 +11,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::import::onionbalance::{InProcess, LocalPorts, OnionBalance};
-use rustbalance_config::{Config, FullConfig, Log};
+use rustbalance_config::{FullConfig, LogConfig};
 
 use crate::args::RunArgs;
 use crate::errors::error_lines;
@@ -45,11 +45,10 @@ pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, 
     };
     let environment = Environment(std::env::vars_os().filter_map(with_prefix).collect());
     let in_process = in_process_instances(args)?;
-    let mut full = OnionBalance::load(&environment.config_file(file))
-        .and_then(|loaded| loaded.into_full_config(args.config.as_deref(), in_process.as_ref()))
+    let config = OnionBalance::load(&environment.config_file(file))
+        .and_then(|loaded| loaded.into_config(args.config.as_deref(), in_process.as_ref()))
         .map_err(error_lines)?;
-    full.config = environment.apply(full.config);
-    Ok(full)
+    Ok(environment.apply(config))
 }
 
 /// Returns the instances that this process runs itself, in addition to those that OnionBalance's
@@ -89,14 +88,14 @@ impl Environment {
     }
 
     /// Returns `config` with the environment's overrides applied.
-    fn apply(&self, mut config: Config) -> Config {
+    fn apply(&self, mut config: FullConfig) -> FullConfig {
         if let Some(socket) = self.value(STATUS_SOCKET) {
             let socket = PathBuf::from(socket);
             let socket = std::path::absolute(&socket).unwrap_or(socket);
             config.admin.onionbalance_socket = Some(socket);
         }
         if let Some(level) = self.value(LOG_LEVEL)
-            && config.log.level == Log::default().level
+            && config.log.level == LogConfig::default().level
         {
             match directives(&level.to_string_lossy()) {
                 Some(directives) => config.log.level = directives,
@@ -121,7 +120,7 @@ impl Environment {
 fn directives(level: &str) -> Option<String> {
     Some(match level.to_lowercase().as_str() {
         "debug" => "warn,rustbalance=debug,tor_netdir=error".to_owned(),
-        "info" => Log::default().level,
+        "info" => LogConfig::default().level,
         "warning" | "warn" => "warn,tor_netdir=error".to_owned(),
         "error" | "critical" | "fatal" => "error".to_owned(),
         _ => return None,
@@ -132,7 +131,7 @@ fn directives(level: &str) -> Option<String> {
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use rustbalance_config::Config;
+    use rustbalance_config::from_backends;
 
     use super::{CONFIG, Environment, LOG_LEVEL, STATUS_SOCKET};
 
@@ -151,7 +150,7 @@ mod tests {
 
     #[test]
     fn what_makes_sense_is_done_and_the_rest_is_told() {
-        let plain = || Config::from_backends(&[], true);
+        let plain = || from_backends(&[], true);
         let config = environment(&[
             (STATUS_SOCKET, "/run/ob/control"),
             (LOG_LEVEL, "WARNING"),

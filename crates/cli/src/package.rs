@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::place::SYSTEM_STATE_DIR;
-use rustbalance_config::{ConfigError, FullConfig, Overrides};
+use rustbalance_config::{ConfigError, FullConfig, Overrides, trust_group, with_overrides};
 
 use crate::service_user::ServiceUser;
 
@@ -40,10 +40,10 @@ pub(crate) fn with_unit_state_dir(
     config: FullConfig,
     file: &Path,
 ) -> Result<FullConfig, ConfigError> {
-    config.trust_group();
+    trust_group(&config);
     let is_default = config.state_dir == Path::new(SYSTEM_STATE_DIR);
     let state_dir = template_state_dir(file).filter(|_| is_default);
-    config.with_overrides(&Overrides { state_dir, ..Overrides::default() })
+    with_overrides(config, &Overrides { state_dir, ..Overrides::default() })
 }
 
 /// Returns the state directory with which the template unit runs `file`, if it exists.

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use rustbalance_admin::ReloadAnswer;
 use rustbalance_admin::client::AskError;
-use rustbalance_config::{Admin, FullConfig, Service, restart};
+use rustbalance_config::{AdminConfig, FullConfig, ServiceConfig, restart};
 use rustbalance_node::{Changes, Notice, Running};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, ReloadArgs, RunArgs, Target};
@@ -35,7 +35,7 @@ fn socket_in(state_dir: &Path, target: &Target) -> PathBuf {
     let config = target::load_config(target).ok().flatten();
     let configured = config.map(|config| state_dir.join(config.admin.socket));
     let configured = configured.filter(|socket| socket.exists());
-    configured.unwrap_or_else(|| state_dir.join(Admin::default().socket))
+    configured.unwrap_or_else(|| state_dir.join(AdminConfig::default().socket))
 }
 
 fn print(answer: &ReloadAnswer) -> ExitCode {
@@ -114,7 +114,7 @@ fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec
     }
     for service in &new.services {
         // Every field is named, so none can change without a line. `changes` covers `settings`.
-        let Service {
+        let ServiceConfig {
             settings,
             key_path,
             credentials_path,
@@ -122,6 +122,10 @@ fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec
             is_declared_public,
             circuit_limits,
             ports,
+            hostname_file,
+            intro_instances,
+            // This follows from keys of the process.
+            link_route: _,
         } = service;
         let name = &settings.name;
         let before = old.services.iter().find(|before| before.settings.name == *name);
@@ -134,7 +138,8 @@ fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec
             || before.credentials_path != *credentials_path
             || before.has_clusters_key != *has_clusters_key
             || before.is_declared_public != *is_declared_public
-            || old.extension.service(name) != new.extension.service(name);
+            || before.hostname_file != *hostname_file
+            || before.intro_instances != *intro_instances;
         if differs && !changed.contains(name) && !added.contains(name) {
             lines.push(format!("service {name:?} has other settings"));
         }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use rustbalance_config::FullConfig;
-use rustbalance_node::{Launch, PassedSockets, Progress, Running};
+use rustbalance_config::{FullConfig, trust_group};
+use rustbalance_node::{BinaryOptions, PassedSockets, Progress, Running};
 use rustbalance_types::clock;
 use rustbalance_types::redact::REDACTED;
 
@@ -74,7 +74,7 @@ fn serve(
     };
     drop(blocked_signals);
     let config = configuration::from_run_args(args).map_err(Failure::Config)?;
-    config.trust_group();
+    trust_group(&config);
     // Only with its own file: a trial must not publish with the keys of the package's service.
     if args.config.as_ref().is_some_and(|file| target::is_same_file(PACKAGE_FILE.as_ref(), file)) {
         let warning = configuration::enter_service_user(&config).map_err(Failure::Failed)?;
@@ -95,13 +95,16 @@ fn serve(
         })
         .map_err(|error| Failure::Failed(format!("{error:#}")))?;
     let reloader = Reloader { args, in_force: config.clone() };
-    let launch = Launch::new_full(config)
-        .reloads(reload_sender)
-        .io(args.io)
-        .sockets(sockets.clone())
+    let options = BinaryOptions {
+        io: args.io,
+        sockets: sockets.clone(),
+        unlocker,
+        reloads: Some(reload_sender),
+    };
+    let launch = options
+        .launch(config)
         .trim(allocator::trim)
         .log_book(Arc::new(logging::ProcessLogBook))
-        .unlocker(unlocker)
         .take_over(args.take_over);
     let running = launch.spawn(|notice| logging::notice("", &notice)).map_err(|error| {
         if error.is_transient() {

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_config::place::default_state_dir;
-use rustbalance_config::{Config, Overrides};
+use rustbalance_config::{FullConfig, Overrides, from_backends, with_overrides};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target};
 use crate::procfs::ProcessId;
@@ -58,7 +58,7 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
     }
     let Some(config) = load_config(target)? else {
         // The package's configuration may have moved the socket.
-        let default = Config::from_backends(&[], true).admin_socket();
+        let default = from_backends(&[], true).admin_socket();
         let moved = if default.exists() { None } else { package::socket() };
         return Ok(moved.unwrap_or(default));
     };
@@ -68,11 +68,10 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
 }
 
 /// Loads `--config` and `--onionbalance` as `run` does; `None` if neither is given.
-pub(crate) fn load_config(target: &Target) -> Result<Option<Config>, TargetError> {
+pub(crate) fn load_config(target: &Target) -> Result<Option<FullConfig>, TargetError> {
     let loaded =
         configuration::from_files(target.config.as_deref(), target.onionbalance.as_deref());
-    let loaded = loaded.transpose().map_err(TargetError::of_configuration)?;
-    Ok(loaded.map(|full| full.config))
+    loaded.transpose().map_err(TargetError::of_configuration)
 }
 
 /// Returns `config` with the state directory that its running process really uses. Returns `config`
@@ -80,9 +79,9 @@ pub(crate) fn load_config(target: &Target) -> Result<Option<Config>, TargetError
 ///
 /// # Errors
 /// As [`refuse_other_process`].
-pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
+pub(crate) fn locate(config: FullConfig) -> Result<FullConfig, TargetError> {
     let Some(file) = file_with_default_socket(&config) else { return Ok(config) };
-    let is_in_use = |config: &Config| {
+    let is_in_use = |config: &FullConfig| {
         runs_file(&config.admin_socket(), file).is_ok_and(|same| same == Some(true))
     };
     // The state directory of `rustbalance@NAME.service` is the default one with the suffix `-NAME`.
@@ -90,7 +89,7 @@ pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
     directory.push("-");
     directory.push(file.file_stem().unwrap_or_default());
     let overrides = Overrides { state_dir: Some(directory.into()), ..Overrides::default() };
-    match config.clone().with_overrides(&overrides) {
+    match with_overrides(config.clone(), &overrides) {
         Ok(template_config) if is_in_use(&template_config) && !is_in_use(&config) => {
             Ok(template_config)
         }
@@ -100,7 +99,7 @@ pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
 
 /// Fails if the process on the default admin socket runs another configuration than `config`.
 /// Checks nothing if `config` sets its own state directory or an absolute socket path.
-pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
+pub(crate) fn refuse_other_process(config: &FullConfig) -> Result<(), TargetError> {
     let file =
         file_with_default_socket(config).filter(|file| !sets_socket_explicitly(config, file));
     let Some(file) = file else { return Ok(()) };
@@ -122,12 +121,12 @@ pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
 }
 
 /// Returns the configuration's file, if the admin socket is under the default state directory.
-fn file_with_default_socket(config: &Config) -> Option<&Path> {
+fn file_with_default_socket(config: &FullConfig) -> Option<&Path> {
     config.file.as_deref().filter(|_| config.admin_socket().starts_with(default_state_dir()))
 }
 
 /// Whether the file itself sets `state_dir`, or an absolute path for the admin socket.
-fn sets_socket_explicitly(config: &Config, file: &Path) -> bool {
+fn sets_socket_explicitly(config: &FullConfig, file: &Path) -> bool {
     let table = std::fs::read_to_string(file).ok().and_then(|text| text.parse().ok());
     config.admin.socket.is_absolute()
         || table.is_some_and(|table: toml::Table| table.contains_key("state_dir"))

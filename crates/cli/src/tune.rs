@@ -6,7 +6,7 @@ mod show;
 
 use std::process::ExitCode;
 
-use rustbalance_config::{ConfigError, FullConfig};
+use rustbalance_config::{ConfigError, FullConfig, workload};
 use rustbalance_host::tune::change;
 use rustbalance_host::tune::machine::Machine;
 use rustbalance_host::tune::originals::{
@@ -63,7 +63,7 @@ fn describe_machine(args: &TuneArgs, command: TuneSubcommand) -> Result<Machine,
     let file = args.config.clone().or_else(|| installed.exists().then_some(installed));
     let file = file.filter(|_| command != TuneSubcommand::Rollback);
     let config = file.as_deref().map(FullConfig::load).transpose()?;
-    let workload = config.map(|full| full.config.workload());
+    let workload = config.as_ref().map(workload);
     Ok(Machine::at(&args.root, workload.as_ref()))
 }
 

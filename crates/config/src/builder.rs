@@ -1,5 +1,5 @@
-//! Builders with which an embedding program makes a [`Config`]. They fill the same TOML tables that
-//! a configuration file has.
+//! Builders with which an embedding program makes a [`FullConfig`]. They fill the same TOML tables
+//! that a configuration file has.
 
 mod cluster;
 
@@ -17,7 +17,7 @@ use crate::keys::{KEY_FROM_CLUSTER, LANES};
 use crate::limits::ADDED_SERVICES_DEFAULT;
 use crate::memory::MemoryMax;
 use crate::shown::word;
-use crate::{Config, ConfigError, FullConfig};
+use crate::{ConfigError, FullConfig};
 
 /// Builds a [`FullConfig`] in code.
 ///
@@ -151,16 +151,6 @@ impl ConfigBuilder {
         tables.entry("added_services_max").or_insert((ADDED_SERVICES_DEFAULT as i64).into());
         FullConfig::from_value(&tables, &base)
     }
-
-    /// Like [`build_full`](Self::build_full), but returns a [`Config`].
-    ///
-    /// # Errors
-    /// As [`build_full`](Self::build_full). Also [`ConfigError::Wrong`] if a key is set for which
-    /// only [`FullConfig`] has a field.
-    #[doc(hidden)]
-    pub fn build(&self) -> Result<Config, ConfigError> {
-        self.build_full()?.try_into()
-    }
 }
 
 impl ServiceBuilder {
@@ -227,12 +217,11 @@ impl ServiceBuilder {
         self.table.insert(key.to_owned(), value.into());
         self
     }
+}
 
-    /// Returns the `[[service]]` table that was built.
-    #[doc(hidden)]
-    pub fn into_table(self) -> Table {
-        self.table
-    }
+/// Returns the `[[service]]` table that `service` has built.
+pub fn service_table(service: ServiceBuilder) -> Table {
+    service.table
 }
 
 impl PortBuilder {
@@ -353,7 +342,7 @@ mod tests {
             .set("drain_s", 5)
             .service(shop)
             .service(ServiceBuilder::new("other").port(hello));
-        let config = builder.build().expect("the configuration is valid");
+        let config = builder.build_full().expect("the configuration is valid");
         assert_eq!(config.state_dir.to_str(), Some("/srv/state"));
         assert_eq!((config.drain.as_secs(), config.turbo.instances), (5, InstanceCount::Fixed(3)));
         let [shop, other] = &config.services[..] else { panic!("two services") };
@@ -407,9 +396,9 @@ mod tests {
         let hello = ServiceBuilder::new("main").port(PortBuilder::new(80).set("hello", true));
         let turbo = toml::Table::from_iter([("pin".to_owned(), toml::Value::Boolean(false))]);
         let builder = ConfigBuilder::new("/srv").service(hello).set("turbo", turbo).instances(2);
-        let turbo = builder.build().expect("the configuration is valid").turbo;
+        let turbo = builder.build_full().expect("the configuration is valid").turbo;
         assert_eq!((turbo.pin, turbo.instances), (false, InstanceCount::Fixed(2)));
-        let error = builder.drain(Duration::MAX).build().expect_err("the time is too long");
+        let error = builder.drain(Duration::MAX).build_full().expect_err("the time is too long");
         assert_eq!(error.problems()[0].key, "drain_s");
     }
 
@@ -417,7 +406,7 @@ mod tests {
     fn what_a_program_has_wrong_is_told_by_its_key() {
         let port = PortBuilder::new(0).backend("::1:80").set("quque_max", 1);
         let config = ConfigBuilder::new("/srv").service(ServiceBuilder::new("a b").port(port));
-        let error = config.build().expect_err("four mistakes");
+        let error = config.build_full().expect_err("four mistakes");
         let mut keys: Vec<&str> =
             error.problems().iter().map(|problem| problem.key.as_str()).collect();
         keys.sort_unstable();

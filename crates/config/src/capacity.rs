@@ -1,44 +1,88 @@
-//! What a configuration's guards and vanguards carry on a given machine, and the warning if that is
-//! less than `[turbo] bandwidth_mbit`. `check`, `doctor` and the start use it.
+//! What a configuration's guards and vanguards carry on a given machine, and the warnings that
+//! depend on that machine. `check`, `doctor` and the start use it.
 
 use rustbalance_types::capacity::{BEYOND_GUARDS, CapacityPlan, guard_sets_for};
 
-use crate::full::{ConfigExtension, FullConfig, WantedBandwidth};
-use crate::settings::{CircuitEngine, Config, StackCount, Turbo};
-
-impl ConfigExtension {
-    /// Returns `[turbo] bandwidth_mbit`.
-    pub fn bandwidth_mbit(&self) -> Option<u32> {
-        self.bandwidth.map(|bandwidth| bandwidth.mbit)
-    }
-
-    /// Whether `bandwidth_mbit` has chosen the number of stacks.
-    pub fn has_derived_stacks(&self) -> bool {
-        self.bandwidth.is_some_and(|bandwidth| bandwidth.sets_stacks)
-    }
-}
+use crate::full::FullConfig;
+use crate::settings::{CircuitEngine, StackCount, TurboConfig};
 
 /// Returns how a process with this number of `instances` uses guards and vanguards.
-pub fn plan(config: &FullConfig, instances: u16) -> CapacityPlan {
-    plan_of(&config.turbo, config.extension.bandwidth, instances)
+pub fn plan(turbo: &TurboConfig, instances: u16) -> CapacityPlan {
+    let has_bandwidth = turbo.bandwidth_mbit.is_some();
+    let has_stacks = has_bandwidth || turbo.stacks != StackCount::Number(1);
+    CapacityPlan {
+        instances,
+        stacks: turbo.stack_count(instances),
+        sources: u16::try_from(turbo.source_addresses.len()).unwrap_or(u16::MAX).max(1),
+        is_weighted: has_bandwidth && turbo.circuits == CircuitEngine::Native,
+        has_explicit_stacks: has_stacks && !turbo.has_derived_stacks,
+    }
 }
 
-/// As [`Config::machine_warnings`], with the keys of `extension`.
-pub fn machine_warnings(config: &Config, extension: &ConfigExtension, cpus: usize) -> Vec<String> {
-    config.machine_warnings_with(cpus, extension.bandwidth)
+/// Returns warnings in addition to [`FullConfig::warnings`], for a process with this number of
+/// `instances` and `cpus`. An operator who has asked for a bandwidth is warned if it cannot be
+/// reached, and not of the guards that it takes.
+pub fn machine_warnings(config: &FullConfig, instances: u16, cpus: usize) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let cores = config.turbo.cores.as_ref().map_or(cpus, Vec::len);
+    if usize::from(instances) > cores {
+        warnings.push(format!(
+            "turbo.instances: {instances} instances on {cores} cores share them and serve no \
+             more than {cores} instances would; write \"auto\""
+        ));
+    }
+    let stacks = config.turbo.stack_count(instances);
+    let sets = config.turbo.guard_sets(stacks);
+    if let Some(mbit) = config.turbo.bandwidth_mbit {
+        warnings.extend(shortfall(&config.turbo, mbit, instances));
+    } else if sets > 1 {
+        warnings.push(format!(
+            "turbo.stacks: {stacks} stacks have {sets} sets of guards, so {sets} times as many \
+             relays know this machine as with one stack; use fewer stacks or more \
+             source_addresses"
+        ));
+    }
+    let daemons = config.ctor.instances;
+    let cpus_needed = usize::from(daemons) + usize::from(instances);
+    if daemons > 0 && cpus_needed > cpus {
+        warnings.push(format!(
+            "ctor.instances: {instances} instances and {daemons} C tor daemons share {cpus} \
+             CPUs; lower turbo.instances or ctor.instances"
+        ));
+    }
+    if daemons > 0 {
+        let sets = u32::from(daemons) + u32::from(sets);
+        warnings.push(format!(
+            "ctor.instances: {daemons} C tor daemons choose guards of their own, so that \
+             {daemons} more sets of guards, {sets} in all, know this machine; a guard that \
+             several daemons choose sees several connections from one address, and may refuse \
+             their circuits"
+        ));
+    }
+    if config.turbo.source_addresses.len() > usize::from(stacks) {
+        warnings.push(format!(
+            "turbo.source_addresses: {stacks} stacks use the first {stacks} of {} addresses",
+            config.turbo.source_addresses.len()
+        ));
+    }
+    for service in &config.services {
+        if service.settings.pow.enabled && service.settings.intro_dos.is_some() {
+            warnings.push(format!(
+                "service \"{}\": with dos_rate_per_second, relays drop introductions whatever \
+                 their proof of work; remove that key",
+                service.settings.name
+            ));
+        }
+    }
+    warnings
 }
 
-/// Returns a warning with each cause, if typical relays carry less than `bandwidth`.
-pub(crate) fn shortfall(
-    turbo: &Turbo,
-    bandwidth: WantedBandwidth,
-    instances: u16,
-) -> Option<String> {
+/// Returns a warning with each cause, if typical relays carry less than `mbit`.
+fn shortfall(turbo: &TurboConfig, mbit: u32, instances: u16) -> Option<String> {
     if instances == 0 {
         return Some("turbo.bandwidth_mbit has no effect, since no instance runs here".to_owned());
     }
-    let plan = plan_of(turbo, Some(bandwidth), instances);
-    let WantedBandwidth { mbit, sets_stacks } = bandwidth;
+    let plan = plan(turbo, instances);
     let reached = plan.typical_mbit();
     if reached >= mbit {
         return None;
@@ -50,7 +94,7 @@ pub(crate) fn shortfall(
     match guard_sets_for(mbit) {
         None => causes.push(format!("that rate needs {BEYOND_GUARDS}")),
         Some(sets) if plan.stacks >= sets => {}
-        Some(sets) if sets_stacks => causes.push(format!(
+        Some(sets) if turbo.has_derived_stacks => causes.push(format!(
             "each of {sets} stacks needs an instance, so raise `instances` from {instances}"
         )),
         Some(sets) => causes.push(format!("it takes {sets} stacks, and there are {}", plan.stacks)),
@@ -63,17 +107,6 @@ pub(crate) fn shortfall(
          not {mbit}: {}",
         causes.join("; ")
     ))
-}
-
-fn plan_of(turbo: &Turbo, bandwidth: Option<WantedBandwidth>, instances: u16) -> CapacityPlan {
-    let has_stacks = turbo.stacks != StackCount::Number(1);
-    CapacityPlan {
-        instances,
-        stacks: turbo.stack_count(instances),
-        sources: u16::try_from(turbo.source_addresses.len()).unwrap_or(u16::MAX).max(1),
-        is_weighted: bandwidth.is_some() && turbo.circuits == CircuitEngine::Native,
-        has_explicit_stacks: bandwidth.map_or(has_stacks, |bandwidth| !bandwidth.sets_stacks),
-    }
 }
 
 #[cfg(test)]
@@ -101,15 +134,15 @@ mod tests {
 
     #[test]
     fn the_rate_chooses_the_stacks_unless_the_file_has_them() {
-        let stacks = |mbit: u32| plan(&good(&format!("bandwidth_mbit = {mbit}")), 16).stacks;
+        let stacks = |mbit: u32| plan(&good(&format!("bandwidth_mbit = {mbit}")).turbo, 16).stacks;
         assert_eq!([1, 400, 401, 700, 701, 1200].map(stacks), [1, 1, 2, 2, 4, 4]);
         for (lines, stacks) in
             [("= 1000\nstacks = 1", 1), ("= 60\nstacks = 3", 3), ("= 5000\nstacks = 6", 6)]
         {
-            let plan = plan(&good(&format!("bandwidth_mbit {lines}")), 16);
+            let plan = plan(&good(&format!("bandwidth_mbit {lines}")).turbo, 16);
             assert!(plan.stacks == stacks && plan.is_weighted, "{plan:?}");
         }
-        assert!(!plan(&good("stacks = 4"), 16).is_weighted);
+        assert!(!plan(&good("stacks = 4").turbo, 16).is_weighted);
     }
 
     #[test]
@@ -134,7 +167,7 @@ mod tests {
     fn a_rate_that_cannot_be_reached_is_warned_of_with_the_rate_that_can() {
         let warnings = |lines: &str| {
             let config = good(&format!("bandwidth_mbit = 1000\n{lines}"));
-            machine_warnings(&config, &config.extension, 8)
+            machine_warnings(&config, config.turbo.instance_count(8), 8)
         };
         assert_eq!(warnings(""), [""; 0]);
         for (lines, rate, cause) in [
@@ -154,7 +187,7 @@ mod tests {
     fn the_explanation_is_the_same_configuration_and_a_change_needs_a_new_process() {
         let config = good("bandwidth_mbit = 1000\ninstances = 2");
         let again = read(&explain(&config)).expect("the printed text is valid");
-        assert_eq!((&again.turbo, &again.extension), (&config.turbo, &config.extension));
+        assert_eq!(again.turbo, config.turbo);
         let changed = good("bandwidth_mbit = 400\ninstances = 2");
         assert_eq!(differences(&config, &changed), ["[turbo] bandwidth_mbit"]);
     }

@@ -3,7 +3,8 @@
 
 use rustbalance_tor::config::ReachablePatterns;
 
-use crate::settings::{Config, has_proxy};
+use crate::full::FullConfig;
+use crate::settings::has_proxy;
 
 /// The options with which C tor dials relays through a proxy.
 const PROXY_OPTIONS: [&str; 4] = ["Socks4Proxy", "Socks5Proxy", "HTTPSProxy", "TCPProxy"];
@@ -17,57 +18,55 @@ const PROXY_OPTIONS: [&str; 4] = ["Socks4Proxy", "Socks5Proxy", "HTTPSProxy", "T
 )]
 pub struct ProxyMissing;
 
-impl Config {
-    /// Returns the last lines of each daemon's torrc: those with which it obeys `source_addresses`
-    /// and `reachable_addrs`, and then the operator's lines, `extra`. An option that `extra` has is
-    /// left to it.
-    ///
-    /// # Errors
-    /// [`ProxyMissing`].
-    pub fn torrc_lines(&self, extra: &str) -> Result<String, ProxyMissing> {
-        let has_proxy_option = PROXY_OPTIONS.iter().any(|option| has_option(extra, option));
-        if has_proxy(&self.arti) && !has_proxy_option {
-            return Err(ProxyMissing);
-        }
-        let mut lines = String::new();
-        for (option, value) in self.link_options() {
-            if !has_option(extra, option) {
-                lines += &format!("{option} {value}\n");
-            }
-        }
-        Ok(lines + extra)
+/// Returns the last lines of each daemon's torrc: those with which it obeys `source_addresses`
+/// and `reachable_addrs`, and then the operator's lines, `extra`. An option that `extra` has is
+/// left to it.
+///
+/// # Errors
+/// [`ProxyMissing`].
+pub fn torrc_lines(config: &FullConfig, extra: &str) -> Result<String, ProxyMissing> {
+    let has_proxy_option = PROXY_OPTIONS.iter().any(|option| has_option(extra, option));
+    if has_proxy(&config.arti) && !has_proxy_option {
+        return Err(ProxyMissing);
     }
+    let mut lines = String::new();
+    for (option, value) in link_options(config) {
+        if !has_option(extra, option) {
+            lines += &format!("{option} {value}\n");
+        }
+    }
+    Ok(lines + extra)
+}
 
-    /// Returns a key that restricts the path of links, if the configuration has one.
-    pub(crate) fn link_restriction(&self) -> Option<&'static str> {
-        if has_proxy(&self.arti) {
-            Some("[arti.channel] outbound_proxy")
-        } else if !self.turbo.source_addresses.is_empty() {
-            Some("[turbo] source_addresses")
-        } else if ReachablePatterns::of(&self.arti).is_set() {
-            Some("[arti.path_rules] reachable_addrs")
-        } else {
-            None
-        }
+/// Returns a key that restricts the path of links, if the configuration has one.
+pub fn link_restriction(config: &FullConfig) -> Option<&'static str> {
+    if has_proxy(&config.arti) {
+        Some("[arti.channel] outbound_proxy")
+    } else if !config.turbo.source_addresses.is_empty() {
+        Some("[turbo] source_addresses")
+    } else if ReachablePatterns::of(&config.arti).is_set() {
+        Some("[arti.path_rules] reachable_addrs")
+    } else {
+        None
     }
+}
 
-    fn link_options(&self) -> Vec<(&'static str, String)> {
-        let reachable = ReachablePatterns::of(&self.arti);
-        // Each daemon has guards of its own, so a further address would gain nothing.
-        let source = self.turbo.source_addresses.first();
-        // A source address is IPv4, and would not bind a link over IPv6.
-        let uses_ipv6 = reachable.has_ipv6() && source.is_none();
-        let mut options = vec![("ClientUseIPv6", u8::from(uses_ipv6).to_string())];
-        if !reachable.has_ipv4() {
-            options.push(("ClientUseIPv4", "0".to_owned()));
-        }
-        options.extend(source.map(|address| ("OutboundBindAddress", address.to_string())));
-        if reachable.is_set() {
-            let accepted = reachable.in_force().iter().map(|pattern| format!("accept {pattern}, "));
-            options.push(("ReachableAddresses", accepted.collect::<String>() + "reject *:*"));
-        }
-        options
+fn link_options(config: &FullConfig) -> Vec<(&'static str, String)> {
+    let reachable = ReachablePatterns::of(&config.arti);
+    // Each daemon has guards of its own, so a further address would gain nothing.
+    let source = config.turbo.source_addresses.first();
+    // A source address is IPv4, and would not bind a link over IPv6.
+    let uses_ipv6 = reachable.has_ipv6() && source.is_none();
+    let mut options = vec![("ClientUseIPv6", u8::from(uses_ipv6).to_string())];
+    if !reachable.has_ipv4() {
+        options.push(("ClientUseIPv4", "0".to_owned()));
     }
+    options.extend(source.map(|address| ("OutboundBindAddress", address.to_string())));
+    if reachable.is_set() {
+        let accepted = reachable.in_force().iter().map(|pattern| format!("accept {pattern}, "));
+        options.push(("ReachableAddresses", accepted.collect::<String>() + "reject *:*"));
+    }
+    options
 }
 
 /// Whether a line of `torrc` begins with `option`. tor ignores the case.

@@ -7,18 +7,18 @@
 /// ```text
 /// table! {
 ///     /// The table's purpose, for the example file.
-///     RawPort [place] "[[service.port]]", Uncommented, of ResolvedPort {
+///     RawPort [place] "[[service.port]]", Uncommented, of PortConfig {
 ///         /// The key's purpose, for the example file and the reference.
 ///         ///
 ///         /// Details, for the reference only.
-///         queue_max: Number = number(1024), "streams", Reload, |port| port.config.queue_max;
+///         queue_max: Number = number(1024), "streams", Reload, |port| port.queue_max;
 ///     }
 /// }
 /// ```
 ///
 /// This generates the struct `RawPort` with a field for each key, and implements `RawTable`, which
 /// reads the struct from TOML. `Uncommented` is a `schema::Form`: it says how the generated example
-/// configuration file shows the table. `ResolvedPort` is the type that holds the table's values
+/// configuration file shows the table. `PortConfig` is the type that holds the table's values
 /// after they have been checked.
 ///
 /// * A key has the name of its field, unless `as "key"` follows the field.

@@ -9,14 +9,14 @@ use std::fmt::Write;
 
 use rustbalance_types::redact::REDACTED;
 
-use crate::full::{FullCheck, FullConfig, FullService};
+use crate::full::FullConfig;
 use crate::keys::{
     RawAdmin, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawControl, RawCtor,
     RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
     RawSingleOnion, RawTurbo, RawVault,
 };
 use crate::kinds::RawTable;
-use crate::settings::Service;
+use crate::service::ServiceConfig;
 use crate::shown::{Shown, quoted_path};
 
 /// Returns the configuration as TOML with comments.
@@ -60,9 +60,11 @@ fn write_config(config: &FullConfig, out: &mut String) -> std::fmt::Result {
 }
 
 /// Writes `[[service]]` and its subtables.
-fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> std::fmt::Result {
-    let extension = config.extension.service(&service.settings.name);
-    let service = &FullService { service: service.clone(), extension };
+fn write_service(
+    config: &FullConfig,
+    service: &ServiceConfig,
+    out: &mut String,
+) -> std::fmt::Result {
     write_table::<RawService>(service, out)?;
     if service.has_clusters_key {
         let path = quoted_path(&config.key_file(service));
@@ -74,13 +76,9 @@ fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> st
     write_table::<RawClients>(service, out)?;
     write_table::<RawPow>(service, out)?;
     for port in &service.ports {
-        write_table::<RawPort>(&service.extension.resolve_port(port.clone()), out)?;
-        let extension = service.extension.checks.get(&port.virtual_first).copied();
-        match port.check.clone() {
-            Some(check) => {
-                let check = FullCheck { config: check, extension: extension.unwrap_or_default() };
-                write_table::<RawCheck>(&check, out)?;
-            }
+        write_table::<RawPort>(port, out)?;
+        match &port.check {
+            Some(check) => write_table::<RawCheck>(check, out)?,
             None => writeln!(out, "# no [service.port.check]: streams alone tell who is down")?,
         }
     }

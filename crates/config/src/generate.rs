@@ -15,6 +15,7 @@
 //! overwritten. All checks are made before the first file is written.
 
 mod haproxy;
+mod ignored;
 mod layout;
 #[cfg(test)]
 mod tests;
@@ -30,8 +31,9 @@ use rustbalance_proxy::config::OverLimit;
 use rustbalance_vault::{KeyError, MasterKey, file};
 
 pub use self::haproxy::HaproxyError;
+pub use self::ignored::ignored_keys;
 use self::layout::Layout;
-use crate::{Config, ProxyMissing, Service, limits};
+use crate::{FullConfig, ProxyMissing, ServiceConfig, limits, link_restriction, torrc_lines};
 
 /// The options of `rustbalance ctor generate`.
 #[derive(Clone, Debug)]
@@ -125,7 +127,7 @@ struct PendingFile {
 /// The description of the setup from which its files are generated. It holds no keys.
 struct ClassicSetup<'a> {
     layout: Layout,
-    services: &'a [Service],
+    services: &'a [ServiceConfig],
     /// The CPU of each daemon, so the length is the number of daemons.
     daemon_cpus: Vec<usize>,
     /// Further lines to add to every torrc.
@@ -139,17 +141,17 @@ struct ClassicSetup<'a> {
 /// After [`GenerateError::Io`] or [`GenerateError::Key`], some files may have been written. After
 /// any other error, none was.
 pub fn generate(
-    config: &Config,
+    config: &FullConfig,
     keys: Vec<Option<MasterKey>>,
     request: &GenerateRequest,
 ) -> Result<Generated, GenerateError> {
     let daemon_cpus = assign_cpus(request);
     let root = check_directory(&request.directory)?;
     let layout = Layout { root, debian: request.debian };
-    if let Some(key) = config.link_restriction().filter(|_| request.debian) {
+    if let Some(key) = link_restriction(config).filter(|_| request.debian) {
         return Err(GenerateError::DefaultTor { key });
     }
-    let extra_torrc = &config.torrc_lines(&request.extra)?;
+    let extra_torrc = &torrc_lines(config, &request.extra)?;
     let setup = ClassicSetup { layout, services: &config.services, daemon_cpus, extra_torrc };
     setup.check_sockets()?;
     let mut warnings = daemon_count_warnings(request, setup.daemon_cpus.len());

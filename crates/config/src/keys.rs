@@ -25,9 +25,7 @@ pub(crate) use self::cluster::{RawCluster, RawClusterHydra, RawRoulette};
 pub(crate) use self::control::RawControl;
 pub(crate) use self::defence::RawDefence;
 pub(crate) use self::hydra::RawHydra;
-pub(crate) use self::port::{
-    LANES, PROXY_PROTOCOL_TOR, PROXY_PROTOCOLS, RawBackend, RawCheck, RawPort,
-};
+pub(crate) use self::port::{LANES, PROXY_PROTOCOLS, RawBackend, RawCheck, RawPort};
 pub(crate) use self::pow::RawPow;
 pub(crate) use self::process::{
     RawAdmin, RawConfig, RawCtor, RawListen, RawLog, RawTurbo, RawVault,

@@ -4,14 +4,15 @@
 //! 1. `keys` declares each key once: its name, type, default and documentation.
 //! 2. A file, the [`builder`] or an import yields the *raw* configuration: the values as written,
 //!    each with its line number. The checks call such a value an `entry`.
-//! 3. [`checked`] turns the raw configuration into a [`FullConfig`], or into a [`ConfigError`] that
+//! 3. `checked` turns the raw configuration into a [`FullConfig`], or into a [`ConfigError`] that
 //!    gives the line, the key, the reason and a fix for each problem.
 //! 4. [`explain`] prints the checked configuration, and [`generate`] writes other programs' files
 //!    from it.
 //!
-//! A new key is declared in `keys`, checked in [`checked`], stored in [`full`], and used in the
-//! crate that it concerns. The crates that this one depends on never see the whole configuration.
-//! Each of them defines a type for its own settings, and this crate fills that type in.
+//! A new key is declared in `keys`, checked in `checked`, stored in `full`, `settings` or
+//! `service`, and used in the crate that it concerns. The crates that this one depends on never see
+//! the whole configuration. Each of them defines a type for its own settings, and this crate fills
+//! that type in.
 //!
 //! Only [`generate`] writes files. This crate never resolves a host name. It may look up a group of
 //! users, and the index of a network interface for the zone of an IPv6 address.
@@ -20,11 +21,11 @@ pub mod address;
 pub mod builder;
 pub mod capacity;
 mod characters;
-pub mod checked;
+mod checked;
 mod daemon_links;
 mod declaration;
 pub mod explain;
-pub mod full;
+mod full;
 #[cfg(feature = "import")]
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -34,15 +35,15 @@ pub mod import;
 mod keys;
 mod kinds;
 pub mod limits;
-mod load;
+pub mod load;
 pub mod memory;
 pub mod node_settings;
 pub mod place;
 mod raw;
 mod reader;
-pub mod resolved;
 pub mod restart;
 mod schema;
+mod service;
 mod settings;
 mod shown;
 pub mod tor_pow;
@@ -52,14 +53,17 @@ mod workload;
 #[cfg(test)]
 mod tests;
 
+pub use rustbalance_policy::hydra::{HydraConfig, HydraMode};
 pub use rustbalance_types::config_error as problem;
 
-pub use self::checked::{Hydra, HydraMode};
-pub use self::daemon_links::ProxyMissing;
-pub use self::full::FullConfig;
+pub use self::checked::{Overrides, check_added, from_backends, password_problems, with_overrides};
+pub use self::daemon_links::{ProxyMissing, link_restriction, torrc_lines};
+pub use self::full::{FullConfig, trust_group};
 pub use self::problem::{ConfigError, Problem};
+pub use self::service::{LinkRoute, ServiceConfig};
 pub use self::settings::{
-    Admin, CircuitEngine, Cluster, ClusterHydra, ClusterPace, Config, Ctor, DASHBOARD_SERVICE,
-    DASHBOARD_SOCKET, InstanceCount, Log, LogFormat, Overrides, Roulette, RouletteLevel, Service,
-    StackCount, Turbo,
+    AddOnionDefaults, AdminConfig, CircuitEngine, ClusterConfig, ClusterHydraConfig, ClusterPace,
+    ControlAddress, ControlConfig, CtorConfig, DASHBOARD_SERVICE, DASHBOARD_SOCKET, InstanceCount,
+    LogConfig, LogFormat, RouletteConfig, StackCount, TurboConfig, VaultConfig,
 };
+pub use self::workload::workload;

@@ -1,20 +1,14 @@
 //! Loads a configuration from a file, from TOML text or from a serializable value. [`crate::raw`]
-//! parses it, and [`crate::checked`] checks it.
-//!
-//! The result is a [`FullConfig`] or a [`Config`]. `Config` is the older public type, which cannot
-//! get new fields. `FullConfig` is a `Config` plus an *extension*, which holds all newer keys.
+//! parses it, and `checked` checks it.
 
 use std::path::Path;
 
-use toml::Value;
-
 use crate::checked::from_raw;
-use crate::explain::explain;
-use crate::full::{ConfigExtension, FullConfig};
+use crate::full::FullConfig;
+use crate::keys::RawConfig;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::problem::{ConfigError, Problem};
 use crate::raw;
-use crate::settings::Config;
 
 impl FullConfig {
     /// Read and check a TOML file. Relative paths in it start at the file's directory.
@@ -51,106 +45,44 @@ impl FullConfig {
     /// # Errors
     /// [`ConfigError::Wrong`] with every problem.
     pub fn from_text(text: &str, file: &Path) -> Result<FullConfig, ConfigError> {
-        let (raw, problems) = raw::read(text);
-        // A syntax error is the only kind of problem whose `key` is empty.
-        let has_syntax_error = problems.iter().any(|problem| problem.key.is_empty());
-        if has_syntax_error {
-            return Err(ConfigError::wrong(file, problems));
-        }
+        let (raw, problems) = read_raw(text, file)?;
         from_raw(raw, file, problems)
     }
 }
 
-impl TryFrom<FullConfig> for Config {
-    type Error = ConfigError;
-
-    /// Fails if the configuration has no service, or if it sets keys for which `Config` has no
-    /// field. The error lists each such key.
-    fn try_from(full: FullConfig) -> Result<Config, ConfigError> {
-        let file = full.file.clone().unwrap_or_default();
-        if full.services.is_empty() {
-            let fix = "add a [[service]], or change the program to `FullConfig`";
-            let problems = vec![Problem::nowhere("service", "there is no service", fix)];
-            return Err(ConfigError::wrong(&file, problems));
-        }
-        if full.extension == ConfigExtension::default() {
-            return Ok(full.config);
-        }
-        // The error should name the keys that the conversion would lose. `explain` prints every key
-        // as TOML, so compare its output with and without the extension.
-        let to_toml = |config: &FullConfig| {
-            explain(config).parse().map_or(Value::Boolean(false), Value::Table)
-        };
-        let reduced = FullConfig::from(full.config.clone());
-        let mut keys = differing_keys("", &to_toml(&full), Some(&to_toml(&reduced)));
-        // If the comparison names no key, report one problem for the file as a whole.
-        if keys.is_empty() {
-            keys.push(String::new());
-        }
-        let reason = "the program reads its configuration as `Config`, which cannot carry this";
-        let fix = "remove the setting, or change the program to `FullConfig`";
-        let problems = keys.iter().map(|key| Problem::nowhere(key, reason, fix)).collect();
-        Err(ConfigError::wrong(&file, problems))
+/// Checks `imported`, the TOML to which OnionBalance's file `source` was converted. The services
+/// come from there, and the other settings from the configuration file `base`, if there is one.
+///
+/// # Errors
+/// `base` has problems, or conflicts with the imported services.
+pub fn with_imported(
+    base: Option<&Path>,
+    imported: &str,
+    source: &Path,
+) -> Result<FullConfig, ConfigError> {
+    // The generated text is valid, so reading it should find no problems.
+    let (imported, unexpected) = raw::read(imported);
+    debug_assert!(unexpected.is_empty(), "{unexpected:?}");
+    let Some(file) = base else {
+        let raw = merge(RawConfig::default(), imported);
+        return from_raw(raw, source, unexpected).map_err(without_lines);
+    };
+    let (raw, mut problems) = read_raw(&read_file(file)?, file)?;
+    if let Some(service) = raw.services.first() {
+        let reason = "the services are those of OnionBalance's configuration";
+        let fix = "take [[service]] out here, or convert with `rustbalance import onionbalance`";
+        problems.push(service.place.problem(reason, fix));
+        return Err(ConfigError::wrong(file, problems));
     }
-}
-
-/// Returns the dotted paths of the keys below `path` whose values differ. `full` is the value at
-/// `path` in the whole configuration. `reduced` is the value there without the extension, if any.
-fn differing_keys(path: &str, full: &Value, reduced: Option<&Value>) -> Vec<String> {
-    match full {
-        _ if Some(full) == reduced => Vec::new(),
-        Value::Table(table) => {
-            let recurse = |(name, value): (&String, &Value)| {
-                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                differing_keys(&path, value, reduced.and_then(|table| table.get(name)))
-            };
-            table.iter().flat_map(recurse).collect()
-        }
-        Value::Array(tables) if tables.iter().any(Value::is_table) => {
-            let recurse = |(index, value): (usize, &Value)| {
-                let reduced = reduced.and_then(|tables| tables.get(index));
-                differing_keys(&format!("{path}[{index}]"), value, reduced)
-            };
-            tables.iter().enumerate().flat_map(recurse).collect()
-        }
-        _ => vec![path.to_owned()],
-    }
-}
-
-impl Config {
-    /// Like [`FullConfig::load`], but returns a `Config`.
-    ///
-    /// # Errors
-    /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
-    /// `Config` has no field.
-    #[doc(hidden)]
-    pub fn load(file: &Path) -> Result<Config, ConfigError> {
-        FullConfig::load(file)?.try_into()
-    }
-
-    /// Like [`FullConfig::from_value`], but returns a `Config`.
-    ///
-    /// # Errors
-    /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
-    /// `Config` has no field.
-    #[doc(hidden)]
-    pub fn from_value(value: &impl serde::Serialize, base: &Path) -> Result<Config, ConfigError> {
-        FullConfig::from_value(value, base)?.try_into()
-    }
-
-    /// Like [`FullConfig::from_text`], but returns a `Config`.
-    ///
-    /// # Errors
-    /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
-    /// `Config` has no field.
-    #[doc(hidden)]
-    pub fn from_text(text: &str, file: &Path) -> Result<Config, ConfigError> {
-        FullConfig::from_text(text, file)?.try_into()
-    }
+    problems.extend(unexpected);
+    from_raw(merge(raw, imported), file, problems)
 }
 
 /// Reads a configuration file of at most [`CONFIG_FILE_BYTES_MAX`] bytes.
-pub(crate) fn read_file(file: &Path) -> Result<String, ConfigError> {
+///
+/// # Errors
+/// [`ConfigError::Read`] or [`ConfigError::TooLarge`].
+pub fn read_file(file: &Path) -> Result<String, ConfigError> {
     let path = file.to_owned();
     let bytes_max = CONFIG_FILE_BYTES_MAX;
     rustbalance_types::bounded_file::read_text(file, bytes_max).map_err(|source| {
@@ -159,4 +91,31 @@ pub(crate) fn read_file(file: &Path) -> Result<String, ConfigError> {
             _ => ConfigError::Read { path, source },
         }
     })
+}
+
+/// Parses `text`, and returns its values and their problems. Fails at a syntax error.
+fn read_raw(text: &str, file: &Path) -> Result<(RawConfig, Vec<Problem>), ConfigError> {
+    let (raw, problems) = raw::read(text);
+    // A syntax error is the only kind of problem whose `key` is empty.
+    if problems.iter().any(|problem| problem.key.is_empty()) {
+        return Err(ConfigError::wrong(file, problems));
+    }
+    Ok((raw, problems))
+}
+
+/// Removes the line numbers, which refer to generated text that the operator has not seen.
+fn without_lines(error: ConfigError) -> ConfigError {
+    let ConfigError::Wrong { file, mut problems } = error else { return error };
+    problems.iter_mut().for_each(|problem| problem.line = None);
+    ConfigError::Wrong { file, problems }
+}
+
+/// Returns `base` with the services of `imported`. Other imported keys apply only if `base` does
+/// not set them.
+fn merge(mut base: RawConfig, imported: RawConfig) -> RawConfig {
+    base.services = imported.services;
+    base.turbo.instances = base.turbo.instances.or(imported.turbo.instances);
+    base.admin.onionbalance_socket =
+        base.admin.onionbalance_socket.or(imported.admin.onionbalance_socket);
+    base
 }

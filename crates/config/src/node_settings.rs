@@ -13,7 +13,7 @@ use crate::full::FullConfig;
 use crate::keys::{KEY_FROM_CLUSTER, RawConfig};
 use crate::kinds::RawTable as _;
 use crate::schema::{self, ExampleLine, Key};
-use crate::settings::{Config, DASHBOARD_SERVICE, has_proxy};
+use crate::settings::{DASHBOARD_SERVICE, has_proxy};
 
 /// The keys that a ticket carries, by the heading of their table.
 const CARRIED: &[(&str, &str)] = &[
@@ -121,7 +121,7 @@ impl NodeSettings {
     ///
     /// # Errors
     /// [`NodeSettingsError`].
-    pub fn tables_for(&self, local: &Config) -> Result<Table, NodeSettingsError> {
+    pub fn tables_for(&self, local: &FullConfig) -> Result<Table, NodeSettingsError> {
         check_carried(&self.tables, RawConfig::TABLE)?;
         if self.has_proxy && !has_proxy(&local.arti) {
             return Err(NodeSettingsError::Unrestricted("[arti.channel] outbound_proxy"));

@@ -23,20 +23,20 @@ pub fn protections(old: &FullConfig, new: &FullConfig) -> Vec<String> {
     fn is_withdrawn<T: PartialEq>(old: &Option<T>, new: &Option<T>) -> bool {
         old.is_some() && old != new
     }
-    let has_control_port = old.extension.control.listen.is_some();
+    let has_control_port = old.control.listen.is_some();
     let has_dashboard = old.admin.listen.is_some();
     let loses_host = old.admin.hosts.iter().any(|host| !new.admin.hosts.contains(host));
     let keys = [
-        ("trusted_group", is_withdrawn(&old.extension.trusted_group, &new.extension.trusted_group)),
+        ("trusted_group", is_withdrawn(&old.trusted_group, &new.trusted_group)),
         ("[vault] memory", new.vault.requires_memory && !old.vault.requires_memory),
         ("[turbo] source_addresses", old.turbo.source_addresses != new.turbo.source_addresses),
         ("[admin] listen", is_withdrawn(&old.admin.listen, &new.admin.listen)),
         ("[admin] hosts", has_dashboard && loses_host),
         (
             "[admin] metrics_token_file",
-            is_withdrawn(&old.extension.metrics_token_file, &new.extension.metrics_token_file),
+            is_withdrawn(&old.admin.metrics_token_file, &new.admin.metrics_token_file),
         ),
-        ("[control]", has_control_port && old.extension.control != new.extension.control),
+        ("[control]", has_control_port && old.control != new.control),
     ];
     let keys = keys.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key.to_owned());
     let tables: BTreeSet<&String> = old.arti.keys().chain(new.arti.keys()).collect();
@@ -51,14 +51,14 @@ pub fn protections(old: &FullConfig, new: &FullConfig) -> Vec<String> {
 pub fn differences(old: &FullConfig, new: &FullConfig) -> Vec<String> {
     let mut names = changed_process_keys(old, new, Effect::Restart);
     // Name the key that the operator has changed, and not the stacks that follow from it.
-    if old.extension.bandwidth_mbit() != new.extension.bandwidth_mbit()
-        && [old, new].iter().any(|config| config.extension.has_derived_stacks())
+    if old.turbo.bandwidth_mbit != new.turbo.bandwidth_mbit
+        && [old, new].iter().any(|config| config.turbo.has_derived_stacks)
     {
         names.retain(|name| name != "[turbo] stacks");
     }
     // `changed_keys` compares values in their printed form, in which secrets are redacted. It would
     // miss a changed secret in `[control]` or `[arti]`, so compare these two tables directly.
-    if old.extension.control != new.extension.control {
+    if old.control != new.control {
         names.push("[control]".to_owned());
     }
     if old.arti != new.arti {

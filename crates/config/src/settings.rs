@@ -1,4 +1,4 @@
-//! The types that hold the checked configuration, which the rest of the program reads.
+//! The types of the checked tables that apply to the whole process, such as `[turbo]`.
 //!
 //! [`crate::keys`] declares the keys of the file, and [`crate::checked`] fills these types in.
 //!
@@ -7,18 +7,18 @@
 //! | credentials | the keys for publishing in some time periods, without the master key |
 //! | sealed key | an encrypted key file |
 
+use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustbalance_onion::config::ServiceSettings;
-use rustbalance_policy::hydra::{Hydra, HydraMode};
-use rustbalance_proxy::config::{CircuitLimits, ListenConfig, PortConfig};
-pub use rustbalance_status::RouletteLevel;
+use rustbalance_policy::hydra::HydraMode;
+use rustbalance_proxy::config::{BackendAddress, OverLimit};
+use rustbalance_status::RouletteLevel;
+use rustbalance_torcontrol::HashedPassword;
 use rustbalance_vault::config::Unlock;
 
 use crate::limits::INSTANCES_MAX;
-use crate::memory::MemoryMax;
 
 /// The default name of a service.
 pub const SERVICE_NAME_DEFAULT: &str = "main";
@@ -41,77 +41,15 @@ pub const ADMIN_SOCKET_DEFAULT: &str = "admin.sock";
 pub const LOG_LEVEL_DEFAULT: &str =
     "warn,rustbalance=info,tor_netdir=error,tor_circmgr::mgr=error,tor_dirmgr::bootstrap=error";
 
-/// A checked configuration, with defaults filled in.
-///
-/// Create it with [`ConfigBuilder`](crate::builder::ConfigBuilder), or from a file with
-/// [`Config::load`]. The fields follow the file's tables. Changes to them are not checked again.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// The configuration file; `None` if the configuration was built from the command line.
-    pub file: Option<PathBuf>,
-    /// The absolute path of the directory for keys, sockets and arti's state.
-    pub state_dir: PathBuf,
-    /// How long open streams are served after SIGTERM.
-    pub drain: Duration,
-    /// How much memory the process may hold.
-    pub memory_max: MemoryMax,
-    /// The services; at least one.
-    pub services: Vec<Service>,
-    /// The sockets on which C tor daemons or other load balancers pass clients to a service's
-    /// backends. Each has a different address.
-    pub listens: Vec<ListenConfig>,
-    /// The instances that run in this process.
-    pub turbo: Turbo,
-    /// How master keys and credentials are protected.
-    pub vault: Vault,
-    /// Flood detection, and the replacement of a flooded instance by a standby.
-    pub hydra: Hydra,
-    /// C tor daemons that this process runs.
-    pub ctor: Ctor,
-    /// The cluster that this process is a node of.
-    pub cluster: Cluster,
-    /// The table `[arti]`, with arti's own configuration. The Tor stack checks it when it starts.
-    pub arti: toml::Table,
-    /// `direct_links`: an address that was served through a proxy may be served without one.
-    pub has_direct_links: bool,
-    /// The admin socket, the dashboard and the metrics.
-    pub admin: Admin,
-    /// The log.
-    pub log: Log,
-    /// Settings that are allowed but suspicious, one sentence each. Show them to the operator.
-    pub warnings: Vec<String>,
-}
-
 /// Whether the table `[arti]` has the links to relays go through a proxy.
 pub(crate) fn has_proxy(arti: &toml::Table) -> bool {
     let proxy = arti.get("channel").and_then(|channel| channel.get("outbound_proxy"));
     proxy.and_then(toml::Value::as_str).is_some_and(|url| !url.trim().is_empty())
 }
 
-/// A service: one onion address.
-#[derive(Clone, Debug)]
-pub struct Service {
-    /// The service's name, and the settings that `rustbalance-onion` needs.
-    pub settings: ServiceSettings,
-    /// The key file. With `None`, a key is generated in the state directory; see
-    /// [`Config::key_file`].
-    pub key_path: Option<PathBuf>,
-    /// The credentials file that replaces the key, if any.
-    pub credentials_path: Option<PathBuf>,
-    /// Whether the service gets its key from another node of the cluster (`key = "cluster"`).
-    pub has_clusters_key: bool,
-    /// `[service.clients] public`: the service is meant to be public, even if there is a C tor
-    /// `authorized_clients` directory with clients next to its key file.
-    pub is_declared_public: bool,
-    /// The limits of each client circuit.
-    pub circuit_limits: CircuitLimits,
-    /// The ports: at least one, with ranges that do not overlap.
-    pub ports: Vec<PortConfig>,
-}
-
 /// The table `[vault]`: how the master keys and credentials of all services are protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Vault {
+pub struct VaultConfig {
     /// The log starts to warn this long before a service's credentials expire.
     pub warn_before: Duration,
     /// The source of the secret that decrypts sealed key files.
@@ -129,13 +67,17 @@ pub struct Vault {
 
 /// The table `[turbo]`: the instances that run in this process, and their threads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Turbo {
+pub struct TurboConfig {
     /// If `false`, there is one instance, regardless of `instances`.
     pub enabled: bool,
     /// The number of instances.
     pub instances: InstanceCount,
     /// The number of Tor stacks that the instances share.
     pub stacks: StackCount,
+    /// The Mbit/s that the service has to carry; see [`crate::capacity`].
+    pub bandwidth_mbit: Option<u32>,
+    /// Whether the file lacks `stacks`, so that `bandwidth_mbit` has chosen their number.
+    pub has_derived_stacks: bool,
     /// The source addresses of links to guards. Stack `n` uses the address at index `n` modulo the
     /// length. If the list is empty, the kernel chooses.
     pub source_addresses: Vec<Ipv4Addr>,
@@ -159,8 +101,8 @@ pub enum CircuitEngine {
     Arti,
 }
 
-impl std::fmt::Display for CircuitEngine {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Display for CircuitEngine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             CircuitEngine::Native => "native",
             CircuitEngine::Arti => "arti",
@@ -168,7 +110,7 @@ impl std::fmt::Display for CircuitEngine {
     }
 }
 
-impl Turbo {
+impl TurboConfig {
     /// Returns the number of instances for a process with `cpus` CPUs. For [`InstanceCount::Auto`]
     /// the result is only an upper bound.
     pub fn instance_count(&self, cpus: usize) -> u16 {
@@ -223,7 +165,7 @@ pub enum StackCount {
 /// The table `[ctor]`: the C tor daemons that this process runs. Each daemon runs an instance of
 /// every service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ctor {
+pub struct CtorConfig {
     /// The number of daemons.
     pub instances: u16,
     /// The tor program: a path, or a name to find in `PATH`.
@@ -232,7 +174,7 @@ pub struct Ctor {
     pub extra_torrc: Option<PathBuf>,
 }
 
-impl Ctor {
+impl CtorConfig {
     /// The directory of daemon `number`, counted from 1, below the state directory.
     pub fn daemon_dir(state_dir: &Path, number: u16) -> PathBuf {
         state_dir.join("ctor").join(number.to_string())
@@ -246,7 +188,7 @@ impl Ctor {
 
 /// The settings of a cluster node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cluster {
+pub struct ClusterConfig {
     /// Whether this process is a node.
     pub enabled: bool,
     /// The node's name; `None` means the host name.
@@ -270,9 +212,9 @@ pub struct Cluster {
     /// `away`. Despite the field's name, the node is not evicted: it may rejoin by itself.
     pub evict_after: Duration,
     /// Standby nodes, and when one replaces a flooded node.
-    pub hydra: ClusterHydra,
+    pub hydra: ClusterHydraConfig,
     /// Whether the selection of published nodes changes every few minutes.
-    pub roulette: Roulette,
+    pub roulette: RouletteConfig,
 }
 
 /// How long the nodes of a cluster wait for each other.
@@ -291,7 +233,7 @@ pub(crate) const PROFILES: [(&str, ClusterPace); 2] =
 
 /// The interfaces for monitoring and control: admin socket, dashboard, HTTP API and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Admin {
+pub struct AdminConfig {
     /// The admin socket. A relative path starts at the state directory.
     pub socket: PathBuf,
     /// A unix socket that reports status in OnionBalance's format. A relative path starts at the
@@ -301,14 +243,16 @@ pub struct Admin {
     pub listen: Option<SocketAddr>,
     /// Further host names that the dashboard answers to, in lower case, at any port.
     pub hosts: Vec<String>,
+    /// The file with a further token for `/metrics`, which several processes can share.
+    pub metrics_token_file: Option<PathBuf>,
     /// Whether the dashboard is also an onion service. If so, it is the last of
-    /// [`Config::services`].
+    /// [`FullConfig::services`](crate::FullConfig::services).
     pub onion: bool,
 }
 
 /// The log settings of the `rustbalance` binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Log {
+pub struct LogConfig {
     /// The filter directives of `tracing`. The binary validates them, not this crate.
     pub level: String,
     /// The output format.
@@ -339,44 +283,9 @@ impl LogFormat {
     ];
 }
 
-/// Command-line options that override a configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Overrides {
-    /// `--state-dir`
-    pub state_dir: Option<PathBuf>,
-    /// `--instances`
-    pub instances: Option<u16>,
-}
-
-impl Config {
-    /// The key file of a service: the configured one, or `<name>.key` in the state directory.
-    pub fn key_file(&self, service: &Service) -> PathBuf {
-        match &service.key_path {
-            Some(path) => path.clone(),
-            None => self.state_dir.join(format!("{}.key", service.settings.name)),
-        }
-    }
-
-    /// The file for the credentials that a service receives from another node of the cluster.
-    #[doc(hidden)]
-    pub fn clusters_credentials_file(&self, service: &Service) -> PathBuf {
-        self.state_dir.join(format!("{}.periods", service.settings.name))
-    }
-
-    /// The admin socket's path.
-    pub fn admin_socket(&self) -> PathBuf {
-        self.state_dir.join(&self.admin.socket)
-    }
-
-    /// The path of the socket that reports status in OnionBalance's format.
-    pub fn onionbalance_socket(&self) -> Option<PathBuf> {
-        self.admin.onionbalance_socket.as_ref().map(|path| self.state_dir.join(path))
-    }
-}
-
 /// The table `[cluster.hydra]`: the standby nodes, and when one replaces a flooded node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClusterHydra {
+pub struct ClusterHydraConfig {
     /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
     /// The number of standby nodes.
@@ -388,11 +297,11 @@ pub struct ClusterHydra {
 /// The table `[cluster.roulette]`. With Roulette, the descriptors list the introduction points of
 /// only some nodes, and this selection of nodes changes every few minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Roulette {
+pub struct RouletteConfig {
     /// How often the selection changes. `rustbalance cluster roulette` overrides it at run time.
     pub level: RouletteLevel,
-    /// The number of nodes that are published at a time.
-    pub draw: u16,
+    /// The number of nodes that are published at a time; `None` for `"auto"`.
+    pub draw: Option<u16>,
     /// How long one selection lasts at the level `Calm`.
     pub epoch: Duration,
     /// Whether a node that leaves the selection keeps its introduction points for the next time
@@ -401,4 +310,61 @@ pub struct Roulette {
     /// How long introduction points still answer after they have left the descriptors. `None` means
     /// the default for `level`.
     pub grace: Option<Duration>,
+}
+
+/// The table `[control]`: the control port.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ControlConfig {
+    /// The control port's address. If it is set, `cookie_file` or `password` is set too.
+    pub listen: Option<ControlAddress>,
+    /// The file to which the authentication cookie is written.
+    pub cookie_file: Option<PathBuf>,
+    /// The hash of the password.
+    pub password: Option<HashedPassword>,
+    /// The SOCKS port of a tor beside this process, which the control port reports.
+    pub socks_address: Option<SocketAddr>,
+    /// Whether `listen` may be an address that other machines reach.
+    pub may_listen_beyond_loopback: bool,
+    /// The ID of the group that may read the cookie and connect to the socket.
+    pub group: Option<u32>,
+    /// The host names that `ADD_ONION` may give as targets, in lower case.
+    pub host_names: Vec<String>,
+    /// The keys that begin with `default_`.
+    pub defaults: AddOnionDefaults,
+}
+
+/// The defaults for the settings that an `ADD_ONION` command does not give. A field of `None` means
+/// the same default as in a `[[service]]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AddOnionDefaults {
+    /// `[service.pow] enabled`.
+    pub has_pow: bool,
+    /// `[service.pow] queue_rate`, if it is a number.
+    pub pow_queue_rate: Option<u32>,
+    /// `streams_per_circuit_max`.
+    pub streams_max: Option<u32>,
+    /// `streams_per_circuit_per_second`.
+    pub streams_per_second: Option<u64>,
+    /// `bytes_per_circuit_per_second`.
+    pub bytes_per_second: Option<u64>,
+    /// `over_limit`.
+    pub over_limit: OverLimit,
+}
+
+/// The address of the control port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ControlAddress {
+    /// An IP address and a port.
+    Tcp(SocketAddr),
+    /// A socket file.
+    Unix(PathBuf),
+}
+
+impl fmt::Display for ControlAddress {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ControlAddress::Tcp(address) => address.fmt(formatter),
+            ControlAddress::Unix(path) => BackendAddress::Unix(path.clone()).fmt(formatter),
+        }
+    }
 }

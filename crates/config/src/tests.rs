@@ -14,7 +14,8 @@ use rustbalance_proxy::config::{BackendAddress, PortTarget};
 
 use super::memory::MemoryMax;
 use super::{
-    Config, ConfigError, FullConfig, InstanceCount, Overrides, Problem, StackCount, explain,
+    ConfigError, FullConfig, InstanceCount, Overrides, Problem, StackCount, capacity, explain,
+    from_backends, with_overrides,
 };
 
 /// The annotated example.
@@ -40,6 +41,10 @@ fn problems(text: &str) -> Vec<Problem> {
         Ok(_) => panic!("not refused:\n{text}"),
         Err(error) => error.problems().to_vec(),
     }
+}
+
+fn machine_warnings(config: &FullConfig, cpus: usize) -> Vec<String> {
+    capacity::machine_warnings(config, config.turbo.instance_count(cpus), cpus)
 }
 
 /// The only problem of a text, which must be at `line` and `key`, as a sentence.
@@ -350,7 +355,7 @@ fn the_dashboard_is_a_service_of_its_own_where_that_is_asked_for() {
     let ports = format!("{:?}", dashboard.ports);
     assert!(ports.contains("/dashboard.sock") && dashboard.ports[0].virtual_first == 80, "{ports}");
     let elsewhere = Overrides { state_dir: Some("/elsewhere".into()), ..Overrides::default() };
-    let moved = config.with_overrides(&elsewhere).expect("the path is short");
+    let moved = with_overrides(config, &elsewhere).expect("the path is short");
     let ports = format!("{:?}", moved.services[1].ports);
     assert!(ports.contains("/elsewhere/dashboard.sock"), "{ports}");
     assert_eq!(good(&with("listen = \"127.0.0.1:9180\"")).services.len(), 1);
@@ -370,7 +375,7 @@ fn the_dashboard_is_a_service_of_its_own_where_that_is_asked_for() {
     // Nor to a socket on which orders are taken.
     let leads = with("").replace("127.0.0.1:80\"", "unix:/elsewhere/admin.sock\"");
     let error =
-        good(&leads).with_overrides(&elsewhere).expect_err("each visitor could give orders");
+        with_overrides(good(&leads), &elsewhere).expect_err("each visitor could give orders");
     assert!(error.to_string().contains("leads to a socket of RustBalance itself"), "{error}");
     let named = with("listen = \"127.0.0.1:9180\"\nonion = true");
     let named = named.replace("[[service]]\n", "[[service]]\nname = \"dashboard\"\n");
@@ -383,7 +388,7 @@ fn daemons_are_counted_in_what_is_exposed_and_need_sockets_that_can_be_named() {
     let config = config.expect("daemons serve");
     assert_eq!(config.turbo.instance_count(8), 0);
     assert_eq!(config.ctor.binary, Path::new("tor"));
-    let warnings = config.machine_warnings(8);
+    let warnings = machine_warnings(&config, 8);
     assert!(warnings[0].contains("2 more sets of guards, 3 in all"), "{warnings:?}");
     let many = problem(&format!("{MINIMAL}[ctor]\ninstances = 65\n"), 6, "ctor.instances");
     assert!(many.contains("from 0 to 64"), "{many}");
@@ -435,23 +440,23 @@ fn what_is_no_toml_names_the_line_and_brings_no_further_advice() {
 
 #[test]
 fn a_file_that_is_missing_or_too_large_is_refused() {
-    let absent = Config::load(Path::new("/nonexistent/rustbalance.toml")).expect_err("no file");
+    let absent = FullConfig::load(Path::new("/nonexistent/rustbalance.toml")).expect_err("no file");
     assert!(absent.to_string().contains("/nonexistent/rustbalance.toml: cannot read"), "{absent}");
     let mut large = tempfile::NamedTempFile::new().expect("a temporary file");
     std::io::Write::write_all(&mut large, &vec![b'\n'; (1 << 20) + 1]).expect("written");
-    let error = Config::load(large.path()).expect_err("too large");
+    let error = FullConfig::load(large.path()).expect_err("too large");
     assert!(matches!(error, ConfigError::TooLarge { .. }), "{error}");
 }
 
 #[test]
 fn the_command_line_alone_is_a_configuration_and_has_the_last_word() {
     let backend = BackendAddress::Tcp("127.0.0.1:8080".parse().expect("an address"));
-    let config = Config::from_backends(std::slice::from_ref(&backend), false);
+    let config = from_backends(std::slice::from_ref(&backend), false);
     let port = &config.services[0].ports[0];
     assert_eq!((port.virtual_first, port.virtual_last), (80, 80));
     let PortTarget::Backends(backends) = &port.target else { panic!("backends") };
     assert_eq!(backends[0].address, backend);
-    let page = Config::from_backends(&[], true);
+    let page = from_backends(&[], true);
     assert!(matches!(page.services[0].ports[0].target, PortTarget::Hello));
 
     let over = |instances, state_dir: &str| {
@@ -460,7 +465,7 @@ fn the_command_line_alone_is_a_configuration_and_has_the_last_word() {
                            [turbo]\nenabled = false\nstacks = 3\n",
         );
         let state_dir = Some(state_dir.into());
-        config.with_overrides(&Overrides { state_dir, instances })
+        with_overrides(config, &Overrides { state_dir, instances })
     };
     let config = over(Some(2), "/s").expect("it is fine");
     assert_eq!(config.turbo.instance_count(64), 2);
@@ -477,7 +482,7 @@ fn the_command_line_alone_is_a_configuration_and_has_the_last_word() {
 #[test]
 fn what_more_stacks_expose_is_warned_of() {
     let found = |turbo: &str| {
-        good(&format!("{MINIMAL}[turbo]\ninstances = 4\n{turbo}\n")).machine_warnings(4)
+        machine_warnings(&good(&format!("{MINIMAL}[turbo]\ninstances = 4\n{turbo}\n")), 4)
     };
     assert!(found("stacks = 1").is_empty());
     assert!(found("stacks = 2\nsource_addresses = [\"192.0.2.1\", \"192.0.2.2\"]").is_empty());
@@ -490,13 +495,13 @@ fn what_more_stacks_expose_is_warned_of() {
 #[test]
 fn instances_that_do_not_fit_the_machine_are_warned_of() {
     let with = |turbo: &str| good(&format!("{MINIMAL}[turbo]\n{turbo}\n"));
-    assert!(with("instances = \"auto\"").machine_warnings(4).is_empty());
-    assert!(with("instances = 4").machine_warnings(4).is_empty());
-    let found = with("instances = 5").machine_warnings(4);
+    assert!(machine_warnings(&with("instances = \"auto\""), 4).is_empty());
+    assert!(machine_warnings(&with("instances = 4"), 4).is_empty());
+    let found = machine_warnings(&with("instances = 5"), 4);
     assert!(found.len() == 1 && found[0].contains("5 instances on 4 cores"), "{found:?}");
-    let found = with("instances = 3\ncores = [0, 1]").machine_warnings(4);
+    let found = machine_warnings(&with("instances = 3\ncores = [0, 1]"), 4);
     assert!(found.len() == 1 && found[0].contains("3 instances on 2 cores"), "{found:?}");
-    assert!(with("").machine_warnings(24).is_empty());
+    assert!(machine_warnings(&with(""), 24).is_empty());
     assert_eq!(with("cores = [0, 1, 2]").turbo.instance_count(64), 3);
     assert_eq!(with("").turbo.instance_count(10_000), 256);
     let off = with("enabled = false\ninstances = 3");
@@ -568,15 +573,16 @@ fn relative_paths_are_below_the_files_directory_and_become_absolute() {
     let here = std::env::current_dir().expect("there is one");
     let text = "state_dir = \"state\"\n[[service]]\nkey = \"keys/a.key\"\n[[service.port]]\n\
                 virtual = 80\nbackends = [\"unix:app.sock\"]\n";
-    let config = Config::from_text(text, Path::new("sub/rustbalance.toml")).expect("it is right");
+    let config =
+        FullConfig::from_text(text, Path::new("sub/rustbalance.toml")).expect("it is right");
     assert_eq!(config.state_dir, here.join("sub/state"));
-    let printed = explain::explain(&config.clone().into());
-    let elsewhere = Config::from_text(&printed, Path::new("/etc/effective.toml"));
+    let printed = explain::explain(&config);
+    let elsewhere = FullConfig::from_text(&printed, Path::new("/etc/effective.toml"));
     let elsewhere = elsewhere.unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(elsewhere.state_dir, config.state_dir);
     assert_eq!(elsewhere.services[0].key_path, Some(here.join("sub/keys/a.key")));
     assert_eq!(elsewhere.services[0].ports[0].target, config.services[0].ports[0].target);
     let overrides = Overrides { state_dir: Some("there".into()), instances: None };
-    let overridden = config.with_overrides(&overrides).expect("it is short");
+    let overridden = with_overrides(config, &overrides).expect("it is short");
     assert_eq!(overridden.state_dir, here.join("there"));
 }

@@ -5,26 +5,24 @@ use std::collections::BTreeSet;
 use rustbalance_proxy::config::{BackendAddress, PortTarget};
 use rustbalance_types::workload::{TurboCount, Workload};
 
-use crate::settings::{Config, InstanceCount, Turbo};
+use crate::full::FullConfig;
+use crate::settings::{InstanceCount, TurboConfig};
 
-impl Config {
-    /// Returns the CPUs, ports and files that this configuration uses on its machine.
-    #[doc(hidden)]
-    pub fn workload(&self) -> Workload {
-        Workload {
-            config_file: self.file.clone(),
-            state_dir: self.state_dir.clone(),
-            turbo: TurboCount::from(&self.turbo),
-            cores: self.turbo.cores.clone(),
-            is_pinned: self.turbo.pin,
-            daemons: self.ctor.instances,
-            listener_ports: listener_ports(self),
-        }
+/// Returns the CPUs, ports and files that `config` uses on its machine.
+pub fn workload(config: &FullConfig) -> Workload {
+    Workload {
+        config_file: config.file.clone(),
+        state_dir: config.state_dir.clone(),
+        turbo: TurboCount::from(&config.turbo),
+        cores: config.turbo.cores.clone(),
+        is_pinned: config.turbo.pin,
+        daemons: config.ctor.instances,
+        listener_ports: listener_ports(config),
     }
 }
 
-impl From<&Turbo> for TurboCount {
-    fn from(turbo: &Turbo) -> TurboCount {
+impl From<&TurboConfig> for TurboCount {
+    fn from(turbo: &TurboConfig) -> TurboCount {
         let instances = match turbo.instances {
             InstanceCount::Auto => None,
             InstanceCount::Fixed(instances) => Some(instances),
@@ -34,7 +32,7 @@ impl From<&Turbo> for TurboCount {
 }
 
 /// Returns the TCP ports on which RustBalance listens, and the ports of its backends on loopback.
-fn listener_ports(config: &Config) -> BTreeSet<u16> {
+fn listener_ports(config: &FullConfig) -> BTreeSet<u16> {
     let port = |address: &BackendAddress, is_listener: bool| match address {
         BackendAddress::Tcp(address) if is_listener || address.ip().is_loopback() => {
             Some(address.port())

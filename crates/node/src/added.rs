@@ -21,10 +21,9 @@ use std::sync::{Arc, MutexGuard};
 
 use crate::change_lock::ChangeLock;
 use crate::command::{ChangeKind, RunCommand};
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::registry::{KeyedService, ServiceRegistry, ServiceShared};
 use crate::served;
-use rustbalance_config::FullConfig;
-use rustbalance_config::resolved::{Declared, ResolvedService};
+use rustbalance_config::{FullConfig, ServiceConfig, check_added};
 use rustbalance_onion::FileMask;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_torcontrol::ListedOnion;
@@ -37,7 +36,6 @@ use tokio::sync::watch;
 pub use self::request::{AddedService, NewService, ServiceError};
 use self::request::{change_refused, invalid};
 use crate::handlers::missing_handlers;
-use crate::options::KeyedService;
 
 /// The added services of a process.
 pub(crate) struct AddedServices {
@@ -46,8 +44,8 @@ pub(crate) struct AddedServices {
     change_lock: Arc<ChangeLock>,
     /// Whether the whole process is to serve, drain or stop.
     command: watch::Receiver<RunCommand>,
-    /// The configuration in force; `None` in a process that was started without one.
-    config: Mutex<Option<Arc<FullConfig>>>,
+    /// The configuration in force.
+    config: watch::Receiver<Arc<FullConfig>>,
     /// The added services that have not been removed, the oldest first. Changed only while
     /// `change_lock` is held.
     entries: Mutex<Vec<AddedEntry>>,
@@ -83,7 +81,7 @@ pub(crate) struct ServiceDefinition {
 /// A definition that was checked against this process's configuration, with its key.
 pub(crate) struct CheckedService {
     definition: ServiceDefinition,
-    resolved: ResolvedService,
+    config: ServiceConfig,
     keys: Arc<ServiceKeys>,
 }
 
@@ -99,13 +97,13 @@ impl ServiceDefinition {
         if config.cluster.enabled {
             return Err(ServiceError::InCluster);
         }
-        if self.is_single_onion != config.single_onion().is_some() {
+        if self.is_single_onion != config.single_onion.is_some() {
             let text = "[single_onion] differs from the mode in which the service was added; \
                         remove the added services first";
             return Err(ServiceError::Invalid(vec![text.to_owned()]));
         }
-        let (service, extension) =
-            config.check_added(&self.table, &self.base).map_err(|error| invalid(&error))?;
+        let service =
+            check_added(config, &self.table, &self.base).map_err(|error| invalid(&error))?;
         let mut problems = missing_handlers(&service, handlers);
         problems.extend(crate::clients::directory_problem(&service));
         if config.vault.requires_memory && key.protection() == Protection::Plain {
@@ -114,45 +112,25 @@ impl ServiceDefinition {
         if !problems.is_empty() {
             return Err(ServiceError::Invalid(problems));
         }
-        let declared = Declared::of(config, &service);
-        let resolved = extension.resolve(service.settings, service.ports, service.circuit_limits);
-        let resolved = ResolvedService { declared, ..resolved };
-        Ok(CheckedService { definition: self, resolved, keys: Arc::new(key.into()) })
+        Ok(CheckedService { definition: self, config: service, keys: Arc::new(key.into()) })
     }
 }
 
 impl AddedServices {
-    /// Create an empty set. Adding fails until [`Self::set_config`] has provided a configuration.
+    /// Create an empty set.
     pub(crate) fn new(
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
         command: watch::Receiver<RunCommand>,
+        config: &watch::Sender<Arc<FullConfig>>,
     ) -> AddedServices {
         AddedServices {
             registry: Arc::clone(registry),
             change_lock: Arc::clone(change_lock),
             command,
-            config: Mutex::default(),
+            config: config.subscribe(),
             entries: Mutex::default(),
         }
-    }
-
-    /// Set the configuration against which services are checked when they are added. `[admin]`,
-    /// `[arti]` and `[cluster]` keep their earlier values, since only a restart changes them.
-    pub(crate) fn set_config(&self, config: &FullConfig) {
-        let mut config = config.clone();
-        let mut current = self.config.lock();
-        if let Some(before) = current.as_deref() {
-            config.admin = before.admin.clone();
-            config.arti = before.arti.clone();
-            config.cluster = before.cluster.clone();
-        }
-        *current = Some(Arc::new(config));
-    }
-
-    /// Returns the configuration in force, if the process was started with one.
-    pub(crate) fn config(&self) -> Option<Arc<FullConfig>> {
-        self.config.lock().clone()
     }
 
     /// Serve the services that another process has exported. Call it before the threads of this
@@ -168,7 +146,7 @@ impl AddedServices {
     pub(crate) fn add(&self, service: NewService) -> Result<AddedService, ServiceError> {
         let NewService { mut table, key, clients, is_bound } = service;
         let _one_at_a_time = self.lock_changes()?;
-        let config = self.config().ok_or(ServiceError::NoInstance)?;
+        let config = Arc::clone(&self.config.borrow());
         let common = self.registry.common();
         let id = RandomState::new().hash_one(());
         let directory = files::directory(&common.state_dir, id);
@@ -185,12 +163,11 @@ impl AddedServices {
         let definition = ServiceDefinition { id, table, base, is_single_onion, mask, is_bound };
         let checked = definition.check(key, &config, &common.handlers)?;
         self.check_can_serve(&checked)?;
-        self.check_count(config.extension.added_services_max())?;
+        self.check_count(config.added_services_max)?;
         // An existing key may have been that of a configured service with more protections.
         if !is_new_key {
             let onion = checked.keys.onion_address().to_string();
-            let ResolvedService { settings, declared, .. } = &checked.resolved;
-            if let Some(text) = served::refusal(&common.state_dir, settings, *declared, &onion) {
+            if let Some(text) = served::refusal(&common.state_dir, &checked.config, &onion) {
                 return Err(ServiceError::Invalid(vec![text]));
             }
         }
@@ -220,8 +197,7 @@ impl AddedServices {
         let removed = self.take_out(service)?;
         removed.finishes_streams.store(true, Ordering::Relaxed);
         drain(&removed);
-        let config = self.config();
-        let count_max = config.map_or(0, |config| config.extension.added_services_max());
+        let count_max = self.config.borrow().added_services_max;
         let services = self.registry.all();
         let waiting =
             services.iter().filter(|shared| shared.finishes_streams.load(Ordering::Relaxed));
@@ -282,7 +258,7 @@ impl AddedServices {
     pub(crate) fn conflicts(&self, configured: &[KeyedService]) -> Vec<String> {
         let entries = self.entries.lock();
         let conflict = |service: &KeyedService| {
-            let name = &service.resolved.settings.name;
+            let name = &service.config.settings.name;
             let onion = service.keys.onion_address().to_string();
             let mut services = entries.iter().map(|entry| &entry.shared);
             let added =
@@ -322,7 +298,7 @@ impl AddedServices {
         if self.registry.common().instances.all().is_empty() {
             return Err(ServiceError::NoInstance);
         }
-        let name = &service.resolved.settings.name;
+        let name = &service.config.settings.name;
         let onion = service.keys.onion_address().to_string();
         let mut services = self.registry.all();
         services.retain(|shared| shared.command() < RunCommand::Drain);
@@ -352,10 +328,10 @@ impl AddedServices {
     /// Start a checked service, by entering it into the registry and into `entries`.
     fn serve(
         &self,
-        CheckedService { definition, resolved, keys }: CheckedService,
+        CheckedService { definition, config, keys }: CheckedService,
     ) -> Result<AddedService, ServiceError> {
         let directory = files::directory(&self.registry.common().state_dir, definition.id);
-        let shared = self.registry.make_added(resolved, keys, directory.clone(), definition.mask);
+        let shared = self.registry.make_added(config, keys, directory.clone(), definition.mask);
         let shared = shared.map_err(|error| ServiceError::Io {
             path: directory,
             source: std::io::Error::other(error),

@@ -99,7 +99,7 @@ impl AdminHandler {
     /// Serve the admin socket, once this process owns the state directory. Returns only with an
     /// error.
     pub(crate) async fn serve(self: &Arc<AdminHandler>) -> String {
-        let Some(path) = &self.process.options.admin_socket else { return pending().await };
+        let path = &self.process.config.admin_socket();
         self.process.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let source = Arc::clone(self) as _;
         let resumed = self.hand_over.resumptions();
@@ -118,7 +118,7 @@ impl AdminHandler {
     /// directory. Never returns: as in OnionBalance, a socket that cannot be bound does not stop
     /// the service. The bind is retried, since OnionBalance itself may still hold the socket.
     pub(crate) async fn serve_onionbalance(self: &Arc<AdminHandler>) {
-        let Some(path) = &self.process.options.onionbalance_socket else { return pending().await };
+        let Some(path) = &self.process.config.onionbalance_socket() else { return pending().await };
         self.process.lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
         let mut path_state = self.first_path_state();
         let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
@@ -246,16 +246,16 @@ impl StatusSource for AdminHandler {
     }
 
     fn events(&self, after: u64) -> Vec<EventStatus> {
-        let entries = self.process.options.log_book.as_ref().map(|log| log.entries(after));
+        let entries = self.process.log_book.as_ref().map(|log| log.entries(after));
         entries.unwrap_or_default().iter().map(|entry| event(entry)).collect()
     }
 
     fn log_level(&self) -> Option<String> {
-        self.process.options.log_book.as_ref().map(|log| log.level())
+        self.process.log_book.as_ref().map(|log| log.level())
     }
 
     fn set_log_level(&self, directives: &str) -> Result<(), LevelRefused> {
-        self.process.options.log_book.as_ref().ok_or(LevelRefused::NoLogBook)?.set_level(directives)
+        self.process.log_book.as_ref().ok_or(LevelRefused::NoLogBook)?.set_level(directives)
     }
 
     fn order_backend(&self, request: &BackendRequest) -> usize {

@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use rustbalance_admin::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};
-use rustbalance_config::{Config, Service};
+use rustbalance_config::{FullConfig, ServiceConfig};
 use rustbalance_onion::service::clients::{ClientList, ClientsError};
 use rustbalance_onion::status::Engine;
 use rustbalance_vault::client_keys::{read_directory, read_private};
@@ -17,7 +17,7 @@ use crate::registry::ServiceRegistry;
 /// Checks the files of a service's client authorization: the directory of authorized clients, the
 /// stored list of clients (`ClientList`), and the private keys for remote instances. Returns an
 /// error message for each file that cannot be used.
-pub fn problems(config: &Config, service: &Service) -> Vec<String> {
+pub fn problems(config: &FullConfig, service: &ServiceConfig) -> Vec<String> {
     let settings = &service.settings;
     let mut problems = Vec::from_iter(directory_problem(service));
     if let Some(directory) = &settings.clients_directory {
@@ -35,7 +35,7 @@ pub fn problems(config: &Config, service: &Service) -> Vec<String> {
 
 /// Returns an error message if a service's directory of authorized clients cannot be read. For a
 /// service that is added at run time, this is the only check of [`problems`] that is made.
-pub fn directory_problem(service: &Service) -> Option<String> {
+pub fn directory_problem(service: &ServiceConfig) -> Option<String> {
     let directory = service.settings.clients_directory.as_ref()?;
     read_directory(directory).err().map(|error| error.to_string())
 }

@@ -33,7 +33,7 @@ use rustbalance_cluster::pace::Pace;
 use rustbalance_cluster::protocol::Arrival;
 use rustbalance_cluster::socket::{self, LinkListener};
 use rustbalance_cluster::ticks;
-use rustbalance_config::{Cluster as Config, ClusterPace};
+use rustbalance_config::{ClusterConfig, ClusterPace};
 use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_policy::roulette::grace::Grace;
@@ -84,7 +84,7 @@ fn host_name() -> String {
 }
 
 /// Returns an error message if the settings in `[cluster]` do not allow the process to start.
-pub fn problem(config: &Config) -> Option<String> {
+pub fn problem(config: &ClusterConfig) -> Option<String> {
     if !config.enabled {
         return None;
     }
@@ -111,8 +111,7 @@ impl Cluster {
     /// # Errors
     /// A message that says why this machine cannot be a node.
     pub fn new(
-        config: &Config,
-        is_draw_auto: bool,
+        config: &ClusterConfig,
         receiving: Vec<ReceivingService>,
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
@@ -140,7 +139,7 @@ impl Cluster {
             island: config.island_after,
             evict: config.evict_after,
             refound: config.refound_after,
-            naming: selection::rules(config, is_draw_auto),
+            naming: selection::rules(config),
         };
         let keys = Arc::new(KeyTransfer::new(registry, change_lock, listeners, vault, receiving));
 
@@ -407,7 +406,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> String {
 
 /// Returns an error message if the node's listen address cannot be bound now. The process can start
 /// anyway: it keeps trying to bind the address.
-pub fn address_problem(config: &Config) -> Option<String> {
+pub fn address_problem(config: &ClusterConfig) -> Option<String> {
     let address = config.listen.filter(|_| config.enabled)?;
     TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
 }

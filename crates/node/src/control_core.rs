@@ -71,7 +71,7 @@ impl ControlCore {
     }
 
     fn run(self, predecessor: Option<Predecessor>, calls: CallReceiver) {
-        if let Some(cpu) = self.process.options.plan.control
+        if let Some(cpu) = self.process.resources.cpus.control
             && let Err(error) = pinning::pin_current_thread(cpu)
         {
             tracing::warn!("{error}; the control core runs unpinned");
@@ -163,10 +163,10 @@ impl ControlCore {
         &self,
         other_tasks: LocalBoxFuture<'_, Result<(), String>>,
     ) -> Result<(), String> {
-        let ProcessContext { components, lifecycle, options, state_dir, .. } = &*self.process;
+        let ProcessContext { components, lifecycle, resources, state_dir, .. } = &*self.process;
         let Components { cores, stacks, registry, daemons, listeners, memory, turbo, .. } =
             components;
-        let stack = TorStack::new(&options.arti, stacks.plan(), stacks.share())
+        let stack = TorStack::new(&resources.arti, stacks.plan(), stacks.share())
             .map_err(|error| error.to_string())?;
         let owns_dir = || lifecycle.state_dir_ownership();
         // Start and stop managed C tor daemons when the operator changes their number.
@@ -216,8 +216,8 @@ impl ControlCore {
             let status = || crate::status::full_status(&components);
             components.events.run(status, || components.cluster.roulette().level).await;
         });
-        if self.process.control_keys.listen.is_some() {
-            let log_book = self.process.options.log_book.clone();
+        if self.process.config.control.listen.is_some() {
+            let log_book = self.process.log_book.clone();
             runtime::spawn(control_port::send_events(self.process.components.clone(), log_book));
         }
         runtime::spawn(control_port::serve(ControlledProcess {
@@ -291,7 +291,7 @@ impl ControlCore {
     /// Get a Tor directory, give the stack to the data cores, and publish once the life cycle
     /// allows that.
     async fn publish(&self, stack: Arc<TorStack>) -> Result<(), String> {
-        let ProcessContext { components, options, .. } = &*self.process;
+        let ProcessContext { components, config, resources, .. } = &*self.process;
         let Components { bootstrap, stacks, registry, .. } = components;
         let note_progress = |progress| bootstrap.note_progress(progress);
         // Several stacks must use different guards. The task that separates them has to run as soon
@@ -327,10 +327,10 @@ impl ControlCore {
             _ = &mut maintenance => {}
         }
         bootstrap.set_waiting_for(None);
-        let client = OnionClient::new(&pool, &options.arti).map_err(|error| error.to_string())?;
+        let client = OnionClient::new(&pool, &resources.arti).map_err(|error| error.to_string())?;
         registry.common().onion_clients.register(CoreId::CONTROL, client);
         let runner =
-            ServiceRunner { components, stack: &stack, pool: &pool, drain_timeout: options.drain };
+            ServiceRunner { components, stack: &stack, pool: &pool, drain_timeout: config.drain };
         let services = registry.for_each(|service| runner.run(service));
         tokio::select! {
             _ = futures::future::join3(services, externals, maintenance) => {}

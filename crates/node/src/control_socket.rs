@@ -12,8 +12,7 @@ use std::path::Path;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
 use nix::unistd::{AccessFlags, access, getegid, geteuid};
-use rustbalance_config::FullConfig;
-use rustbalance_config::full::{ControlAddress, ControlKeys};
+use rustbalance_config::{ControlAddress, ControlConfig, FullConfig};
 use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
 use rustbalance_torcontrol::{COOKIE_BYTES, ControlCookie, ControlSecrets};
 use rustbalance_types::no_follow;
@@ -80,7 +79,7 @@ impl ControlListener {
     /// process's cookie stays valid.
     pub(crate) fn open(
         address: &ControlAddress,
-        keys: &ControlKeys,
+        keys: &ControlConfig,
         is_upgrade: bool,
     ) -> Result<(ControlListener, ControlSecrets), ControlPortError> {
         let listener = match address {
@@ -118,7 +117,7 @@ impl ControlListener {
 /// Check that the port can be opened, as far as that is possible without writing a file or
 /// connecting to a socket. With `is_upgrade`, an address that is in use is not an error.
 pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), ControlPortError> {
-    let keys = &config.extension.control;
+    let keys = &config.control;
     let Some(address) = &keys.listen else { return Ok(()) };
     if let Some(group) = keys.group.filter(|group| *group != getegid().as_raw()) {
         // Try `chown` on an unbound socket. That needs the same rights as on a file, and writes
@@ -258,7 +257,7 @@ fn cookie_error(file: &Path, error: io::Error) -> ControlPortError {
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use rustbalance_config::full::{ControlAddress, ControlKeys};
+    use rustbalance_config::{ControlAddress, ControlConfig};
 
     use super::ControlListener;
 
@@ -266,8 +265,7 @@ mod tests {
     async fn only_an_upgrade_shares_the_address_and_keeps_a_private_cookie() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("cookie");
-        let mut keys = ControlKeys::default();
-        keys.cookie_file = Some(file.clone());
+        let keys = ControlConfig { cookie_file: Some(file.clone()), ..ControlConfig::default() };
         let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let tcp = ControlAddress::Tcp(free.expect("loopback has room"));
         for address in [tcp, ControlAddress::Unix(directory.path().join("control"))] {
@@ -305,9 +303,11 @@ mod tests {
         let [socket, file] = ["control", "cookie"].map(|name| directory.path().join(name));
         let address = ControlAddress::Unix(socket.clone());
         let upgrade = |group: Option<u32>| {
-            let mut keys = ControlKeys::default();
-            keys.cookie_file = Some(file.clone());
-            keys.group = group;
+            let keys = ControlConfig {
+                cookie_file: Some(file.clone()),
+                group,
+                ..ControlConfig::default()
+            };
             let opened = ControlListener::open(&address, &keys, true);
             let (_listener, secrets) = opened.expect("an upgrade shares the address");
             assert_eq!(secrets.cookie.expect("the keys name a file").is_shared, group.is_some());

@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rustbalance_admin::status::DaemonStatus;
-use rustbalance_config::{Config, Ctor};
+use rustbalance_config::{CtorConfig, FullConfig, torrc_lines};
 use rustbalance_ctor::{
     self as ctor, Carried, DaemonReport, DaemonSettings, HiddenPort, HiddenService, daemon,
 };
@@ -50,7 +50,7 @@ pub struct DaemonOptions {
     pub cpus: Vec<usize>,
     /// The path of tor.
     pub binary: PathBuf,
-    /// The last lines of every daemon's torrc: see [`Config::torrc_lines`].
+    /// The last lines of every daemon's torrc: see [`torrc_lines`].
     pub extra: String,
 }
 
@@ -60,7 +60,7 @@ impl DaemonOptions {
     ///
     /// # Errors
     /// One sentence for each file that is missing or unusable.
-    pub fn of(config: &Config, plan: &Plan) -> Result<DaemonOptions, Vec<String>> {
+    pub fn of(config: &FullConfig, plan: &Plan) -> Result<DaemonOptions, Vec<String>> {
         let (binary, extra) = locate_files(config)?;
         let count_max = usize::from(limits::CTOR_INSTANCES_MAX);
         let cpus = cpus_beside(plan, available_topology().order(), count_max);
@@ -70,14 +70,14 @@ impl DaemonOptions {
 
 /// Checks the tor binary and the extra torrc file, and returns a message for each problem. Returns
 /// no message if no daemon is configured.
-pub fn check(config: &Config) -> Vec<String> {
+pub fn check(config: &FullConfig) -> Vec<String> {
     locate_files(config).err().unwrap_or_default()
 }
 
 /// Finds the tor binary, and reads the operator's extra torrc lines. Returns the binary's path and
 /// the last lines of each torrc.
-fn locate_files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
-    let Ctor { instances, binary, extra_torrc } = &config.ctor;
+fn locate_files(config: &FullConfig) -> Result<(PathBuf, String), Vec<String>> {
+    let CtorConfig { instances, binary, extra_torrc } = &config.ctor;
     if *instances == 0 {
         return Ok((PathBuf::new(), String::new()));
     }
@@ -98,7 +98,7 @@ fn locate_files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
             String::new()
         }),
     };
-    let extra = config.torrc_lines(&extra).unwrap_or_else(|problem| {
+    let extra = torrc_lines(config, &extra).unwrap_or_else(|problem| {
         if errors.is_empty() {
             errors.push(format!("ctor.extra_torrc: {problem}"));
         }
@@ -120,7 +120,7 @@ pub fn make_directories(
 ) -> Result<(), String> {
     use std::os::unix::fs::DirBuilderExt as _;
     daemons.try_for_each(|number| {
-        let path = Ctor::daemon_dir(state_dir, number);
+        let path = CtorConfig::daemon_dir(state_dir, number);
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
         made.map_err(|error| format!("cannot make {}: {error}", path.display()))
     })
@@ -155,7 +155,7 @@ impl Daemons {
     }
 
     /// Whether `config` gives the daemons other extra lines than they have. Blocks.
-    pub fn has_other_extra(&self, config: &Config) -> bool {
+    pub fn has_other_extra(&self, config: &FullConfig) -> bool {
         let have_daemons = self.options.instances > 0 && config.ctor.instances > 0;
         have_daemons && locate_files(config).is_ok_and(|(_, extra)| extra != self.options.extra)
     }
@@ -185,7 +185,7 @@ impl Daemons {
     }
 
     fn directory(&self, number: u16) -> PathBuf {
-        Ctor::daemon_dir(&self.registry.common().state_dir, number)
+        CtorConfig::daemon_dir(&self.registry.common().state_dir, number)
     }
 
     /// The configurations of the daemons' listeners: one for each pair of daemon and service.
@@ -197,7 +197,7 @@ impl Daemons {
             }
         }
         let listen = |number: u16, name: &String| ListenConfig {
-            address: BackendAddress::Unix(Ctor::socket(&self.directory(number), name)),
+            address: BackendAddress::Unix(CtorConfig::socket(&self.directory(number), name)),
             service: name.clone(),
             // Each stream's PROXY header gives its virtual port.
             virtual_port: None,
@@ -221,7 +221,7 @@ impl Daemons {
     ) -> Option<BackendAddress> {
         let is_its_daemon = |number: &u16| external.config == daemon_config(*number);
         let number = self.numbers().into_iter().find(is_its_daemon)?;
-        Some(BackendAddress::Unix(Ctor::socket(&self.directory(number), service.name())))
+        Some(BackendAddress::Unix(CtorConfig::socket(&self.directory(number), service.name())))
     }
 
     /// The status of each daemon: its name, and the guards to which it has links.
@@ -433,7 +433,7 @@ impl Daemons {
 fn service_config(settings: &DaemonSettings, shared: &ServiceShared) -> Carried {
     let name = shared.name();
     let service_settings = &shared.service.settings;
-    let socket = Ctor::socket(&settings.directory, name);
+    let socket = CtorConfig::socket(&settings.directory, name);
     let port = |(first, last)| HiddenPort { first, last, socket: socket.clone() };
     let limits = shared.proxy.circuit_limits();
     let service = HiddenService {

@@ -59,7 +59,7 @@ impl HostnameFiles {
         let mut errors = BTreeMap::new();
         for (onion, generation) in newest {
             let service = generation.name();
-            let Some(path) = generation.resolved.lock().hostname_file.clone() else { continue };
+            let Some(path) = generation.config.lock().hostname_file.clone() else { continue };
             let Err(error) = write(&path, onion) else { continue };
             let text = format!("cannot write the address to {}: {error}", path.display());
             if self.error(service).as_ref() != Some(&text) {

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::status::{HydraState, HydraStatus};
 use rustbalance_admin::{SwapAnswer, SwapRefused, SwapRequest};
-use rustbalance_config::{Hydra as Rules, HydraMode};
+use rustbalance_config::{HydraConfig, HydraMode};
 use rustbalance_onion::Instances;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::LiveDescriptor;
@@ -38,7 +38,7 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 /// Detects floods and swaps instances, for all services.
 pub struct Hydra {
     /// The rules from `[hydra]`.
-    rules: Mutex<Rules>,
+    rules: Mutex<HydraConfig>,
     /// The in-process instances. Hydra sets how many of them stand by.
     instances: Arc<Instances>,
     /// The data cores, whose CPU time the detectors read.
@@ -75,7 +75,7 @@ struct ServiceWatch {
 impl Hydra {
     /// Create Hydra with these `[hydra]` rules.
     pub fn new(
-        rules: Rules,
+        rules: HydraConfig,
         instances: &Arc<Instances>,
         cores: &Arc<Cores>,
         change_lock: &Arc<ChangeLock>,
@@ -92,7 +92,7 @@ impl Hydra {
     }
 
     /// Use these `[hydra]` rules from now on.
-    pub fn configure(&self, rules: Rules) {
+    pub fn configure(&self, rules: HydraConfig) {
         let mut current = self.rules.lock();
         self.instances.set_standbys(if rules.mode == HydraMode::Off { 0 } else { rules.standby });
         *current = rules;
@@ -278,7 +278,7 @@ fn can_swap(service: &ServiceShared, instance: u16) -> bool {
 
 impl ServiceWatch {
     /// Check every instance of a service, and apply the resulting changes of roles.
-    fn poll(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
+    fn poll(&mut self, service: &ServiceShared, cores: &Cores, rules: &HydraConfig, now: Instant) {
         let total: f64 = self.detectors.iter().map(|(_, detector)| detector.baseline()).sum();
         // A newly selected node has seen no clients yet, so it takes the other nodes' baseline.
         let peer_baseline = service.peer_state.baseline();
@@ -325,7 +325,12 @@ impl ServiceWatch {
     /// Returns the rules that apply now. While the proof-of-work defence is replacing all
     /// introduction points, a flood is reported but causes no automatic swap. When that renewal
     /// ends, this resets the detectors, because the flooded points have closed.
-    fn effective_rules(&mut self, service: &ServiceShared, rules: &Rules, now: Instant) -> Rules {
+    fn effective_rules(
+        &mut self,
+        service: &ServiceShared,
+        rules: &HydraConfig,
+        now: Instant,
+    ) -> HydraConfig {
         let is_renewing =
             service.service.pow.as_ref().is_some_and(|pow| pow.is_renewing_points(now));
         if self.is_renewing && !is_renewing {
@@ -338,7 +343,7 @@ impl ServiceWatch {
         };
         // The floor is for each instance, and a holder may receive the introductions of several.
         let rate_floor = rules.rate_floor.saturating_mul(service.service.load_factor());
-        Rules { mode, rate_floor, ..*rules }
+        HydraConfig { mode, rate_floor, ..*rules }
     }
 
     /// Feed each instance's counters to its detector, and log when a flood begins or ends.
@@ -346,7 +351,7 @@ impl ServiceWatch {
         &mut self,
         service: &ServiceShared,
         cores: &Cores,
-        rules: &Rules,
+        rules: &HydraConfig,
         now: Instant,
     ) {
         let locals = service.service.local_instances();
@@ -444,7 +449,7 @@ impl ServiceWatch {
         &mut self,
         service: &ServiceShared,
         number: usize,
-        rules: &Rules,
+        rules: &HydraConfig,
         now: Instant,
     ) -> Result<(), Refused> {
         let views = self.instance_views(service);

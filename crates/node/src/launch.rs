@@ -2,42 +2,36 @@
 //! code.
 //!
 //! [`Launch::spawn`] first runs the checks of [`crate::preflight`], before anything is written and
-//! before a thread runs. It then computes the [`Options`] for this machine, and has the module
+//! before a thread runs. It then chooses the `Resources` of this machine, and has the module
 //! `lifecycle::start` open the state directory and make the components.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::daemons::DaemonOptions;
-use crate::keys::vault::{SealedKeysContext, sources};
-use crate::memory::MemoryBudget;
-use rustbalance_config::{Config, FullConfig};
-use rustbalance_host::cpus::Plan;
-use rustbalance_host::sizing::{plan, turbo_options};
-use rustbalance_onion::status::Engine;
+use rustbalance_config::{FullConfig, workload};
+use rustbalance_host::sizing;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::passed::PassedSockets;
-use rustbalance_runtime::{IoChoice, driver, memory, pinning};
-use rustbalance_tor::ArtiSettings;
+use rustbalance_runtime::IoChoice;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_vault::MasterKey;
 use rustbalance_vault::unlock::Unlocker;
 use tokio::sync::mpsc;
 
+use crate::capacity;
 use crate::error::{Error, ErrorKind};
-use crate::lifecycle::service_options::wanted_services;
-use crate::lifecycle::start::{self, start_error};
+use crate::keys::vault::SealedKeysContext;
+use crate::lifecycle::start::{self, ProgramInputs, start_error};
 use crate::lifecycle::upgrade;
+use crate::lifecycle::wanted_services::wanted_services;
 use crate::notice::Notice;
-use crate::options::{Options, TurboOptions};
-pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, StartKind};
 use crate::provided_keys::provide_keys;
 use crate::reload_queue::{ReloadQueue, ReloadRequest};
+use crate::resources::Resources;
 use crate::running::Running;
 use crate::state_files::full_disk_warning;
 use crate::test_client::TestClient;
-use crate::{capacity, limits};
 
 /// Starts the services of a configuration.
 ///
@@ -46,49 +40,63 @@ use crate::{capacity, limits};
 #[derive(Debug)]
 pub struct Launch {
     config: FullConfig,
+    program: ProgramInputs,
     io: IoChoice,
-    handlers: Handlers,
-    sockets: PassedSockets,
-    trim: Option<fn()>,
-    log_book: Option<Arc<dyn LogBook>>,
     take_over: bool,
-    unlocker: Unlocker,
     /// The keys from the program, by service.
     keys: BTreeMap<String, MasterKey>,
     reloads: ReloadQueue,
-    uses_tor: bool,
+}
+
+/// What the `rustbalance` binary gives to a start, and an embedding program cannot.
+#[derive(Debug)]
+pub struct BinaryOptions {
+    /// io_uring or epoll, for the data cores.
+    pub io: IoChoice,
+    /// Sockets that are already bound. A listener with the address of such a socket accepts on that
+    /// socket instead of binding its own.
+    pub sockets: PassedSockets,
+    /// Opens sealed (encrypted) key files, and may prompt the operator.
+    pub unlocker: Unlocker,
+    /// Gets each `rustbalance reload`, and each `SIGNAL RELOAD` of the control port. Without such a
+    /// queue, they are refused.
+    pub reloads: Option<mpsc::Sender<ReloadRequest>>,
+}
+
+impl BinaryOptions {
+    /// Prepare to serve `config` with these options.
+    pub fn launch(self, config: FullConfig) -> Launch {
+        let BinaryOptions { io, sockets, unlocker, reloads } = self;
+        let program = ProgramInputs {
+            handlers: Handlers::default(),
+            sockets,
+            unlocker,
+            trim: None,
+            log_book: None,
+            uses_tor: true,
+        };
+        Launch { config, program, io, take_over: false, keys: BTreeMap::new(), reloads }
+    }
 }
 
 impl Launch {
     /// Prepare to serve `config`. Nothing is read, written or started before [`Launch::spawn`].
     pub fn new_full(config: FullConfig) -> Launch {
-        Launch {
-            unlocker: Unlocker::new(config.vault.unlock.clone()),
-            config,
+        let options = BinaryOptions {
             io: IoChoice::default(),
-            handlers: Handlers::default(),
             sockets: PassedSockets::default(),
-            trim: None,
-            log_book: None,
-            take_over: false,
-            keys: BTreeMap::new(),
+            unlocker: Unlocker::new(config.vault.unlock.clone()),
             reloads: None,
-            uses_tor: true,
-        }
-    }
-
-    /// Choose io_uring or epoll for the data cores.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn io(self, io: IoChoice) -> Launch {
-        Launch { io, ..self }
+        };
+        options.launch(config)
     }
 
     /// Provide handlers: backends inside the program, which the configuration refers to as
     /// `handler:NAME`. The start fails if the configuration names a handler that is not among them.
     #[must_use]
-    pub fn handlers(self, handlers: Handlers) -> Launch {
-        Launch { handlers, ..self }
+    pub fn handlers(mut self, handlers: Handlers) -> Launch {
+        self.program.handlers = handlers;
+        self
     }
 
     /// Serve the configured `service` with a master key from the program's memory.
@@ -106,14 +114,6 @@ impl Launch {
         self
     }
 
-    /// Provide sockets that are already bound. A listener with the address of such a socket accepts
-    /// on that socket instead of binding its own.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn sockets(self, sockets: PassedSockets) -> Launch {
-        Launch { sockets, ..self }
-    }
-
     /// Provide a function that returns the allocator's cached memory of the calling thread to the
     /// kernel, as mimalloc's `mi_collect` does.
     ///
@@ -121,31 +121,17 @@ impl Launch {
     /// the core serves no client meanwhile. Without such a function, the memory of closed circuits
     /// and streams counts against `memory_max` until other clients reuse it.
     #[must_use]
-    pub fn trim(self, trim: fn()) -> Launch {
-        Launch { trim: Some(trim), ..self }
+    pub fn trim(mut self, trim: fn()) -> Launch {
+        self.program.trim = Some(trim);
+        self
     }
 
     /// Share the program's log with `rustbalance events`, `rustbalance log` and the dashboard.
     /// Without it, they answer that there is no log.
     #[must_use]
-    pub fn log_book(self, log_book: Arc<dyn LogBook>) -> Launch {
-        Launch { log_book: Some(log_book), ..self }
-    }
-
-    /// Open sealed (encrypted) key files with `unlocker`, which may prompt the operator. By default
-    /// they are opened as `[vault] unlock` says, without a prompt.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn unlocker(self, unlocker: Unlocker) -> Launch {
-        Launch { unlocker, ..self }
-    }
-
-    /// Send each `rustbalance reload`, and each `SIGNAL RELOAD` of the control port, to `reloads`.
-    /// Without this, they are refused.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn reloads(self, reloads: mpsc::Sender<ReloadRequest>) -> Launch {
-        Launch { reloads: Some(reloads), ..self }
+    pub fn log_book(mut self, log_book: Arc<dyn LogBook>) -> Launch {
+        self.program.log_book = Some(log_book);
+        self
     }
 
     /// Replace the process that runs with this configuration's state directory, without
@@ -169,72 +155,29 @@ impl Launch {
     /// [`Error`]; no service runs then. The checks of the configuration come before the first
     /// write.
     pub fn spawn(self, mut notify: impl FnMut(Notice)) -> Result<Running, Error> {
-        let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker, .. } =
-            self;
+        let Launch { config, program, io, take_over, keys, reloads } = self;
+        let ProgramInputs { handlers, sockets, unlocker, .. } = &program;
         let start_kind = if take_over { StartKind::Upgrade } else { StartKind::Normal };
-        provide_keys(self.keys, &config, &unlocker, &mut notify)?;
+        provide_keys(keys, &config, unlocker, &mut notify)?;
         // Existing keys are read now, so that a refused start writes nothing.
         let CheckedInputs { arti, keys } =
-            preflight::check(&config, &handlers, &sockets, start_kind, &unlocker)?;
-        let cpus = pinning::available_cores().len();
-        let in_process = config.turbo.instance_count(cpus) > 0;
-        let workload = config.workload();
-        let plan = plan(&workload);
-        let turbo = turbo_options(&workload);
-        let mut warnings = capacity::machine_warnings(&config);
-        warnings.extend_from_slice(&plan.warnings);
-        warnings.extend(preflight::unused_socket_warnings(&sockets, &config));
+            preflight::check(&config, handlers, sockets, start_kind, unlocker)?;
+        let cpus = sizing::plan(&workload(&config));
+        let mut warnings = capacity::warnings(&config);
+        warnings.extend_from_slice(&cpus.warnings);
+        warnings.extend(preflight::unused_socket_warnings(sockets, &config));
         warnings.extend(full_disk_warning(&config.state_dir));
         warnings.into_iter().map(Notice::Warning).for_each(&mut notify);
-        let daemons = daemon_options(&config, &plan, turbo).map_err(Error::config)?;
-        let io_falls_back = io != IoChoice::Uring;
-        let io = driver::choose(io, plan.data.len()).map_err(|error| {
-            Error::config(vec![format!("--io uring: {error}; or write auto or epoll")])
-        })?;
-        let memory_max = config.memory_max.bytes(memory::available_bytes());
-        let arti = with_bounded_queues(arti, memory_max);
-        let instances = if in_process { u16::try_from(plan.data.len()).unwrap_or(1) } else { 0 };
-        let stacks = capacity::stack_count(&config, instances);
-        let predecessor = start::find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
-        let (state_dir, arti) = start::open_state_dir(&config, arti, turbo, predecessor.as_ref())?;
+        let resources = Resources::choose(&config, cpus, arti, io)?;
+        let predecessor = start::find_predecessor(&config, &resources, take_over, &mut notify)?;
+        let old = predecessor.as_ref();
+        let (state_dir, resources) = start::open_state_dir(&config, resources, old)?;
         unlocker.store_placeholders().map_err(|error| Error::from_cause(ErrorKind::Key, error))?;
-        let old_services = predecessor.as_ref().map(upgrade::served_by);
-        let sealed_keys = SealedKeysContext { unlocker: &unlocker, served: Vec::new() };
+        let old_services = old.map(upgrade::served_by);
+        let sealed_keys = SealedKeysContext { unlocker, served: Vec::new() };
         let wanted = wanted_services(&config, keys, &sealed_keys, old_services, &mut notify)?;
-        let options = Options {
-            admin_socket: Some(config.admin_socket()),
-            onionbalance_socket: config.onionbalance_socket(),
-            dashboard: config.admin.listen,
-            dashboard_hosts: config.admin.hosts.clone(),
-            state_dir: config.state_dir.clone(),
-            services: Vec::new(),
-            key_files: sources(&config),
-            stored_periods: config.vault.stored_periods,
-            requires_approval: config.vault.requires_approval,
-            unlocker,
-            handlers,
-            listens: config.listens.clone(),
-            sockets,
-            stacks,
-            source_addresses: config.turbo.source_addresses.clone(),
-            io,
-            io_falls_back,
-            spin: config.turbo.spin,
-            plan,
-            in_process,
-            turbo,
-            hydra: config.hydra,
-            daemons,
-            cluster: (config.cluster.clone(), Vec::new()),
-            arti,
-            log_book,
-            drain: config.drain,
-            memory: MemoryBudget { max: memory_max, trim },
-        };
-        let mut process =
-            start::prepare_with_config(state_dir, options, wanted, &config, predecessor.as_ref())?;
-        process.uses_tor = self.uses_tor;
-        Running::spawn(process, predecessor, self.reloads, Some(config)).map_err(start_error)
+        let process = start::prepare(config, resources, state_dir, program, wanted, old)?;
+        Running::spawn(process, predecessor, reloads).map_err(start_error)
     }
 
     /// As [`Launch::spawn`], for a program's own tests: nothing connects to the Tor network, and
@@ -246,33 +189,12 @@ impl Launch {
     /// # Errors
     /// As [`Launch::spawn`].
     pub fn spawn_without_tor(
-        self,
+        mut self,
         notify: impl FnMut(Notice),
     ) -> Result<(Running, TestClient), Error> {
-        let running = Launch { uses_tor: false, take_over: false, ..self }.spawn(notify)?;
+        self.program.uses_tor = false;
+        let running = self.take_over(false).spawn(notify)?;
         let client = TestClient::new(&running.components, &running.calls);
         Ok((running, client))
     }
-}
-
-/// Bound arti's queues to their part of the memory budget.
-fn with_bounded_queues(arti: ArtiSettings, memory_max: Option<u64>) -> ArtiSettings {
-    match memory_max {
-        Some(max) => arti.bounded(max / 100 * limits::MEMORY_QUEUES_PERCENT),
-        None => arti,
-    }
-}
-
-/// Returns the options of the managed C tor daemons. If there is no in-process instance, the number
-/// of daemons comes from `turbo`, the setting that the operator can change at run time.
-fn daemon_options(
-    config: &Config,
-    plan: &Plan,
-    turbo: Option<TurboOptions>,
-) -> Result<DaemonOptions, Vec<String>> {
-    let mut daemons = DaemonOptions::of(config, plan)?;
-    if let Some(turbo) = turbo.filter(|turbo| turbo.engine == Engine::Ctor) {
-        daemons.instances = turbo.setting().count();
-    }
-    Ok(daemons)
 }

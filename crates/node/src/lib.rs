@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `launch` | runs the checks of `preflight`, then starts the process |
+//! | `resources` | chooses CPUs, I/O driver and memory for a configuration |
 //! | `capacity` | applies the configured stacks and bandwidth to this machine |
 //! | `wiring` | groups the components for the other modules |
 //! | `lifecycle` | decides and performs the start, a reload, an upgrade and the drain |
@@ -64,7 +65,6 @@ pub mod listeners;
 pub mod memory;
 mod notice;
 pub mod onion_clients;
-pub mod options;
 pub mod outages;
 pub mod preflight;
 mod progress;
@@ -72,6 +72,7 @@ mod provided_keys;
 pub mod recent;
 pub mod registry;
 mod reload_queue;
+mod resources;
 mod running;
 pub mod served;
 pub mod serving;
@@ -91,11 +92,10 @@ pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 pub use self::added::{AddedService, NewService, ServiceError};
 pub use self::error::{Error, ErrorKind};
 pub use self::events::{Event, Events};
-pub use self::launch::Launch;
+pub use self::launch::{BinaryOptions, Launch};
 pub use self::lifecycle::reload::Changes;
 pub use self::lifecycle::start::StartError;
 pub use self::notice::Notice;
-pub use self::options::{Options, ServiceOptions};
 pub use self::progress::Progress;
 pub use self::reload_queue::ReloadRequest;
 pub use self::running::{Running, UnknownService};

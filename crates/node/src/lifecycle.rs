@@ -8,7 +8,7 @@
 //! | [`context`] | holds the parts of the process on which the steps act |
 //! | [`start`] | opens the state directory, makes the components, and performs a start's steps |
 //! | [`reload`] | applies a changed configuration |
-//! | [`service_options`] | decides with which keys a service runs after a start or a reload |
+//! | [`wanted_services`] | decides with which keys a service runs after a start or a reload |
 //! | [`upgrade`] | performs the steps of an upgrade, in the old and in the new process |
 //! | [`passed_connections`] | sends the control port's connections to the new process |
 //! | [`drain`] | performs the steps of an orderly end |
@@ -22,7 +22,6 @@ mod drain;
 pub(crate) mod machine;
 pub(crate) mod passed_connections;
 pub(crate) mod reload;
-pub(crate) mod service_options;
 pub(crate) mod start;
 #[cfg_attr(not(any(feature = "admin", test)), expect(dead_code, reason = "there is no upgrade"))]
 pub(crate) mod steps;
@@ -31,6 +30,7 @@ pub(crate) mod upgrade;
 #[cfg(not(feature = "admin"))]
 #[path = "lifecycle/no_upgrade.rs"]
 pub(crate) mod upgrade;
+pub(crate) mod wanted_services;
 
 use crate::change_lock::ChangeLock;
 use crate::command::RunCommand;

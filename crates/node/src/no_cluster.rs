@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
 use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
-use rustbalance_config::Cluster as Config;
+use rustbalance_config::ClusterConfig;
 use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
 
@@ -22,21 +22,20 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 pub struct Cluster;
 
 /// Returns an error message if `[cluster]` is enabled, because this build cannot start with it.
-pub fn problem(config: &Config) -> Option<String> {
+pub fn problem(config: &ClusterConfig) -> Option<String> {
     let text = "[cluster] is enabled, and this program was built without the feature `cluster`";
     config.enabled.then(|| text.to_owned())
 }
 
 /// Returns `None`: there is no address to bind.
-pub fn address_problem(_: &Config) -> Option<String> {
+pub fn address_problem(_: &ClusterConfig) -> Option<String> {
     None
 }
 
 impl Cluster {
     /// Ignores its arguments, and always succeeds.
     pub fn new(
-        _: &Config,
-        _: bool,
+        _: &ClusterConfig,
         _: Vec<ReceivingService>,
         _: &Arc<ServiceRegistry>,
         _: &Arc<ChangeLock>,

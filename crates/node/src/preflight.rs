@@ -28,9 +28,10 @@ use std::path::Path;
 use crate::keys::vault::{address_file, address_of, source};
 use crate::registry::revisions_file;
 use crate::{clients, cluster, daemons, served};
-use rustbalance_config::resolved::Declared;
-use rustbalance_config::{CircuitEngine, Config, FullConfig, InstanceCount, Service};
-use rustbalance_host::sizing::{configured_data_cores, turbo_options};
+use rustbalance_config::{
+    CircuitEngine, FullConfig, ServiceConfig, password_problems, trust_group, workload,
+};
+use rustbalance_host::sizing::turbo_options;
 use rustbalance_link::stream::check_source;
 use rustbalance_onion::service::clients::ClientList;
 use rustbalance_proxy::handler::Handlers;
@@ -99,28 +100,21 @@ impl StartKind {
     }
 }
 
-/// As [`problems`], without the problems of the control port, whose settings a `Config` lacks.
-pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
+/// Returns every problem that would prevent the binary from starting with this configuration.
+/// Assumes that the binary is not passed any bound sockets, as by systemd.
+pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
     let handlers = Handlers::default();
     let sockets = PassedSockets::default();
-    let full = FullConfig::from(config.clone());
     let (found, _) =
-        find_problems(&full, &handlers, &sockets, StartKind::Trial, &Unlocker::closed());
+        find_problems(config, &handlers, &sockets, StartKind::Trial, &Unlocker::closed());
     let mut problems: Vec<_> = found.0.into_iter().map(|(problem, _)| problem).collect();
-    if problems.iter().any(|problem| problem.lasts == Lasts::Running) {
+    let is_running = problems.iter().any(|problem| problem.lasts == Lasts::Running);
+    if is_running {
         // The running process most likely holds the listeners' and the dashboard's addresses, so do
         // not report these addresses as separate problems.
         problems.retain(|problem| ![LISTENER, DASHBOARD].contains(&problem.what));
     }
     problems.extend(unlock_problem(config));
-    problems
-}
-
-/// Returns every problem that would prevent the binary from starting with this configuration.
-/// Assumes that the binary is not passed any bound sockets, as by systemd.
-pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
-    let mut problems = problems_without_control_port(config);
-    let is_running = problems.iter().any(|problem| problem.lasts == Lasts::Running);
     let error = control_socket::check(config, is_running).err();
     problems.extend(error.map(|error| address_problem(CONTROL_PORT, &error, StartKind::Trial)));
     problems
@@ -148,7 +142,7 @@ fn address_problem(
 
 /// Returns a warning if the other nodes of the cluster could not reach this node now. Skips the
 /// check if `problems`, the result of the other checks, shows that the service already runs.
-pub fn cluster_warning(config: &Config, problems: &[StartProblem]) -> Option<String> {
+pub fn cluster_warning(config: &FullConfig, problems: &[StartProblem]) -> Option<String> {
     let is_running = problems.iter().any(|problem| problem.lasts == Lasts::Running);
     (!is_running).then(|| cluster::address_problem(&config.cluster)).flatten()
 }
@@ -156,12 +150,12 @@ pub fn cluster_warning(config: &Config, problems: &[StartProblem]) -> Option<Str
 /// Returns a warning if `[admin] metrics_token_file` cannot be used. The process starts anyway.
 #[cfg(feature = "admin")]
 pub fn metrics_token_warning(config: &FullConfig) -> Option<String> {
-    admin_sockets::load_metrics_token(config.extension.metrics_token_file.as_ref()?).err()
+    admin_sockets::load_metrics_token(config.admin.metrics_token_file.as_ref()?).err()
 }
 
 /// Check the file that `[vault] unlock` names for decrypting sealed (encrypted) key files. Returns
 /// a problem only if that file is unusable and a service's key needs it.
-fn unlock_problem(config: &Config) -> Option<StartProblem> {
+fn unlock_problem(config: &FullConfig) -> Option<StartProblem> {
     // A closed `Unlocker` decrypts nothing, so it reports every sealed file as `Found::Sealed`.
     // `is_in_memory` marks a placeholder file for credentials that a node keeps in memory only.
     let is_sealed = |source: &KeySource| {
@@ -212,10 +206,10 @@ fn find_problems(
     start_kind: StartKind,
     unlocker: &Unlocker,
 ) -> (Problems, Option<CheckedInputs>) {
-    config.trust_group();
+    trust_group(config);
     let mut problems = Problems::default();
     let arti = problems.add_all("arti", check_arti(config));
-    problems.add_permanent("arti", config.password_problems());
+    problems.add_permanent("arti", password_problems(config));
     problems.add_all("backend", check_handlers(config, handlers));
     problems.add_all("hydra", check_standby(config));
     if config.vault.requires_memory && memory::protection() == Protection::Plain {
@@ -320,7 +314,7 @@ fn error_kind(problem: &StartProblem) -> ErrorKind {
 /// Check the `[arti]` table. Each error message begins with the path of the configuration file.
 fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     let is_native = config.turbo.circuits == CircuitEngine::Native;
-    let is_single_onion = config.single_onion().is_some();
+    let is_single_onion = config.single_onion.is_some();
     let mut tables = config.arti.clone();
     if is_single_onion {
         // Vanguards hide a location, which a single onion service does not keep secret.
@@ -328,7 +322,7 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     }
     let settings = ArtiSettings::check(&tables, &config.state_dir);
     let settings = settings.map(|settings| settings.with_single_onion(is_single_onion));
-    let is_weighted = config.extension.bandwidth_mbit().is_some();
+    let is_weighted = config.turbo.bandwidth_mbit.is_some();
     let settings = settings.map(|settings| settings.with_weighted_relays(is_weighted));
     settings.map(|settings| settings.with_native_circuits(is_native)).map_err(|errors| {
         let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
@@ -346,7 +340,7 @@ pub(crate) fn check_arti_files(arti: &ArtiSettings, state_dir: &Path) -> Result<
 /// `[hydra] standby` keeps some instances unpublished, as replacements for flooded ones. This
 /// cannot be checked when the configuration is parsed, because the number of instances may depend
 /// on the machine, the command line or `rustbalance turbo`.
-pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
+pub(crate) fn check_standby(config: &FullConfig) -> Result<(), Vec<String>> {
     let standby = config.hydra.standby;
     if standby == 0 {
         return Ok(());
@@ -354,7 +348,7 @@ pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
     // `configured.1` is the configured number. `setting()` is the number chosen with
     // `rustbalance turbo`, if there is one. Use the larger: `turbo off` must not make the next
     // start fail.
-    let instances = turbo_options(&config.workload())
+    let instances = turbo_options(&workload(config))
         .map_or(0, |turbo| turbo.configured.1.count().max(turbo.setting().count()));
     if standby < instances {
         return Ok(());
@@ -371,7 +365,7 @@ pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
 ///
 /// # Errors
 /// A sentence that names the first address that cannot be used.
-pub fn check_sources(config: &Config) -> Result<(), String> {
+pub fn check_sources(config: &FullConfig) -> Result<(), String> {
     for source in &config.turbo.source_addresses {
         check_source(*source).map_err(|error| {
             format!("turbo.source_addresses: links cannot go out from {source}: {error}")
@@ -384,7 +378,7 @@ pub fn check_sources(config: &Config) -> Result<(), String> {
 ///
 /// # Errors
 /// One sentence for each missing handler.
-pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<String>> {
+pub fn check_handlers(config: &FullConfig, handlers: &Handlers) -> Result<(), Vec<String>> {
     let services = config.services.iter();
     let missing: Vec<_> =
         services.flat_map(|service| missing_handlers(service, handlers)).collect();
@@ -393,7 +387,7 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
 
 /// Returns a warning for each passed socket that no listener uses. A passed socket is one that the
 /// caller or systemd has bound for this process.
-pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &Config) -> Vec<String> {
+pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &FullConfig) -> Vec<String> {
     let warning = |socket: &PassedSocket| {
         format!(
             "no listener uses the socket that was passed for {socket}: write a [[listen]] \
@@ -401,16 +395,6 @@ pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &Config) -
         )
     };
     sockets.unused(&config.listens).map(warning).collect()
-}
-
-/// Returns the configuration with `instances = "auto"` replaced by the number for this machine.
-/// Callers use it to compute warnings that depend on that number.
-pub fn with_auto_counted(config: &Config) -> Config {
-    let mut counted = config.clone();
-    if config.turbo.enabled && config.turbo.instances == InstanceCount::Auto {
-        counted.turbo.instances = InstanceCount::Fixed(configured_data_cores(&config.workload()));
-    }
-    counted
 }
 
 /// Read the services' existing keys with `unlocker`; the result has `None` for a service without a
@@ -422,7 +406,7 @@ pub fn with_auto_counted(config: &Config) -> Config {
 /// although its service had a key before. Also one problem for each address that would lose a
 /// protection.
 pub fn existing_keys(
-    config: &Config,
+    config: &FullConfig,
     unlocker: &Unlocker,
 ) -> Result<Vec<Option<Found>>, Vec<StartProblem>> {
     if let Some(text) = served::problem(&config.state_dir) {
@@ -489,19 +473,19 @@ pub fn existing_keys(
 }
 
 /// Returns an error message if the address of the keys that were `found` would lose a protection.
-fn lost_protection(config: &Config, service: &Service, found: &Found) -> Option<String> {
+fn lost_protection(config: &FullConfig, service: &ServiceConfig, found: &Found) -> Option<String> {
     let onion = address_of(config, service, found)?.to_string();
-    served::refusal(&config.state_dir, &service.settings, Declared::of(config, service), &onion)
+    served::refusal(&config.state_dir, service, &onion)
 }
 
 /// Whether a service without a key needs a new one, for which the disk has no room.
-fn needs_room(config: &Config, service: &Service) -> bool {
+fn needs_room(config: &FullConfig, service: &ServiceConfig) -> bool {
     !service.has_clusters_key && full_disk_warning(&config.state_dir).is_some()
 }
 
 /// Returns an error message if a service would become public without `public = true`, although
 /// files of C tor or of an earlier release show that it had clients. [`served`] knows of neither.
-fn privacy_problem(config: &Config, service: &Service, key: &Path) -> Option<String> {
+fn privacy_problem(config: &FullConfig, service: &ServiceConfig, key: &Path) -> Option<String> {
     if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
     }
@@ -517,7 +501,7 @@ fn privacy_problem(config: &Config, service: &Service, key: &Path) -> Option<Str
 
 /// Returns an error message if a service has no key although the state directory shows that it had
 /// an address. A new key would change that address.
-fn lost_key_problem(config: &Config, service: &Service) -> Option<String> {
+fn lost_key_problem(config: &FullConfig, service: &ServiceConfig) -> Option<String> {
     // No key is made for this service: another node sends the existing key.
     if service.has_clusters_key {
         return None;

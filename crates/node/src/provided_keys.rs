@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::keys::vault::{address_file, read_address, source};
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{MasterKey, Protection};
 
@@ -14,7 +14,7 @@ use crate::notice::Notice;
 /// Gives `unlocker` the keys of a start, by the names of their services. Writes nothing.
 pub(crate) fn provide_keys(
     keys: BTreeMap<String, MasterKey>,
-    config: &Config,
+    config: &FullConfig,
     unlocker: &Unlocker,
     notify: &mut impl FnMut(Notice),
 ) -> Result<(), Error> {
@@ -37,7 +37,7 @@ pub(crate) fn provide_keys(
 
 /// Checks that `key` is protected as configured, and has the stored address of the service `name`.
 pub(crate) fn check_provided_key(
-    config: &Config,
+    config: &FullConfig,
     name: &str,
     key: &MasterKey,
 ) -> Result<(), Error> {

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rustbalance_config::resolved::ResolvedService;
+use rustbalance_config::ServiceConfig;
 use rustbalance_onion::config::RemoteConfig;
 pub use rustbalance_onion::publish::revision::revisions_file;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
@@ -28,7 +28,6 @@ use rustbalance_onion::{
 use rustbalance_policy::hydra::peers::PeerState;
 use rustbalance_policy::serving::ServingState;
 use rustbalance_proxy::ServiceProxy;
-use rustbalance_proxy::config::PortConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
 use rustbalance_types::overload::Overload;
@@ -60,6 +59,12 @@ pub struct Common {
     pub handlers: Handlers,
     /// The Tor clients that connect to backends that are onion services.
     pub onion_clients: Arc<OnionClients>,
+}
+
+/// A service that can run: its configuration, and its keys.
+pub(crate) struct KeyedService {
+    pub(crate) config: ServiceConfig,
+    pub(crate) keys: Arc<ServiceKeys>,
 }
 
 /// Where a service comes from.
@@ -114,7 +119,7 @@ pub struct ServiceShared {
     /// Whether a new client gets through. Written by [`crate::serving::check`].
     pub(crate) serving: Mutex<ServingState>,
     /// The service's configuration, as the start or the last reload has set it.
-    pub(crate) resolved: Mutex<ResolvedService>,
+    pub(crate) config: Mutex<ServiceConfig>,
     command: watch::Sender<RunCommand>,
     /// The control core's part, until [`Self::take_control_part`] takes it.
     control_part: Mutex<Option<ControlPart>>,
@@ -122,32 +127,30 @@ pub struct ServiceShared {
 
 impl ServiceShared {
     fn new(
-        resolved: ResolvedService,
+        mut config: ServiceConfig,
         keys: Arc<ServiceKeys>,
         common: &Common,
         source: ServiceSource,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        let mut settings = resolved.settings.clone();
         let (is_added, directory, mask, replaces) = match source {
             ServiceSource::Configured(replaces) => {
                 (false, common.state_dir.clone(), FileMask::default(), replaces)
             }
             ServiceSource::Added(directory, mask) => (true, directory, mask, Vec::new()),
         };
+        let settings = &mut config.settings;
         let revisions = Revisions::load_masked(&revisions_file(&directory, &settings.name), mask)?;
         let onion = keys.onion_address().to_string();
         // The process's mode overrides the service's setting. A process in single onion mode has no
         // vanguards, so it cannot serve an anonymous service.
         let configured = settings.single_onion.take();
         settings.single_onion = common.is_single_onion.then(|| configured.unwrap_or_default());
+        let settings = settings.clone();
         // The address of an added service must not reach the disk.
         let is_recorded = !is_added
-            && served::begin(&directory, &settings, resolved.declared, &onion).map_err(
-                |source| RevisionError::Write {
-                    path: revisions_file(&directory, &settings.name),
-                    source,
-                },
-            )?;
+            && served::begin(&directory, &config, &onion).map_err(|source| {
+                RevisionError::Write { path: revisions_file(&directory, &settings.name), source }
+            })?;
         let warning = served::warning(&common.state_dir, &settings, &onion);
         let older = replaces.last();
         let proxy = match older {
@@ -159,16 +162,15 @@ impl ServiceShared {
                 let onions: Arc<dyn OpenOnion> = Arc::clone(&common.onion_clients) as _;
                 let handlers = common.handlers.for_service(&settings.name);
                 let reach = Reach { handlers, onions: Some(onions) };
-                let proxy = ServiceProxy::with_reach(Vec::new(), reach);
-                proxy.set_resolved_ports(resolved.ports.clone());
-                proxy.set_circuit_limits(resolved.circuit_limits.clone());
+                let proxy = ServiceProxy::with_reach(config.ports.clone(), reach);
+                proxy.set_circuit_limits(config.circuit_limits.clone());
                 proxy
             }
         };
         let externals =
             if is_added { Vec::new() } else { externals(&settings, &common.daemons.borrow()) };
         let overload = Arc::clone(&common.overload);
-        let intro_instances = resolved.intro_instances;
+        let intro_instances = config.intro_instances;
         let holders = match intro_instances {
             // A process may have hundreds of added services, so they get no further standbys.
             Some(count) if is_added => Some(IntroInstances::Exactly(count)),
@@ -201,7 +203,7 @@ impl ServiceShared {
             publisher: watch::channel(PublisherStatus::default()).0,
             peer_state: PeerState::default(),
             serving: Mutex::default(),
-            resolved: Mutex::new(resolved),
+            config: Mutex::new(config),
             command: watch::channel(RunCommand::Serve).0,
             control_part: Mutex::new(Some(ControlPart { revisions, replaces })),
         }))
@@ -231,12 +233,6 @@ impl ServiceShared {
     /// Close a client's circuit; returns whether it was open.
     pub(crate) fn close_circuit(&self, circuit: CircuitId) -> bool {
         self.service.close_circuit(circuit) || self.test_circuits.close(circuit)
-    }
-
-    /// Replace the ports until the next reload.
-    pub fn set_ports(&self, ports: &[PortConfig]) {
-        let ports = self.resolved.lock().resolve_ports(ports);
-        self.proxy.set_resolved_ports(ports);
     }
 
     /// Take the control core's part of the service. Later calls return `None`.
@@ -300,14 +296,19 @@ impl ServiceShared {
 }
 
 /// Whether `wanted` differs from `running` in a setting that [`reconfigure`] cannot apply.
-pub fn needs_new_generation(running: &ServiceShared, wanted: &ResolvedService) -> bool {
-    // Both functions name every field, so a new field does not compile until it has its place.
-    let ResolvedService {
+pub fn needs_new_generation(running: &ServiceShared, wanted: &ServiceConfig) -> bool {
+    // Every field is named, so a new field does not compile until it has its place.
+    let ServiceConfig {
         settings,
         intro_instances,
-        // A change of this either needs a restart, or comes with a change of `settings`, or has no
+        // A change of these either needs a restart, or comes with a change of `settings`, or has no
         // effect on a running service.
-        declared: _,
+        link_route: _,
+        is_declared_public: _,
+        // These only say where the keys come from, and a service is known by its address.
+        key_path: _,
+        credentials_path: _,
+        has_clusters_key: _,
         // `reconfigure` applies these.
         ports: _,
         circuit_limits: _,
@@ -319,24 +320,15 @@ pub fn needs_new_generation(running: &ServiceShared, wanted: &ResolvedService) -
 /// Apply the settings that take effect without a new generation to the running `generations` of one
 /// address. The generations share one proxy, so new streams on an older generation's circuits go to
 /// the new backends.
-pub fn reconfigure(generations: &[Arc<ServiceShared>], resolved: &ResolvedService) {
+pub fn reconfigure(generations: &[Arc<ServiceShared>], config: &ServiceConfig) {
     let Some(newest) = generations.last() else { return };
-    let ResolvedService {
-        settings,
-        ports,
-        circuit_limits,
-        // The module `hostname_files` reads this from the copy that is stored below.
-        hostname_file: _,
-        // `ServiceRegistry::record_again` reads this from the same copy.
-        declared: _,
-        // A change of this needs a new generation.
-        intro_instances: _,
-    } = resolved;
+    let ServiceConfig { settings, ports, circuit_limits, .. } = config;
     newest.proxy.rename_service(&settings.name);
-    newest.proxy.set_resolved_ports(ports.clone());
+    newest.proxy.set_ports(ports.clone());
     newest.proxy.set_circuit_limits(circuit_limits.clone());
+    // The module `hostname_files` and `ServiceRegistry::record_again` read this copy.
     for generation in generations {
-        *generation.resolved.lock() = resolved.clone();
+        *generation.config.lock() = config.clone();
     }
 }
 
@@ -382,11 +374,11 @@ impl ServiceRegistry {
     /// When its revision counters cannot be read.
     pub fn make(
         &self,
-        resolved: ResolvedService,
+        config: ServiceConfig,
         keys: Arc<ServiceKeys>,
         replaces: Vec<Arc<ServiceShared>>,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        ServiceShared::new(resolved, keys, &self.common, ServiceSource::Configured(replaces))
+        ServiceShared::new(config, keys, &self.common, ServiceSource::Configured(replaces))
     }
 
     /// As [`Self::make`], for a service that is added at run time and has its files in `directory`.
@@ -395,12 +387,12 @@ impl ServiceRegistry {
     /// When its revision counters cannot be read.
     pub fn make_added(
         &self,
-        resolved: ResolvedService,
+        config: ServiceConfig,
         keys: Arc<ServiceKeys>,
         directory: PathBuf,
         mask: FileMask,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        ServiceShared::new(resolved, keys, &self.common, ServiceSource::Added(directory, mask))
+        ServiceShared::new(config, keys, &self.common, ServiceSource::Added(directory, mask))
     }
 
     /// All services, including older generations and those that drain.
@@ -551,9 +543,9 @@ impl ServiceRegistry {
     pub fn record_again(&self) {
         // The oldest generation comes first, so the newest one's name stays.
         for shared in self.all_configured() {
-            let declared = shared.resolved.lock().declared;
+            let link_route = shared.config.lock().link_route;
             let settings = &shared.service.settings;
-            let written = served::record(&shared.directory, settings, declared, &shared.onion);
+            let written = served::record(&shared.directory, settings, link_route, &shared.onion);
             shared.is_recorded.store(written.is_ok(), Ordering::Relaxed);
         }
     }

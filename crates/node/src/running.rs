@@ -33,12 +33,11 @@ use crate::events::Events;
 use crate::lifecycle::Lifecycle;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
-use crate::lifecycle::reload::{Changes, set_services};
+use crate::lifecycle::reload::Changes;
 use crate::lifecycle::start::{StartError, start_data_cores};
 use crate::lifecycle::upgrade::Predecessor;
 use crate::limits;
 use crate::notice::Notice;
-use crate::options::ServiceOptions;
 use crate::progress::Progress;
 use crate::reload_queue::ReloadQueue;
 use crate::status::full_status;
@@ -67,8 +66,8 @@ pub struct Running {
 struct ControlThread {
     progress: watch::Receiver<Progress>,
     lifecycle: Lifecycle,
-    /// The configuration at the start, if the process was started from a configuration.
-    started_with: Option<FullConfig>,
+    /// The configuration at the start.
+    started_with: Arc<FullConfig>,
     /// The thread ends only after the threads of the data cores.
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -79,16 +78,16 @@ impl Running {
         process: ProcessContext,
         predecessor: Option<Predecessor>,
         reloads: ReloadQueue,
-        config: Option<FullConfig>,
     ) -> Result<Running, StartError> {
         start_data_cores(&process)?;
         let progress = process.progress.subscribe();
         let lifecycle = process.lifecycle.clone();
+        let started_with = Arc::clone(&process.config);
         let components = Arc::new(process.components.clone());
         let (calls, receiver) = calls::queue();
         let thread = ControlCore::spawn(process, predecessor, reloads, receiver);
         let thread = Mutex::new(Some(thread.map_err(StartError::Thread)?));
-        let control = Arc::new(ControlThread { progress, lifecycle, started_with: config, thread });
+        let control = Arc::new(ControlThread { progress, lifecycle, started_with, thread });
         Ok(Running { control, components, calls })
     }
 
@@ -160,15 +159,12 @@ impl Running {
         config: &FullConfig,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
-        let started_with = self.control.started_with.as_ref();
+        let started_with = &self.control.started_with;
         let changes = self.components.reload(config, started_with, &mut notify);
         let changes = changes
             .inspect_err(|_| self.components.revoke_withdrawn_clients(Some(config), &mut notify))?;
-        if let Some(start_config) = started_with {
-            for key in restart::differences(start_config, config) {
-                let text = format!("{key}: the change takes effect after a restart");
-                notify(Notice::Warning(text));
-            }
+        for key in restart::differences(started_with, config) {
+            notify(Notice::Warning(format!("{key}: the change takes effect after a restart")));
         }
         Ok(changes)
     }
@@ -177,16 +173,6 @@ impl Running {
     #[doc(hidden)]
     pub fn revoke_withdrawn_clients(&self, notify: impl FnMut(Notice)) {
         self.components.revoke_withdrawn_clients(None, notify);
-    }
-
-    /// Serve these services from now on, as [`Running::reconfigure`] does for a configuration.
-    ///
-    /// # Errors
-    /// [`ChangeError`]; nothing has changed then.
-    #[doc(hidden)]
-    pub fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
-        let components = &self.components;
-        set_services(&components.registry, &components.change_lock, wanted, &components.extension)
     }
 
     /// Change the number of instances (sets of introduction points and circuits), as `rustbalance
@@ -216,7 +202,7 @@ impl Running {
         if services.is_empty() {
             return Err(UnknownService(service.to_owned()));
         }
-        services.iter().for_each(|shared| shared.set_ports(&ports));
+        services.iter().for_each(|shared| shared.proxy.set_ports(ports.clone()));
         Ok(())
     }
 
@@ -378,7 +364,7 @@ impl Running {
     /// A node of a cluster first leaves its clients to the other nodes, for at most 20 s.
     /// Returns at once; await [`Running::ended`].
     pub fn drain(&self) {
-        let is_configured = !self.components.extension.borrow().drain_refuses_new;
+        let is_configured = self.components.config.borrow().drain_serves_new;
         let serves_new = is_configured || self.components.cluster.can_hand_over();
         self.control.lifecycle.update(|machine| machine.drain(serves_new));
     }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustbalance_config::resolved::Declared;
+use rustbalance_config::{LinkRoute, ServiceConfig};
 use rustbalance_onion::ServiceSettings;
 use rustbalance_onion::publish::revision::revisions_file;
 use rustbalance_onion::service::clients::ClientList;
@@ -127,21 +127,16 @@ pub fn problem(state_dir: &Path) -> Option<String> {
 }
 
 /// Returns an error message if the address `onion` would lose a protection that it has had.
-pub fn refusal(
-    state_dir: &Path,
-    settings: &ServiceSettings,
-    declared: Declared,
-    onion: &str,
-) -> Option<String> {
+pub fn refusal(state_dir: &Path, service: &ServiceConfig, onion: &str) -> Option<String> {
+    let settings = &service.settings;
     let served = match ServedAddresses::load(state_dir) {
         Ok(served) => served,
         Err(text) => return Some(text),
     };
-    let may_be_public = settings.clients_directory.is_none() && !declared.is_public;
-    let may_be_direct = !declared.has_proxy && !declared.has_direct_links;
+    let may_be_public = settings.clients_directory.is_none() && !service.is_declared_public;
     let reason = if may_be_public && served.private.contains_key(onion) {
         WAS_PRIVATE
-    } else if may_be_direct && served.proxied.contains(onion) {
+    } else if service.link_route == LinkRoute::Direct && served.proxied.contains(onion) {
         WAS_PROXIED
     } else {
         return served.single_onion_refusal(state_dir, settings, onion);
@@ -167,19 +162,15 @@ pub(crate) fn warning(
 /// # Errors
 /// Fails if [`refusal`] refuses the address. That check is repeated here, because a key may come
 /// from another node, after the checks of a start.
-pub(crate) fn begin(
-    state_dir: &Path,
-    settings: &ServiceSettings,
-    declared: Declared,
-    onion: &str,
-) -> io::Result<bool> {
-    if let Some(text) = refusal(state_dir, settings, declared, onion) {
+pub(crate) fn begin(state_dir: &Path, service: &ServiceConfig, onion: &str) -> io::Result<bool> {
+    let settings = &service.settings;
+    if let Some(text) = refusal(state_dir, service, onion) {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
     if let Some(text) = warning(state_dir, settings, onion) {
         tracing::warn!(service = settings.name, "{text}");
     }
-    let written = record(state_dir, settings, declared, onion);
+    let written = record(state_dir, settings, service.link_route, onion);
     if let Err(error) = &written {
         tracing::warn!("cannot write {}: {error}", record_file(state_dir).display());
     }
@@ -190,7 +181,7 @@ pub(crate) fn begin(
 pub(crate) fn record(
     state_dir: &Path,
     settings: &ServiceSettings,
-    declared: Declared,
+    link_route: LinkRoute,
     onion: &str,
 ) -> io::Result<()> {
     let before = ServedAddresses::load(state_dir).map_err(io::Error::other)?;
@@ -208,7 +199,7 @@ pub(crate) fn record(
     {
         copy_client_list(state_dir, &old_name, &settings.name)?;
     }
-    if declared.has_proxy {
+    if link_route == LinkRoute::Proxy {
         served.proxied.insert(onion.to_owned());
     }
     if served == before {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 use rustbalance_link::CoreGroup;
 use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
 use rustbalance_runtime::{self as runtime, CoreId, Driver};
@@ -30,7 +30,7 @@ const DIRECTORY: &str = "probe";
 /// # Errors
 /// [`Error`], if the probe could not begin.
 pub fn run(
-    config: &Config,
+    config: &FullConfig,
     target: &ProbeTarget,
     client_key: Option<SecretBytes<32>>,
 ) -> Result<ProbeReport, Error> {

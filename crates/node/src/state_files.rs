@@ -10,7 +10,7 @@ use std::path::Path;
 use crate::keys::stored_credentials;
 use crate::keys::vault::address_file;
 use crate::registry::revisions_file;
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 use rustbalance_host::sizing::choice;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
 use rustbalance_types::disk_space::{DiskSpace, is_lack_of_room};
@@ -32,7 +32,7 @@ pub struct FileProblems {
 impl FileProblems {
     /// Read every file that a process with this configuration reads, except the services' keys
     /// and arti's files.
-    pub fn find(config: &Config) -> FileProblems {
+    pub fn find(config: &FullConfig) -> FileProblems {
         let mut problems = FileProblems::default();
         let state_dir = &config.state_dir;
         // This file stores the number of instances that was chosen with `rustbalance turbo`.
@@ -54,7 +54,7 @@ impl FileProblems {
 
     /// Check a service's files: its revision counters, its onion address and its stored
     /// credentials.
-    fn check_service(&mut self, config: &Config, name: &str) {
+    fn check_service(&mut self, config: &FullConfig, name: &str) {
         let path = revisions_file(&config.state_dir, name);
         match Revisions::load(&path) {
             Ok(revisions) => {

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | [`Cores`] | each data core's I/O driver, and which cores run | each data core |
 //! | [`DataCores`] | the threads of the data cores | `start`; control core |
-//! | [`ConfigExtension`] | the settings for which `Options` has no field | `start`, `reload` |
+//! | [`FullConfig`] | the configuration in force | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
 //! | [`RecentCounts`] | samples of the counters from the last five minutes | control core |
 //! | [`EventSource`] | the events for an embedding program | control core |
@@ -43,7 +43,7 @@ use crate::recent::RecentCounts;
 use crate::registry::ServiceRegistry;
 use crate::stacks::Stacks;
 use crate::turbo::Turbo;
-use rustbalance_config::full::ConfigExtension;
+use rustbalance_config::FullConfig;
 use rustbalance_onion::Instances;
 use rustbalance_torcontrol::ControlEvent;
 use tokio::sync::{broadcast, watch};
@@ -69,7 +69,7 @@ pub(crate) struct Components {
     pub(crate) daemons: Arc<Daemons>,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) memory: Arc<Memory>,
-    pub(crate) extension: watch::Sender<ConfigExtension>,
+    pub(crate) config: watch::Sender<Arc<FullConfig>>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) recent: Arc<RecentCounts>,
     pub(crate) events: Arc<EventSource>,

@@ -24,7 +24,7 @@ use crate::limits;
 
 /// Hydra's settings: what counts as a flood, and how it is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hydra {
+pub struct HydraConfig {
     /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
     /// The number of in-process instances that are kept as standbys.
@@ -49,9 +49,9 @@ pub struct Hydra {
     pub swaps_per_hour: u32,
 }
 
-impl Default for Hydra {
-    fn default() -> Hydra {
-        Hydra {
+impl Default for HydraConfig {
+    fn default() -> HydraConfig {
+        HydraConfig {
             mode: HydraMode::Manual,
             standby: 0,
             rate_factor: limits::HYDRA_RATE_FACTOR_DEFAULT,

@@ -149,13 +149,8 @@ mod tests {
 
     fn after(record: &mut CheckRecord, outcomes: &[CheckOutcome]) -> CheckVerdict {
         let time = Duration::ZERO;
-        let check = CheckConfig {
-            request: CheckRequest::Tcp,
-            interval: time,
-            timeout: time,
-            rise: 2,
-            fall: 3,
-        };
+        let check =
+            CheckConfig { rise: 2, fall: 3, ..CheckConfig::new(CheckRequest::Tcp, time, time) };
         outcomes.iter().for_each(|outcome| record.note(*outcome, &check));
         CheckVerdict::from_discriminant(record.verdict as u8)
     }

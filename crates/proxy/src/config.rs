@@ -136,8 +136,10 @@ impl Balance {
 /// proxy-protocol.txt).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProxyProtocol {
-    /// A line of text, as C tor's `HiddenServiceExportCircuitID haproxy` writes it.
+    /// A line of text, whose source address has the circuit's id.
     V1,
+    /// A line of version 1, exactly as C tor's `HiddenServiceExportCircuitID haproxy` writes it.
+    Tor,
     /// Binary, with the circuit's id as PP2_TYPE_UNIQUE_ID.
     V2,
 }
@@ -170,6 +172,32 @@ pub struct CheckConfig {
     pub rise: u32,
     /// The number of consecutive failed checks that mark a backend down.
     pub fall: u32,
+    // `ProxySettings` sends the next three fields beside the port, and not here.
+    /// Whether the check speaks TLS. The backend's certificate is not verified.
+    #[serde(skip)]
+    pub tls: bool,
+    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
+    #[serde(skip)]
+    pub status: Option<u16>,
+    /// Whether a backend that is down gets no stream, even as the last resort.
+    #[serde(skip)]
+    pub is_strict: bool,
+}
+
+impl CheckConfig {
+    /// A check without TLS, which accepts any good status and changes a backend's state at once.
+    pub fn new(request: CheckRequest, interval: Duration, timeout: Duration) -> CheckConfig {
+        CheckConfig {
+            request,
+            interval,
+            timeout,
+            rise: 1,
+            fall: 1,
+            tls: false,
+            status: None,
+            is_strict: false,
+        }
+    }
 }
 
 /// The destination of the streams to a virtual port.
@@ -211,33 +239,6 @@ impl PortTarget {
         } else {
             limits::BACKEND_CONNECT_SECONDS_DEFAULT
         })
-    }
-}
-
-/// A port range with all its settings, as the proxy serves it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResolvedPort {
-    /// The port numbers, backends, timeouts and health check.
-    pub config: PortConfig,
-    /// Whether a PROXY header of version 1 is written exactly as C tor writes it.
-    pub has_tor_line: bool,
-    /// Whether the health check speaks TLS. The backend's certificate is not verified.
-    pub check_tls: bool,
-    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
-    pub check_status: Option<u16>,
-    /// Whether a backend that is down by its checks gets no stream, even as the last resort.
-    pub is_check_strict: bool,
-}
-
-impl From<PortConfig> for ResolvedPort {
-    fn from(config: PortConfig) -> ResolvedPort {
-        ResolvedPort {
-            config,
-            has_tor_line: false,
-            check_tls: false,
-            check_status: None,
-            is_check_strict: false,
-        }
     }
 }
 

@@ -163,7 +163,7 @@ fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
         BackendAddress::Onion { .. } => Duration::from_secs(ONION_CHECK_SECONDS_DEFAULT),
         _ => PROBE_INTERVAL,
     };
-    CheckConfig { request: CheckRequest::Tcp, interval, timeout, rise: 1, fall: 1 }
+    CheckConfig::new(CheckRequest::Tcp, interval, timeout)
 }
 
 /// Resolves the backend's host name, if it has one, and signals each answer. Never returns.
@@ -313,7 +313,7 @@ impl WatchedEndpoint<'_> {
         let header = version.map(|version| proxy_protocol::health_check_header(version, ends));
         let mut connection = CheckConnection::new(connection);
         let mut request = header.unwrap_or_default();
-        if self.port.check_tls && self.port.config.check.is_some() {
+        if self.check.tls {
             // The PROXY header precedes the handshake.
             connection.send(&request).await.map_err(CheckError::BrokeOff)?;
             request.clear();
@@ -334,7 +334,7 @@ impl WatchedEndpoint<'_> {
         );
         request.extend_from_slice(text.as_bytes());
         connection.send(&request).await.map_err(CheckError::BrokeOff)?;
-        let expected = self.port.check_status.map_or(200..=399, |status| status..=status);
+        let expected = self.check.status.map_or(200..=399, |status| status..=status);
         let mut response = ResponseReader::default();
         loop {
             let piece = connection.receive().await.map_err(CheckError::BrokeOff)?;

@@ -85,9 +85,7 @@ use tokio::sync::watch;
 use self::activity::{ServiceAnswers, StreamWatch};
 pub use self::backend::BackendAvailability;
 use self::backend::{Backend, BackendSlot, ConnectError};
-use self::config::{
-    BackendAddress, CircuitLimits, OverLimit, PortConfig, PortTarget, ResolvedPort, Verdict,
-};
+use self::config::{BackendAddress, CircuitLimits, OverLimit, PortConfig, PortTarget, Verdict};
 use self::ending::Cut;
 pub use self::ending::StreamOutcome;
 use self::gate::{GateRefusal, Gates, StreamPermit};
@@ -146,15 +144,9 @@ impl ServiceProxy {
     /// Replace the served ports. Open streams keep their backends. A backend that is still
     /// configured keeps its counters.
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
-        self.set_resolved_ports(ports.into_iter().map(ResolvedPort::from).collect());
-    }
-
-    /// Like [`ServiceProxy::set_ports`], with every setting of each port.
-    #[doc(hidden)]
-    pub fn set_resolved_ports(&self, ports: Vec<ResolvedPort>) {
         let mut current = self.ports.write();
-        let port = |port: ResolvedPort| {
-            let overlaps = |old: &&Port| old.overlaps(&port.config);
+        let port = |port: PortConfig| {
+            let overlaps = |old: &&Port| old.overlaps(&port);
             let old_ports: Vec<&Port> = current.iter().filter(overlaps).collect();
             let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
             let backend = |address: &BackendAddress| {

@@ -22,10 +22,7 @@ use rustbalance_types::stream::CircuitId;
 
 use crate::backend::{Backend, BackendAvailability, BackendSlot, ConnectError};
 use crate::check_record::CheckRecord;
-use crate::config::{
-    BackendAddress, BackendConfig, Balance, PortConfig, PortTarget, ProxyProtocol, ResolvedPort,
-    Verdict,
-};
+use crate::config::{BackendAddress, BackendConfig, Balance, PortConfig, PortTarget, Verdict};
 use crate::endpoint::{CheckRule, Endpoint, Preference};
 use crate::idle::IdleTimeouts;
 use crate::limits::{BACKEND_RESERVE_DIVISOR, BACKENDS_PER_PORT_MAX};
@@ -53,12 +50,6 @@ impl PortBackend {
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) config: PortConfig,
-    /// See [`ResolvedPort::has_tor_line`].
-    has_tor_line: bool,
-    /// See [`ResolvedPort::check_tls`].
-    pub(crate) check_tls: bool,
-    /// See [`ResolvedPort::check_status`].
-    pub(crate) check_status: Option<u16>,
     pub(crate) check_rule: CheckRule,
     /// Whether a backend has a connection limit, so that each circuit's slots are counted.
     pub(crate) has_reserve: bool,
@@ -124,11 +115,10 @@ pub(crate) enum Choice {
 impl Port {
     /// Creates a port; `backend` returns the shared state of the backend at an address.
     pub(crate) fn new(
-        port: ResolvedPort,
+        config: PortConfig,
         queue: Arc<Queue>,
         backend: impl Fn(&BackendAddress) -> Arc<Backend>,
     ) -> Port {
-        let ResolvedPort { config, has_tor_line, check_tls, check_status, is_check_strict } = port;
         let configs: &[BackendConfig] = match &config.target {
             PortTarget::Backends(backends) => backends,
             PortTarget::Hello => &[],
@@ -138,9 +128,9 @@ impl Port {
             config: entry.clone(),
         };
         let backends: Vec<PortBackend> = configs.iter().map(port_backend).collect();
-        let check_rule = match config.check {
+        let check_rule = match &config.check {
             None => CheckRule::None,
-            Some(_) if is_check_strict => CheckRule::Strict,
+            Some(check) if check.is_strict => CheckRule::Strict,
             Some(_) => CheckRule::Lenient,
         };
         if check_rule == CheckRule::None {
@@ -151,28 +141,7 @@ impl Port {
         let weights = backends.iter().map(|entry| (entry.backend.key, entry.config.weight));
         let selector = Selector::new(config.balance, weights);
         let has_reserve = configs.iter().any(|entry| entry.connections_max.is_some());
-        Port {
-            config,
-            has_tor_line,
-            check_tls,
-            check_status,
-            check_rule,
-            has_reserve,
-            backends,
-            selector,
-            queue,
-        }
-    }
-
-    /// Returns the settings from which the port was created.
-    pub(crate) fn settings(&self) -> ResolvedPort {
-        ResolvedPort {
-            config: self.config.clone(),
-            has_tor_line: self.has_tor_line,
-            check_tls: self.check_tls,
-            check_status: self.check_status,
-            is_check_strict: self.check_rule == CheckRule::Strict,
-        }
+        Port { config, check_rule, has_reserve, backends, selector, queue }
     }
 
     pub(crate) fn serves(&self, virtual_port: u16) -> bool {
@@ -331,9 +300,6 @@ impl Port {
         let version = self.config.proxy_protocol?;
         match backend.address {
             BackendAddress::Handler(_) => None,
-            _ if version == ProxyProtocol::V1 && self.has_tor_line => {
-                Some(proxy_protocol::tor_line(circuit_number::of(circuit), port))
-            }
             _ => Some(proxy_protocol::header(version, circuit, port)),
         }
     }

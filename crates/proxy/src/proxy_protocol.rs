@@ -41,6 +41,7 @@ pub(crate) fn header(version: ProxyProtocol, circuit: CircuitId, virtual_port: u
     let [a, b, c, d, zero, instance, high, low] = address.segments();
     let mut out = Vec::with_capacity(80);
     match version {
+        ProxyProtocol::Tor => return tor_line(circuit_number::of(circuit), virtual_port),
         ProxyProtocol::V1 => {
             // Formatted like C tor's address, not by RFC 5952. Writing to a vector does not fail.
             let _ = write!(
@@ -68,7 +69,7 @@ pub(crate) fn header(version: ProxyProtocol, circuit: CircuitId, virtual_port: u
 }
 
 /// The version 1 header for a stream of the circuit with this number, exactly as C tor writes it.
-pub(crate) fn tor_line(number: u32, virtual_port: u16) -> Vec<u8> {
+fn tor_line(number: u32, virtual_port: u16) -> Vec<u8> {
     let [a, b, c, d, _, _, high, low] = circuit_number::id(number).address().segments();
     let mut out = Vec::with_capacity(80);
     // Writing to a vector does not fail.
@@ -89,7 +90,9 @@ pub(crate) fn health_check_header(
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let ends = ends.unwrap_or((loopback, loopback));
     match version {
-        ProxyProtocol::V1 => v1::Addresses::from(ends).to_string().into_bytes(),
+        ProxyProtocol::V1 | ProxyProtocol::Tor => {
+            v1::Addresses::from(ends).to_string().into_bytes()
+        }
         ProxyProtocol::V2 => v2::Builder::with_addresses(V2_PROXY, v2::Protocol::Stream, ends)
             .build()
             .expect("two addresses fit into a header"),

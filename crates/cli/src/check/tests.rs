@@ -67,7 +67,8 @@ fn a_right_configuration_is_0_and_nothing_is_written() {
     let again = directory.path().join("again");
     std::fs::create_dir(&again).expect("a directory");
     std::fs::write(again.join("effective.toml"), &out).expect("written");
-    let read = rustbalance_config::Config::load(&again.join("effective.toml")).expect("it is TOML");
+    let read =
+        rustbalance_config::FullConfig::load(&again.join("effective.toml")).expect("it is TOML");
     assert_eq!(read.state_dir, directory.path().join("state"));
 }
 

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use rustbalance_admin::{ClusterCommand, client};
 use rustbalance_cluster::files;
 use rustbalance_cluster::ticket::Ticket;
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 use rustbalance_types::state_dir::StateDir;
 
 pub(super) use self::init::run as init;
@@ -54,7 +54,7 @@ pub(super) fn is_whole_ticket(text: &str) -> bool {
 }
 
 /// Returns the identity of the running node, or else that of `node.key`, which is made if missing.
-fn read_identity(config: &Config) -> anyhow::Result<String> {
+fn read_identity(config: &FullConfig) -> anyhow::Result<String> {
     let answer = client::order_cluster(&config.admin_socket(), &ClusterCommand::Identity);
     if let Some(identity) = answer.ok().and_then(|answer| answer.text) {
         return Ok(identity);

@@ -13,7 +13,7 @@
 use std::path::{Path, PathBuf};
 
 use rustbalance_config::place::{SYSTEM_STATE_DIR, default_state_dir};
-use rustbalance_config::{Config, FullConfig};
+use rustbalance_config::{FullConfig, from_backends, trust_group};
 use rustbalance_types::{bounded_file, socket_file};
 
 use crate::args::{ProbeArgs, Target};
@@ -30,7 +30,7 @@ pub(super) enum ProbeRoute {
     /// The links of the process with this admin socket.
     Process(PathBuf),
     /// The probe's own links, by these settings, and with its guards below their `state_dir`.
-    Standalone(Box<Config>),
+    Standalone(Box<FullConfig>),
     /// The machine has a service, and the command line does not say what to use.
     Undecided,
 }
@@ -40,7 +40,7 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
     if let Some(socket) = &args.process.socket {
         return Ok(ProbeRoute::Process(socket.clone()));
     }
-    let standalone = |mut config: Config| {
+    let standalone = |mut config: FullConfig| {
         config.state_dir = args.state_dir.clone().unwrap_or(config.state_dir);
         ProbeRoute::Standalone(Box::new(config))
     };
@@ -54,7 +54,7 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
         if !args.standalone && machine_has_service() {
             return Ok(package::socket().map_or(ProbeRoute::Undecided, ProbeRoute::Process));
         }
-        return Ok(standalone(Config::from_backends(&[], true)));
+        return Ok(standalone(from_backends(&[], true)));
     };
     if args.standalone {
         return Ok(standalone(config));
@@ -71,7 +71,7 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
 }
 
 /// Loads `--config` if it has no key but `state_dir`, `trusted_group` and `[arti]`.
-fn load_probe_file(target: &Target) -> Result<Option<Config>, TargetError> {
+fn load_probe_file(target: &Target) -> Result<Option<FullConfig>, TargetError> {
     let (Some(file), None) = (&target.config, &target.onionbalance) else { return Ok(None) };
     // The loader of a service's configuration reports a file that cannot be read or parsed.
     let text = bounded_file::read_regular_text(file, limits::CONFIG_FILE_BYTES_MAX as u64);
@@ -83,13 +83,13 @@ fn load_probe_file(target: &Target) -> Result<Option<Config>, TargetError> {
         return Ok(None);
     }
     let loaded = FullConfig::from_text(&format!("{text}{PLACEHOLDER_SERVICE}"), file);
-    Ok(Some(loaded.inspect(FullConfig::trust_group).map_err(TargetError::of_configuration)?.config))
+    Ok(Some(loaded.inspect(trust_group).map_err(TargetError::of_configuration)?))
 }
 
 /// Whether a service runs with `config`, or has run with it. Any user can start a process that
 /// looks like the service. That does no harm here: it can only keep the probe from opening its own
 /// links.
-fn belongs_to_service(config: &Config) -> bool {
+fn belongs_to_service(config: &FullConfig) -> bool {
     let is_our_file =
         |running: &PathBuf| config.file.as_ref().is_some_and(|file| is_same_file(running, file));
     // A process that was given `--state-dir` uses neither the file's directory nor its socket.

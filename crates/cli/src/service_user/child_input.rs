@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 use rustbalance_vault::OnionAddress;
 use rustbalance_vault::client_keys::ClientFile;
 use zeroize::Zeroizing;
@@ -22,9 +22,7 @@ impl ChildInput for Vec<u8> {}
 impl ChildInput for Zeroizing<Vec<u8>> {}
 impl ChildInput for Vec<ClientFile> {}
 impl ChildInput for OnionAddress {}
-impl ChildInput for Config {}
-#[cfg(feature = "cluster")]
-impl ChildInput for rustbalance_config::FullConfig {}
+impl ChildInput for FullConfig {}
 #[cfg(feature = "cluster")]
 impl ChildInput for rustbalance_cluster::ticket::Ticket {}
 

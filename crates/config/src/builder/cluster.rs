@@ -122,7 +122,7 @@ mod tests {
             .hydra(HydraMode::Auto, 1)
             .roulette(RouletteLevel::Panic)
             .roulette_epoch(Duration::from_secs(700));
-        assert!(build(node.clone()).extension.is_draw_auto);
+        assert_eq!(build(node.clone()).cluster.roulette.draw, None);
         let mut built = build(node.roulette_draw(2));
         let read = FullConfig::from_text(FILE, Path::new("/a.toml")).expect("the keys are right");
         built.file.clone_from(&read.file);

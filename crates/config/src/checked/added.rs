@@ -6,70 +6,64 @@ use std::path::Path;
 use toml::{Table, Value};
 
 use super::{admin, arti};
-use crate::full::{FullConfig, ServiceExtension};
+use crate::full::FullConfig;
 use crate::problem::{ConfigError, Problem};
-use crate::settings::{DASHBOARD_SERVICE, Service};
+use crate::service::ServiceConfig;
+use crate::settings::DASHBOARD_SERVICE;
 
 /// The configuration keys that an added service must not have. They would put its secret key or its
 /// address on a disk, or on another machine.
 const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];
 
-impl FullConfig {
-    /// Check the `[[service]]` table of a service that is to be added to a process with this
-    /// configuration. Relative paths start at `base`. By default, only one instance keeps the
-    /// service's introduction points.
-    ///
-    /// # Errors
-    /// [`ConfigError::Wrong`] with every problem.
-    #[doc(hidden)]
-    pub fn check_added(
-        &self,
-        table: &Table,
-        base: &Path,
-    ) -> Result<(Service, ServiceExtension), ConfigError> {
-        if let Some(key) = KEYS_REFUSED.iter().find(|key| table.contains_key(**key)) {
-            let problem =
-                Problem::nowhere(key, "only a configured service has this key", "remove it");
-            return Err(ConfigError::wrong(base, vec![problem]));
-        }
-        let file = Table::from_iter([
-            ("state_dir".to_owned(), Value::from(&*self.state_dir.to_string_lossy())),
-            ("service".to_owned(), Value::from(vec![table.clone()])),
-        ]);
-        let mut checked = FullConfig::from_value(&file, base)?;
-        let mut service = checked.config.services.pop().expect("a checked table is a service");
-        let problems = self.conflicts_with(&service);
-        if !problems.is_empty() {
-            return Err(ConfigError::wrong(base, problems));
-        }
-        service.settings.defence = self.defence();
-        service.settings.single_onion = self.single_onion().cloned();
-        let mut extension = checked.extension.service(&service.settings.name);
-        extension.intro_instances.get_or_insert(1);
-        Ok((service, extension))
+/// Check the `[[service]]` table of a service that is to be added to a process with this
+/// configuration. Relative paths start at `base`. By default, only one instance keeps the
+/// service's introduction points.
+///
+/// # Errors
+/// [`ConfigError::Wrong`] with every problem.
+pub fn check_added(
+    config: &FullConfig,
+    table: &Table,
+    base: &Path,
+) -> Result<ServiceConfig, ConfigError> {
+    if let Some(key) = KEYS_REFUSED.iter().find(|key| table.contains_key(**key)) {
+        let problem = Problem::nowhere(key, "only a configured service has this key", "remove it");
+        return Err(ConfigError::wrong(base, vec![problem]));
     }
+    let file = Table::from_iter([
+        ("state_dir".to_owned(), Value::from(&*config.state_dir.to_string_lossy())),
+        ("service".to_owned(), Value::from(vec![table.clone()])),
+    ]);
+    let mut checked = FullConfig::from_value(&file, base)?;
+    let mut service = checked.services.pop().expect("a checked table is a service");
+    let problems = conflicts(config, &service);
+    if !problems.is_empty() {
+        return Err(ConfigError::wrong(base, problems));
+    }
+    config.share_with(&mut service);
+    service.intro_instances.get_or_insert(1);
+    Ok(service)
+}
 
-    /// Returns the conflicts between `service` and this configuration's `[admin]`, `[control]`
-    /// and `[arti]` tables.
-    fn conflicts_with(&self, service: &Service) -> Vec<Problem> {
-        let services = std::slice::from_ref(service);
-        let mut problems = Vec::new();
-        if service.settings.name == DASHBOARD_SERVICE {
-            let reason = "this is the name of the dashboard's service";
-            problems.push(Problem::nowhere("name", reason, "choose another name"));
-        }
-        problems.extend(admin::socket_problem(&self.admin, &self.state_dir, services));
-        problems.extend(arti::onion_backend_problem(&self.arti, services));
-        admin::check_backends(&self.admin, &self.extension.control, services, &mut problems);
-        problems
+/// Returns the conflicts between `service` and the tables `[admin]`, `[control]` and `[arti]`.
+fn conflicts(config: &FullConfig, service: &ServiceConfig) -> Vec<Problem> {
+    let services = std::slice::from_ref(service);
+    let mut problems = Vec::new();
+    if service.settings.name == DASHBOARD_SERVICE {
+        let reason = "this is the name of the dashboard's service";
+        problems.push(Problem::nowhere("name", reason, "choose another name"));
     }
+    problems.extend(admin::socket_problem(&config.admin, &config.state_dir, services));
+    problems.extend(arti::onion_backend_problem(&config.arti, services));
+    admin::check_backends(&config.admin, &config.control, services, &mut problems);
+    problems
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
 
-    use crate::FullConfig;
+    use super::{FullConfig, check_added};
     use crate::explain::explain;
 
     const FILE: &str = "/etc/rustbalance.toml";
@@ -93,11 +87,11 @@ mod tests {
     fn an_added_service_has_the_defences_and_the_mode_of_a_process_without_services() {
         let printed = FullConfig::from_text(&explain(&process()), Path::new(FILE));
         for config in [process(), printed.expect("the printed configuration parses")] {
-            let checked = config.check_added(&table("", "127.0.0.1:80"), Path::new("/"));
-            let (service, extension) = checked.expect("the table is right");
+            let checked = check_added(&config, &table("", "127.0.0.1:80"), Path::new("/"));
+            let service = checked.expect("the table is right");
             assert!(service.settings.defence.closes_overused);
             assert!(service.settings.single_onion.is_some());
-            assert_eq!(extension.intro_instances, Some(1));
+            assert_eq!(service.intro_instances, Some(1));
         }
     }
 
@@ -110,7 +104,7 @@ mod tests {
             ("", "localhost:9051", "leads to the control port"),
             ("", "unix:/srv/state/admin.sock", "a socket of RustBalance itself"),
         ] {
-            let refused = process().check_added(&table(keys, backend), Path::new("/"));
+            let refused = check_added(&process(), &table(keys, backend), Path::new("/"));
             let text = refused.expect_err(expected).to_string();
             assert!(text.contains(expected), "{text}");
         }

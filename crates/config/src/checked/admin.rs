@@ -4,18 +4,26 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use rustbalance_onion::config::ServiceSettings;
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 
 use super::checker::{Checker, has_instances};
 use crate::address;
-use crate::full::{ControlAddress, ControlKeys};
 use crate::keys::{RawAdmin, RawConfig};
 use crate::problem::Problem;
 use crate::reader::At;
-use crate::settings::{ADMIN_SOCKET_DEFAULT, Admin, DASHBOARD_SERVICE, DASHBOARD_SOCKET, Service};
+use crate::service::ServiceConfig;
+use crate::settings::{
+    ADMIN_SOCKET_DEFAULT, AdminConfig, ControlAddress, ControlConfig, DASHBOARD_SERVICE,
+    DASHBOARD_SOCKET,
+};
 
 /// Check `[admin]`, and return its settings.
-pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checker<'_>) -> Admin {
+pub(super) fn check_admin(
+    raw: &RawAdmin,
+    state_dir: &Path,
+    checker: &mut Checker<'_>,
+) -> AdminConfig {
     if raw.socket.is_none()
         && let Err(error) = address::check_unix_path(&state_dir.join(ADMIN_SOCKET_DEFAULT))
         && !checker.has_problem_at("state_dir")
@@ -34,14 +42,13 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
         }
     }
     let metrics_token_file = raw.metrics_token_file.as_ref().map(|entry| checker.path(entry));
-    checker.extension.metrics_token_file = metrics_token_file;
     let socket = raw.socket().value();
     let onionbalance_socket = raw.onionbalance_socket.as_ref();
     if let Some(entry) = onionbalance_socket.filter(|entry| entry.value == socket) {
         let fix = "give each socket a path of its own";
         checker.problems.push(entry.problem("the admin socket has this path", fix));
     }
-    Admin {
+    AdminConfig {
         listen: check_listen(&raw.listen().at, checker),
         hosts: raw
             .hosts
@@ -50,6 +57,7 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
             .map(|host| check_host(host, checker))
             .collect(),
         onionbalance_socket: onionbalance_socket.map(|entry| PathBuf::from(&entry.value)),
+        metrics_token_file,
         onion: raw.onion().value(),
         socket: PathBuf::from(socket),
     }
@@ -89,11 +97,11 @@ fn check_listen(entry: &At<String>, checker: &mut Checker<'_>) -> Option<SocketA
 /// address.
 pub(super) fn dashboard_service(
     raw: &RawConfig,
-    admin: &Admin,
+    admin: &AdminConfig,
     state_dir: &Path,
-    services: &[Service],
+    services: &[ServiceConfig],
     checker: &mut Checker<'_>,
-) -> Option<Service> {
+) -> Option<ServiceConfig> {
     let entry = raw.admin.onion.as_ref().filter(|entry| entry.value)?;
     if admin.listen.is_none() {
         let fix = "write an address for `listen` as well, as in \"127.0.0.1:9180\"";
@@ -113,7 +121,10 @@ pub(super) fn dashboard_service(
         checker.problems.push(entry.problem(reason, "set turbo.instances to 1 or more"));
         return None;
     }
-    Some(Service::with_defaults(DASHBOARD_SERVICE, dashboard_port(state_dir)))
+    Some(ServiceConfig::new(
+        ServiceSettings::new(DASHBOARD_SERVICE),
+        vec![dashboard_port(state_dir)],
+    ))
 }
 
 /// The virtual port of the dashboard's service, whose backend is the dashboard's socket.
@@ -125,9 +136,9 @@ pub(super) fn dashboard_port(state_dir: &Path) -> PortConfig {
 /// Returns a problem if a service's backend is a socket of `[admin]`. The service's clients could
 /// then give admin commands, or see the dashboard.
 pub(super) fn socket_problem(
-    admin: &Admin,
+    admin: &AdminConfig,
     state_dir: &Path,
-    services: &[Service],
+    services: &[ServiceConfig],
 ) -> Option<Problem> {
     let is_own_socket = |address: &BackendAddress| {
         admin_sockets(admin).any(|socket| leads_to_file(address, &state_dir.join(socket)))
@@ -141,7 +152,7 @@ pub(super) fn socket_problem(
 }
 
 /// Returns the paths of the sockets of `[admin]`, which are relative to the state directory.
-pub(super) fn admin_sockets(admin: &Admin) -> impl Iterator<Item = &Path> {
+pub(super) fn admin_sockets(admin: &AdminConfig) -> impl Iterator<Item = &Path> {
     let always = [&admin.socket, Path::new(DASHBOARD_SOCKET)];
     always.into_iter().chain(admin.onionbalance_socket.as_deref())
 }
@@ -149,9 +160,9 @@ pub(super) fn admin_sockets(admin: &Admin) -> impl Iterator<Item = &Path> {
 /// Refuses services whose backend is `admin.listen` or the control port. The dashboard must have
 /// its own onion address, and only a password would keep visitors from controlling the process.
 pub(super) fn check_backends(
-    admin: &Admin,
-    control: &ControlKeys,
-    services: &[Service],
+    admin: &AdminConfig,
+    control: &ControlConfig,
+    services: &[ServiceConfig],
     problems: &mut Vec<Problem>,
 ) {
     let is_dashboard = |address: &_| admin.listen.is_some_and(|at| leads_to_port(address, at));
@@ -203,6 +214,9 @@ fn leads_to_file(backend: &BackendAddress, socket: &Path) -> bool {
 }
 
 /// Whether `predicate` is true for the address of any backend of `service`.
-fn has_backend(service: &Service, predicate: impl Fn(&BackendAddress) -> bool + Copy) -> bool {
+fn has_backend(
+    service: &ServiceConfig,
+    predicate: impl Fn(&BackendAddress) -> bool + Copy,
+) -> bool {
     service.ports.iter().any(|port| port.target.any(predicate))
 }

@@ -7,7 +7,8 @@ use rustbalance_tor::config::without_effect;
 use super::checker::Checker;
 use crate::keys::RawConfig;
 use crate::problem::Problem;
-use crate::settings::{Service, has_proxy};
+use crate::service::ServiceConfig;
+use crate::settings::has_proxy;
 
 /// Returns a warning for each `[arti]` key that has no effect, for each override of a circuit
 /// build timeout parameter (`cbt*`), and for each override that lifts a protection.
@@ -58,7 +59,10 @@ pub(super) fn check_direct_links(raw: &RawConfig, checker: &mut Checker<'_>) -> 
 
 /// Returns a problem if a backend is an onion service although `[arti]` forbids onion addresses.
 /// The operator might expect the ban to block streams to that backend, but it would not.
-pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) -> Option<Problem> {
+pub(super) fn onion_backend_problem(
+    arti: &toml::Table,
+    services: &[ServiceConfig],
+) -> Option<Problem> {
     let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
     let mut ports = services.iter().flat_map(|service| &service.ports);
     // `is_far` is true of a port that has an onion service among its backends.

@@ -4,15 +4,14 @@
 use rustbalance_types::capacity::{AUTOMATIC_MBIT_MAX, BEYOND_GUARDS, guard_sets_for};
 
 use super::checker::Checker;
-use crate::full::WantedBandwidth;
 use crate::keys::RawConfig;
 use crate::limits::BANDWIDTH_MBIT_MAX;
-use crate::settings::{StackCount, Turbo};
+use crate::settings::{StackCount, TurboConfig};
 
-/// Records the key in the checker's extension. Unless the file has `stacks`, sets them in `turbo`.
+/// Records the key in `turbo`. Unless the file has `stacks`, sets them too.
 pub(super) fn check_bandwidth(
     raw: &RawConfig,
-    turbo: Option<&mut Turbo>,
+    turbo: Option<&mut TurboConfig>,
     checker: &mut Checker<'_>,
 ) {
     let Some(entry) = &raw.turbo.bandwidth_mbit else { return };
@@ -36,8 +35,10 @@ pub(super) fn check_bandwidth(
         entry.problem(reason, fix)
     } else {
         let mbit = checker.number(Some(entry), 1..=BANDWIDTH_MBIT_MAX, 1);
-        checker.extension.bandwidth = Some(WantedBandwidth { mbit, sets_stacks });
-        if let Some(turbo) = turbo.filter(|_| sets_stacks) {
+        let Some(turbo) = turbo else { return };
+        turbo.bandwidth_mbit = Some(mbit);
+        turbo.has_derived_stacks = sets_stacks;
+        if sets_stacks {
             turbo.stacks = StackCount::Number(guard_sets_for(mbit).unwrap_or(1));
         }
         return;

@@ -2,15 +2,13 @@
 //! checked here; the other tables are passed to their own modules.
 //!
 //! The `Raw*` types hold the file as it was parsed. An `At<T>` is one entry of the file: a value
-//! with its key and line. The `Checker` collects the problems and warnings. Its `extension`
-//! collects the values of the keys for which [`Config`] has no field.
+//! with its key and line. The `Checker` collects the problems and warnings.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
-use rustbalance_onion::config::{DefenceSettings, SingleOnion};
 use rustbalance_vault::config::Unlock;
 
 use super::admin::{self, check_admin};
@@ -23,21 +21,22 @@ use super::hydra::{check_hydra, merge_thresholds};
 use super::listen;
 use super::service::check_service;
 use super::single_onion::check_single_onion;
-use crate::full::{ConfigExtension, FullConfig};
+use crate::full::FullConfig;
 use crate::keys::{KEY_FROM_CLUSTER, RawConfig, RawLog, RawTurbo, RawVault};
 use crate::kinds::Scalar;
 use crate::limits::{
-    ADDED_SERVICES_DEFAULT, ADDED_SERVICES_MAX, CONFIGURED_SERVICES_MAX, CPU_NUMBER_MAX,
-    CREDENTIALS_WARN_DAYS_MAX, DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN, SERVICES_MAX,
-    SPIN_MICROSECONDS_MAX, STORED_PERIODS_MAX,
+    ADDED_SERVICES_MAX, CONFIGURED_SERVICES_MAX, CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX,
+    DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN, SERVICES_MAX, SPIN_MICROSECONDS_MAX,
+    STORED_PERIODS_MAX,
 };
 use crate::memory::MemoryMax;
 use crate::place;
 use crate::problem::Problem;
 use crate::reader::At;
+use crate::service::ServiceConfig;
 use crate::settings::{
-    CircuitEngine, Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount,
-    Turbo, Vault,
+    CircuitEngine, InstanceCount, LOG_LEVEL_DEFAULT, LogConfig, LogFormat, StackCount, TurboConfig,
+    VaultConfig,
 };
 
 /// Check a whole file. Returns `None` if a problem prevents building a configuration.
@@ -56,24 +55,18 @@ pub(super) fn check(
         Some(entry) => checker.path(entry),
         None => place::default_state_dir(),
     };
-    checker.extension.trusted_group = check_trusted_group(&raw, &mut checker);
+    let trusted_group = check_trusted_group(&raw, &mut checker);
     let drain = checker.seconds(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
-    checker.extension.drain_refuses_new = !raw.drain_serves_new().value();
     let added_services_max = checker.within(raw.added_services_max(), 0..=ADDED_SERVICES_MAX);
-    checker.extension.added_services_max =
-        Some(added_services_max).filter(|max| *max != ADDED_SERVICES_DEFAULT);
     let memory_max = check_memory(&raw.memory_max().at, &mut checker);
     let admin = check_admin(&raw.admin, &state_dir, &mut checker);
-    checker.extension.control = check_control(&raw.control, &admin, &state_dir, &mut checker);
+    let control = check_control(&raw.control, &admin, &state_dir, &mut checker);
     let mut services = check_services(&raw, &mut checker);
-    let listens = match &services {
-        Some(services) => listen::check_listens(&raw, services, &mut checker),
-        None => Vec::new(),
-    };
+    let mut listens = Vec::new();
     if let Some(services) = &mut services {
-        admin::check_backends(&admin, &checker.extension.control, services, checker.problems);
-        let own_socket = admin::socket_problem(&admin, &state_dir, services);
-        checker.problems.extend(own_socket);
+        listens = listen::check_listens(&raw, services, &mut checker);
+        admin::check_backends(&admin, &control, services, checker.problems);
+        checker.problems.extend(admin::socket_problem(&admin, &state_dir, services));
         services.extend(admin::dashboard_service(&raw, &admin, &state_dir, services, &mut checker));
     }
     let defence = check_defence(&raw.defence, &mut checker);
@@ -88,59 +81,46 @@ pub(super) fn check(
     let hydra = check_hydra(&raw.hydra, turbo.as_ref(), &mut checker);
     let vault = check_vault(&raw.vault, &mut checker);
     let cluster = check_cluster(&raw.cluster, &mut checker);
-    if cluster.enabled {
-        refuse_reserved_names(&raw, &mut checker);
-    } else {
-        refuse_cluster_keys(&raw, &mut checker);
-    }
+    check_cluster_services(&raw, &mut checker);
     let log = check_log(&raw.log, &mut checker);
     let single_onion = check_single_onion(&raw, turbo.as_ref(), &mut checker);
     checker.problems.extend(super::arti::onion_backend_problem(&raw.arti, served));
     checker.warnings.extend(super::arti::warnings(&raw.arti));
-    let warnings = std::mem::take(&mut checker.warnings);
-    set_shared_settings(services.as_mut()?, &mut checker.extension, defence, single_onion);
-    let config = Config {
+    let has_direct_links = super::arti::check_direct_links(&raw, &mut checker);
+    let mut config = FullConfig {
         file: Some(file.to_owned()),
         state_dir,
+        trusted_group,
         drain,
+        drain_serves_new: raw.drain_serves_new().value(),
         memory_max,
-        services: services?,
+        added_services_max,
+        services: Vec::new(),
         listens,
-        vault,
         turbo: turbo?,
+        vault,
         hydra,
+        defence,
+        single_onion,
         ctor,
         cluster,
-        has_direct_links: super::arti::check_direct_links(&raw, &mut checker),
         arti: raw.arti,
+        has_direct_links,
         admin,
+        control,
         log,
-        warnings,
+        warnings: checker.warnings,
     };
-    Some(FullConfig { config, extension: checker.extension })
+    for mut service in services? {
+        config.share_with(&mut service);
+        config.services.push(service);
+    }
+    Some(config)
 }
 
 /// Checks `trusted_group`. To the kernel, the highest number means "no group".
 fn check_trusted_group(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<u32> {
     raw.trusted_group.as_ref().map(|entry| checker.number(Some(entry), 0..=u32::MAX - 1, 0))
-}
-
-/// Copy `[defence]` and `[single_onion]` to each service. If there is no service, keep them in
-/// `extension`, for services that are added at run time.
-fn set_shared_settings(
-    services: &mut [Service],
-    extension: &mut ConfigExtension,
-    defence: DefenceSettings,
-    single_onion: Option<SingleOnion>,
-) {
-    for service in services.iter_mut() {
-        service.settings.defence = defence;
-        service.settings.single_onion.clone_from(&single_onion);
-    }
-    if services.is_empty() {
-        extension.defence = defence;
-        extension.single_onion = single_onion;
-    }
 }
 
 /// Whether the file expects services to be added at run time, and so needs no `[[service]]`. It
@@ -150,6 +130,15 @@ fn expects_added_services(raw: &RawConfig) -> bool {
     let has_control_port = !raw.control.listen().value().is_empty();
     raw.added_services_max.as_ref().map_or(has_control_port, |entry| entry.value > 0)
         && !raw.cluster.enabled().value()
+}
+
+/// Check the services against `[cluster] enabled`.
+fn check_cluster_services(raw: &RawConfig, checker: &mut Checker<'_>) {
+    if raw.cluster.enabled().value() {
+        refuse_reserved_names(raw, checker);
+    } else {
+        refuse_cluster_keys(raw, checker);
+    }
 }
 
 /// Refuse service names whose files would collide with a node's own files in the state directory.
@@ -187,8 +176,8 @@ fn check_memory(entry: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {
     })
 }
 
-/// Check every `[[service]]`. No two services may share a name or a key file.
-fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Service>> {
+/// Check every `[[service]]`. No two services may share a name, a key file or a `hostname_file`.
+fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<ServiceConfig>> {
     if raw.services.is_empty() && !expects_added_services(raw) {
         let reason = "there is no service";
         let fix = "add a [[service]] with a [[service.port]]";
@@ -208,6 +197,7 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
         raw.services.iter().map(|service| check_service(service, checker)).collect();
     let mut line_of_name = HashMap::new();
     let mut line_of_key = HashMap::new();
+    let mut name_of_file = HashMap::new();
     for (raw_service, service) in raw.services.iter().zip(&services) {
         let Some(service) = service else { continue };
         let place =
@@ -218,6 +208,12 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
                 service.settings.name
             );
             checker.problems.push(place.problem(reason, "give each service a name of its own"));
+        }
+        if let (Some(entry), Some(path)) = (&raw_service.hostname_file, &service.hostname_file)
+            && let Some(name) = name_of_file.insert(path, &service.settings.name)
+        {
+            let reason = format!("service \"{name}\" has this file too");
+            checker.problems.push(entry.problem(reason, "give each service a file of its own"));
         }
         let (Some(entry), Some(path)) = (&raw_service.key, &service.key_path) else { continue };
         // Canonicalizing detects two paths to the same file, if the file exists.
@@ -230,7 +226,7 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
     services.into_iter().collect()
 }
 
-pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
+pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> VaultConfig {
     let warn_days = checker.within(raw.warn_days(), 0..=CREDENTIALS_WARN_DAYS_MAX);
     let warn_before = Duration::from_secs(warn_days * 24 * 3600);
     let memory = raw.memory().at;
@@ -251,7 +247,7 @@ pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
     if !requires_approval && rejoin.value != "auto" {
         checker.problems.push(rejoin.problem("the value is unknown", "write auto or approve"));
     }
-    Vault { warn_before, unlock, requires_memory, stored_periods, requires_approval }
+    VaultConfig { warn_before, unlock, requires_memory, stored_periods, requires_approval }
 }
 
 /// Parse `[vault] unlock`, with relative paths below `base`. Returns `None` if the text is invalid.
@@ -268,7 +264,7 @@ fn parse_unlock(text: &str, base: &Path) -> Option<Unlock> {
     }
 }
 
-pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> Log {
+pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> LogConfig {
     let entry = raw.format().at;
     let known = LogFormat::ALL.iter().find(|(name, _)| *name == entry.value);
     let format = known.map(|(_, format)| *format).unwrap_or_else(|| {
@@ -278,7 +274,7 @@ pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> Log {
         LogFormat::Auto
     });
     let level = raw.level.as_ref().map_or(LOG_LEVEL_DEFAULT, |entry| &entry.value).to_owned();
-    Log { level, format }
+    LogConfig { level, format }
 }
 
 /// Check `[turbo]`. `has_services` says that the file has a `[[service]]`. `has_externals` says
@@ -289,7 +285,7 @@ pub(super) fn check_turbo(
     has_services: bool,
     has_externals: bool,
     checker: &mut Checker<'_>,
-) -> Option<Turbo> {
+) -> Option<TurboConfig> {
     let instances = check_instances(&raw.instances().at, has_externals, checker)?;
     let stacks = check_stacks(&raw.stacks().at, instances, checker)?;
     let source_addresses = raw.source_addresses.as_ref();
@@ -311,7 +307,18 @@ pub(super) fn check_turbo(
         let warning = "turbo.pin is false, so no thread is pinned to the CPUs of turbo.cores";
         checker.warnings.push(warning.to_owned());
     }
-    Some(Turbo { enabled, instances, stacks, source_addresses, cores, pin, spin, circuits })
+    Some(TurboConfig {
+        enabled,
+        instances,
+        stacks,
+        bandwidth_mbit: None,
+        has_derived_stacks: false,
+        source_addresses,
+        cores,
+        pin,
+        spin,
+        circuits,
+    })
 }
 
 /// Check `turbo.instances`. With `has_externals`, 0 is allowed; see [`check_turbo`].

@@ -11,7 +11,6 @@ use std::time::Duration;
 use rustbalance_proxy::config::BackendAddress;
 
 use crate::address;
-use crate::full::ConfigExtension;
 use crate::keys::RawConfig;
 use crate::kinds::Scalar;
 use crate::problem::Problem;
@@ -28,15 +27,12 @@ pub(super) struct Checker<'a> {
     pub warnings: Vec<String>,
     /// Whether this machine serves clients. If it does, every service needs a port.
     pub serves_clients: bool,
-    /// The checked values of the keys for which the public struct `Config` has no field.
-    pub extension: ConfigExtension,
 }
 
 impl<'a> Checker<'a> {
     /// Creates a checker that appends to `problems`, for a machine that serves clients.
     pub(super) fn new(base: PathBuf, problems: &'a mut Vec<Problem>) -> Checker<'a> {
-        let extension = ConfigExtension::default();
-        Checker { base, problems, warnings: Vec::new(), serves_clients: true, extension }
+        Checker { base, problems, warnings: Vec::new(), serves_clients: true }
     }
 
     /// Returns a key's number. If the number is outside `range`, records a problem and returns the

@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use rustbalance_status::RouletteLevel;
+
 use super::checker::Checker;
 use super::hydra::{check_mode, check_swaps};
 use crate::keys::{RawCluster, RawRoulette};
@@ -16,7 +18,7 @@ use crate::limits::{
     ROULETTE_EPOCH_SECONDS_MAX, ROULETTE_EPOCH_SECONDS_MIN,
 };
 use crate::reader::At;
-use crate::settings::{Cluster, ClusterHydra, PROFILES, Roulette, RouletteLevel};
+use crate::settings::{ClusterConfig, ClusterHydraConfig, PROFILES, RouletteConfig};
 
 /// The maximum length of a node's name.
 const NAME_CHARS_MAX: usize = 64;
@@ -28,7 +30,7 @@ const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
 /// The address that the advice for an invalid `listen` or `advertise` shows.
 const EXAMPLE_ADDRESS: &str = "192.0.2.1:7400";
 
-pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Cluster {
+pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> ClusterConfig {
     let rotation_range = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
     let rotation = checker.seconds(raw.rotation_s(), rotation_range);
     // A node that has had no majority for this long starts to rediscover the other nodes.
@@ -37,7 +39,7 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
     let refound_after = checker.seconds(raw.refound_after_s(), 60..=CLUSTER_WAIT_SECONDS_MAX);
     // A node that is silent for this long is no longer a member, but may rejoin by itself.
     let evict_after = checker.seconds(raw.evict_s(), 10..=CLUSTER_WAIT_SECONDS_MAX);
-    Cluster {
+    ClusterConfig {
         enabled: raw.enabled().value(),
         name: raw.name.as_ref().map(|entry| check_name(entry, checker)),
         listen: checker.socket_address(raw.listen.as_ref(), EXAMPLE_ADDRESS),
@@ -48,7 +50,7 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
         island_after,
         refound_after,
         evict_after,
-        hydra: ClusterHydra {
+        hydra: ClusterHydraConfig {
             mode: check_mode(&raw.hydra.mode().at, checker),
             standby: checker.within(raw.hydra.standby(), 0..=STANDBY_MAX),
             swaps_per_hour: check_swaps(raw.hydra.swaps_per_hour(), checker),
@@ -60,9 +62,9 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
 /// Checks `[cluster.roulette]`. `draw` is the number of nodes that are published at a time, and
 /// `epoch` is the time until other nodes are selected. `grace` is how long introduction points
 /// still answer after they have left the descriptors.
-fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
+fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> RouletteConfig {
     let level = checker.word(&raw.level().at, "level", &RouletteLevel::ALL);
-    let level = level.unwrap_or(RouletteLevel::Off);
+    let level = level.unwrap_or_default();
     let epoch_range = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
     let epoch = checker.within(raw.epoch_s(), epoch_range);
     let draw = check_draw(&raw.draw().at, checker);
@@ -70,23 +72,23 @@ fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
     let grace = raw.grace_s.as_ref().map(|entry| {
         Duration::from_secs(checker.number(Some(entry), 1..=ROULETTE_EPOCH_SECONDS_MAX, epoch))
     });
-    Roulette { level, draw, epoch: Duration::from_secs(epoch), reuse_points, grace }
+    RouletteConfig { level, draw, epoch: Duration::from_secs(epoch), reuse_points, grace }
 }
 
-/// Checks `draw`. For `"auto"`, sets the extension key and returns the default.
-fn check_draw(entry: &At<Scalar>, checker: &mut Checker<'_>) -> u16 {
+/// Checks `draw`. Returns `None` for `"auto"`.
+fn check_draw(entry: &At<Scalar>, checker: &mut Checker<'_>) -> Option<u16> {
     match &entry.value {
         Scalar::Integer(draw) => {
             let range = 1..=ROULETTE_DRAW_MAX;
-            return checker.number(Some(&entry.with(*draw)), range, ROULETTE_DRAW_DEFAULT);
+            Some(checker.number(Some(&entry.with(*draw)), range, ROULETTE_DRAW_DEFAULT))
         }
-        Scalar::Text(text) if text == "auto" => checker.extension.is_draw_auto = true,
+        Scalar::Text(text) if text == "auto" => None,
         Scalar::Text(text) => {
             let fix = format!("write \"auto\" or a number from 1 to {ROULETTE_DRAW_MAX}");
             checker.problems.push(entry.problem(format!("{text:?} is not a number"), fix));
+            Some(ROULETTE_DRAW_DEFAULT)
         }
     }
-    ROULETTE_DRAW_DEFAULT
 }
 
 fn check_name(entry: &At<String>, checker: &mut Checker<'_>) -> String {

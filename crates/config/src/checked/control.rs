@@ -13,21 +13,20 @@ use super::admin::admin_sockets;
 use super::checker::Checker;
 use super::port::{check_allowed_hosts, check_choice};
 use super::pow::check_queue_rate;
-use crate::full::{AddOnionDefaults, ControlAddress, ControlKeys};
 use crate::keys::{OVER_LIMIT, RawControl};
 use crate::kinds::Scalar;
 use crate::limits::{CIRCUIT_RATE_MAX, STREAMS_PER_CIRCUIT_MAX};
 use crate::reader::At;
-use crate::settings::Admin;
+use crate::settings::{AddOnionDefaults, AdminConfig, ControlAddress, ControlConfig};
 
 /// Checks `[control]`. A control port needs a cookie file or a password, and must not have an
 /// address that `[admin]` uses.
 pub(super) fn check_control(
     raw: &RawControl,
-    admin: &Admin,
+    admin: &AdminConfig,
     state_dir: &Path,
     checker: &mut Checker<'_>,
-) -> ControlKeys {
+) -> ControlConfig {
     let cookie_file = raw.cookie_file.as_ref().map(|entry| checker.path(entry));
     let password = raw.hashed_password.as_ref().and_then(|entry| {
         // "That command" is `tor --hash-password`, which the parse error names.
@@ -66,7 +65,7 @@ pub(super) fn check_control(
                        resolver, past Tor: an observer of its queries learns what services talk to";
         checker.warnings.push(warning.to_owned());
     }
-    ControlKeys {
+    ControlConfig {
         listen,
         cookie_file,
         password,

@@ -9,7 +9,10 @@ use super::check::{check_log, check_turbo, check_vault};
 use super::checker::Checker;
 use super::cluster::check_cluster;
 use super::ctor::check_ctor;
-use crate::settings::{Admin, Cluster, ClusterHydra, Ctor, Log, Roulette, Turbo, Vault};
+use crate::settings::{
+    AdminConfig, ClusterConfig, ClusterHydraConfig, CtorConfig, LogConfig, RouletteConfig,
+    TurboConfig, VaultConfig,
+};
 
 /// Runs `check` on an empty table and returns the result.
 fn check_empty<R: Default, T>(check: impl FnOnce(&R, &mut Checker<'_>) -> T) -> T {
@@ -31,25 +34,28 @@ macro_rules! defaults {
 }
 
 defaults! {
-    Admin = check_empty(|raw, checker| check_admin(raw, Path::new("/"), checker));
-    Cluster = check_empty(check_cluster);
-    ClusterHydra = Cluster::default().hydra;
-    Ctor = check_empty(|raw, checker| check_ctor(raw, Path::new("/"), &[], checker));
-    Log = check_empty(check_log);
-    Roulette = Cluster::default().roulette;
-    Turbo = check_empty(|raw, checker| check_turbo(raw, true, false, checker))
+    AdminConfig = check_empty(|raw, checker| check_admin(raw, Path::new("/"), checker));
+    ClusterConfig = check_empty(check_cluster);
+    ClusterHydraConfig = ClusterConfig::default().hydra;
+    CtorConfig = check_empty(|raw, checker| check_ctor(raw, Path::new("/"), &[], checker));
+    LogConfig = check_empty(check_log);
+    RouletteConfig = ClusterConfig::default().roulette;
+    TurboConfig = check_empty(|raw, checker| check_turbo(raw, true, false, checker))
         .expect("the defaults pass their check");
-    Vault = check_empty(check_vault);
+    VaultConfig = check_empty(check_vault);
 }
 
 #[cfg(test)]
 mod tests {
     use super::check_empty;
-    use crate::checked::Hydra;
+    use crate::HydraConfig;
     use crate::checked::hydra::check_hydra;
 
     #[test]
     fn the_default_of_hydra_is_that_of_an_empty_table() {
-        assert_eq!(check_empty(|raw, checker| check_hydra(raw, None, checker)), Hydra::default());
+        assert_eq!(
+            check_empty(|raw, checker| check_hydra(raw, None, checker)),
+            HydraConfig::default()
+        );
     }
 }

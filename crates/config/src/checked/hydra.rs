@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rustbalance_policy::hydra::{Hydra, HydraMode};
+use rustbalance_policy::hydra::{HydraConfig, HydraMode};
 
 use super::checker::Checker;
 use crate::keys::{RawConfig, RawHydra};
@@ -16,7 +16,7 @@ use crate::limits::{
     HYDRA_SWAPS_PER_HOUR_MAX, INSTANCES_MAX,
 };
 use crate::reader::At;
-use crate::settings::{InstanceCount, Turbo};
+use crate::settings::{InstanceCount, TurboConfig};
 use crate::value::KeyValue;
 
 /// Checks `swaps_per_hour` of `[hydra]` or `[cluster.hydra]`.
@@ -56,9 +56,9 @@ pub(super) fn merge_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
 /// Checks `[hydra]`. If `turbo` is given, also checks that at least one instance is not a standby.
 pub(super) fn check_hydra(
     raw: &RawHydra,
-    turbo: Option<&Turbo>,
+    turbo: Option<&TurboConfig>,
     checker: &mut Checker<'_>,
-) -> Hydra {
+) -> HydraConfig {
     let mode = check_mode(&raw.mode().at, checker);
     let standby = checker.within(raw.standby(), 0..=INSTANCES_MAX - 1);
     let instances = turbo.and_then(|turbo| match turbo.instances {
@@ -98,7 +98,7 @@ pub(super) fn check_hydra(
         let fix = format!("write a smaller number, or half_life_s = {half_life_min} or more");
         checker.problems.push(entry.problem(reason, fix));
     }
-    Hydra {
+    HydraConfig {
         mode,
         standby,
         rate_factor,

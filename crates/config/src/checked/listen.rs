@@ -9,12 +9,12 @@ use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 use super::checker::Checker;
 use crate::keys::{RawConfig, RawListen};
 use crate::limits::{LISTEN_BACKLOG_MAX, LISTENS_MAX};
-use crate::settings::Service;
+use crate::service::ServiceConfig;
 
 /// Checks all listeners. Each must forward to a port of one of `services`.
 pub(super) fn check_listens(
     raw: &RawConfig,
-    services: &[Service],
+    services: &[ServiceConfig],
     checker: &mut Checker<'_>,
 ) -> Vec<ListenConfig> {
     if let Some(excess) = raw.listens.get(LISTENS_MAX) {
@@ -37,7 +37,7 @@ pub(super) fn check_listens(
 
 fn check_listen(
     raw: &RawListen,
-    services: &[Service],
+    services: &[ServiceConfig],
     checker: &mut Checker<'_>,
 ) -> Option<ListenConfig> {
     let address = check_address(raw, checker);
@@ -120,9 +120,9 @@ fn check_address(raw: &RawListen, checker: &mut Checker<'_>) -> Option<BackendAd
 /// service is configured.
 fn check_service<'s>(
     raw: &RawListen,
-    services: &'s [Service],
+    services: &'s [ServiceConfig],
     checker: &mut Checker<'_>,
-) -> Option<&'s Service> {
+) -> Option<&'s ServiceConfig> {
     match (&raw.service, services) {
         (None, [only]) => Some(only),
         (None, _) => {

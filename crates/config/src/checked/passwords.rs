@@ -7,31 +7,28 @@ use std::path::Path;
 use rustbalance_types::bounded_file::read_text;
 use rustbalance_vault::file;
 
+use crate::full::FullConfig;
 use crate::limits::CONFIG_FILE_BYTES_MAX;
-use crate::settings::Config;
 
 /// C tor's options that have a proxy's password.
 const TORRC_PASSWORDS: [&str; 3] =
     ["Socks5ProxyPassword", "HTTPSProxyAuthenticator", "HTTPProxyAuthenticator"];
 
-impl Config {
-    /// Returns a sentence for each file from which all users can read a proxy's password.
-    #[doc(hidden)]
-    pub fn password_problems(&self) -> Vec<String> {
-        let proxy = self.arti.get("channel").and_then(|channel| channel.get("outbound_proxy"));
-        let has_login = proxy.and_then(toml::Value::as_str).is_some_and(|url| url.contains('@'));
-        let own_file = self.file.as_deref().filter(|_| has_login);
-        let torrc = self.ctor.extra_torrc.as_deref().filter(|path| has_torrc_password(path));
-        let exposed = own_file.into_iter().chain(torrc).filter(|path| is_world_readable(path));
-        let problem = |path: &Path| {
-            let path = path.display();
-            format!(
-                "{path} has a proxy's password, and all users can read it; give it to the \
-                 service's group, as in `chgrp rustbalance {path}; chmod 640 {path}`"
-            )
-        };
-        exposed.map(problem).collect()
-    }
+/// Returns a sentence for each file from which all users can read a proxy's password.
+pub fn password_problems(config: &FullConfig) -> Vec<String> {
+    let proxy = config.arti.get("channel").and_then(|channel| channel.get("outbound_proxy"));
+    let has_login = proxy.and_then(toml::Value::as_str).is_some_and(|url| url.contains('@'));
+    let own_file = config.file.as_deref().filter(|_| has_login);
+    let torrc = config.ctor.extra_torrc.as_deref().filter(|path| has_torrc_password(path));
+    let exposed = own_file.into_iter().chain(torrc).filter(|path| is_world_readable(path));
+    let problem = |path: &Path| {
+        let path = path.display();
+        format!(
+            "{path} has a proxy's password, and all users can read it; give it to the \
+             service's group, as in `chgrp rustbalance {path}; chmod 640 {path}`"
+        )
+    };
+    exposed.map(problem).collect()
 }
 
 fn has_torrc_password(path: &Path) -> bool {

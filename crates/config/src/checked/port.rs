@@ -13,7 +13,6 @@ use rustbalance_proxy::config::{
 
 use super::checker::Checker;
 use crate::address::{self, port_number};
-use crate::full::CheckExtension;
 use crate::keys::{LANES, PROXY_PROTOCOLS, RawBackend, RawCheck, RawPort};
 use crate::kinds::Scalar;
 use crate::limits::{
@@ -293,13 +292,10 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
         timeout: Duration::from_secs(timeout),
         rise: checker.within(raw.rise(), count_range.clone()),
         fall: checker.within(raw.fall(), count_range),
+        tls: raw.tls().value(),
+        status: raw.status.as_ref().map(|entry| checker.number(Some(entry), 200..=599, 200)),
+        is_strict: raw.strict().value(),
     }
-}
-
-/// Checks the keys of `[service.port.check]` for which [`CheckConfig`] has no field.
-pub(super) fn check_health_extension(raw: &RawCheck, checker: &mut Checker<'_>) -> CheckExtension {
-    let status = raw.status.as_ref().map(|entry| checker.number(Some(entry), 200..=599, 200));
-    CheckExtension { tls: raw.tls().value(), status, strict: raw.strict().value() }
 }
 
 /// Checks a text that is copied unescaped into a health check's HTTP request. The text must be

@@ -3,7 +3,6 @@
 //!
 //! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,34 +13,19 @@ use rustbalance_proxy::config::{CircuitLimits, PortConfig, Rate};
 use super::checker::Checker;
 use super::port::{self, check_choice};
 use super::remote::{check_interval, check_remotes};
-use crate::full::{CheckExtension, ServiceExtension};
-use crate::keys::{KEY_FROM_CLUSTER, OVER_LIMIT, PROXY_PROTOCOL_TOR, RawService};
+use crate::keys::{KEY_FROM_CLUSTER, OVER_LIMIT, RawService};
 use crate::limits::{
     CIRCUIT_RATE_MAX, INSTANCES_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
     PORTS_PER_SERVICE_MAX, SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_MAX,
     THEFT_CHECK_SECONDS_MAX, THEFT_CHECK_SECONDS_MIN, VERIFY_SECONDS_MAX, VERIFY_SECONDS_MIN,
 };
 use crate::reader::At;
-use crate::settings::Service;
+use crate::service::{LinkRoute, ServiceConfig};
 use crate::value::KeyValue;
 
-impl Service {
-    /// A service with one port, and with the defaults for everything else.
-    pub(super) fn with_defaults(name: &str, port: PortConfig) -> Service {
-        Service {
-            settings: ServiceSettings::new(name),
-            key_path: None,
-            credentials_path: None,
-            has_clusters_key: false,
-            is_declared_public: false,
-            circuit_limits: CircuitLimits::default(),
-            ports: vec![port],
-        }
-    }
-}
-
-/// Checks one `[[service]]`. Returns `None` if its ports are missing or invalid.
-pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Option<Service> {
+/// Checks one `[[service]]`. Returns `None` if its ports are missing or invalid. The caller adds
+/// what all services share, with `FullConfig::share_with`.
+pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Option<ServiceConfig> {
     let name = check_name(&raw.name().at, checker);
     let intro_points_per_instance =
         checker.within(raw.intro_points_per_instance(), 1..=INTRO_POINTS_MAX);
@@ -101,60 +85,19 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         pow: super::pow::check_pow(raw, checker),
         ..ServiceSettings::new(&name)
     };
-    let ports = check_ports_and_extension(raw, &name, checker)?;
-    Some(Service {
+    let intro_instances = raw.intro_instances.as_ref();
+    Some(ServiceConfig {
         settings,
         key_path,
         credentials_path,
         has_clusters_key,
         is_declared_public: raw.clients.public().value(),
         circuit_limits,
-        ports,
+        hostname_file: raw.hostname_file.as_ref().map(|entry| checker.path(entry)),
+        intro_instances: intro_instances.map(|at| checker.number(Some(at), 1..=INSTANCES_MAX, 1)),
+        link_route: LinkRoute::Direct,
+        ports: check_ports(raw, checker)?,
     })
-}
-
-/// Checks and returns the ports. Also checks the keys for which the public struct [`Service`] has
-/// no field, and stores their values in `checker.extension`.
-fn check_ports_and_extension(
-    raw: &RawService,
-    name: &str,
-    checker: &mut Checker<'_>,
-) -> Option<Vec<PortConfig>> {
-    let hostname_file = check_hostname_file(raw, checker);
-    let ports = check_ports(raw, checker);
-    let raw_and_checked = raw.ports.iter().zip(ports.iter().flatten());
-    // The port ranges that send their backends C tor's variant of the PROXY protocol line.
-    let tor_line_ports = raw_and_checked
-        .filter(|(raw, _)| raw.proxy_protocol().at.value == PROXY_PROTOCOL_TOR)
-        .map(|(_, port)| port.virtual_first)
-        .collect();
-    let mut checks = BTreeMap::new();
-    for (index, raw) in raw.ports.iter().enumerate() {
-        // `ports` is `None` if any port is invalid. Check these keys even then, to report their
-        // problems too.
-        let check = raw.check.as_ref().map(|check| port::check_health_extension(check, checker));
-        let check = check.filter(|check| *check != CheckExtension::default());
-        let first_port = ports.as_ref().and_then(|ports| Some(ports.get(index)?.virtual_first));
-        checks.extend(first_port.zip(check));
-    }
-    let intro_instances = raw.intro_instances.as_ref();
-    let intro_instances =
-        intro_instances.map(|entry| checker.number(Some(entry), 1..=INSTANCES_MAX, 1));
-    let extension = ServiceExtension { hostname_file, intro_instances, tor_line_ports, checks };
-    checker.extension.set_service(name, extension);
-    ports
-}
-
-/// Checks `hostname_file`. No two services may have the same file.
-fn check_hostname_file(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
-    let entry = raw.hostname_file.as_ref()?;
-    let path = Some(checker.path(entry));
-    let mut earlier = checker.extension.services.iter();
-    if let Some((name, _)) = earlier.find(|(_, service)| service.hostname_file == path) {
-        let reason = format!("service \"{name}\" has this file too");
-        checker.problems.push(entry.problem(reason, "give each service a file of its own"));
-    }
-    path
 }
 
 /// Checks the directory of authorized clients, which cannot be combined with `public = true`.

@@ -6,12 +6,12 @@ use rustbalance_onion::config::SingleOnion;
 
 use super::checker::Checker;
 use crate::keys::RawConfig;
-use crate::settings::{CircuitEngine, Config, Turbo};
+use crate::settings::{CircuitEngine, TurboConfig};
 
 /// Checks `[single_onion]`. Returns `None` if the mode is off or the table has a problem.
 pub(super) fn check_single_onion(
     raw: &RawConfig,
-    turbo: Option<&Turbo>,
+    turbo: Option<&TurboConfig>,
     checker: &mut Checker<'_>,
 ) -> Option<SingleOnion> {
     let enabled = raw.single_onion.enabled();
@@ -47,13 +47,4 @@ pub(super) fn check_single_onion(
     };
     checker.problems.push(problem);
     None
-}
-
-impl Config {
-    /// Returns the settings of single onion mode, if all services use that mode.
-    pub fn single_onion(&self) -> Option<&SingleOnion> {
-        let all_use_it =
-            self.services.iter().all(|service| service.settings.single_onion.is_some());
-        self.services.first()?.settings.single_onion.as_ref().filter(|_| all_use_it)
-    }
 }

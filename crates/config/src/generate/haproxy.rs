@@ -14,7 +14,7 @@ use rustbalance_proxy::config::{
 use super::ClassicSetup;
 use super::layout::Layout;
 use super::text::{self, MADE_BY};
-use crate::Service;
+use crate::ServiceConfig;
 
 /// The timeout that stands for "never". HAProxy warns about a disabled timeout. So this value is
 /// used instead, which is close to HAProxy's maximum of 2^31 ms.
@@ -136,7 +136,7 @@ fn write_listen(
     text: &mut String,
     name: &str,
     setup: &ClassicSetup<'_>,
-    service: &Service,
+    service: &ServiceConfig,
     port: &PortConfig,
     backends: &[BackendConfig],
 ) {
@@ -204,7 +204,7 @@ fn server_line(number: usize, backend: &BackendConfig, port: &PortConfig) -> Str
         line.push_str(" backup");
     }
     match port.proxy_protocol {
-        Some(ProxyProtocol::V1) => line.push_str(" send-proxy"),
+        Some(ProxyProtocol::V1 | ProxyProtocol::Tor) => line.push_str(" send-proxy"),
         Some(ProxyProtocol::V2) => line.push_str(" send-proxy-v2"),
         None => {}
     }

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use rustbalance_vault::MasterKey;
 
 use super::{GenerateError, GenerateRequest, Generated};
-use crate::Config;
+use crate::FullConfig;
 
 /// A configuration with this below its service.
-fn config(base: &Path, ports: &str) -> Config {
+fn config(base: &Path, ports: &str) -> FullConfig {
     let text = format!("state_dir = \"state\"\n[[service]]\nname = \"shop\"\n{ports}");
-    Config::from_text(&text, &base.join("rustbalance.toml")).expect("it is right")
+    FullConfig::from_text(&text, &base.join("rustbalance.toml")).expect("it is right")
 }
 
 /// [`super::generate`] for one service without a key.
-fn generate(config: &Config, request: &GenerateRequest) -> Result<Generated, GenerateError> {
+fn generate(config: &FullConfig, request: &GenerateRequest) -> Result<Generated, GenerateError> {
     super::generate(config, vec![None], request)
 }
 

@@ -22,14 +22,10 @@ use rustbalance_proxy::config::BackendAddress;
 use super::resolve_path;
 use super::yaml::{self, MapEntry, YamlNode, YamlValue};
 use crate::address::onion_alone;
-use crate::checked;
 use crate::full::FullConfig;
-use crate::keys::RawConfig;
 use crate::limits::{CONFIGURED_SERVICES_MAX, REMOTES_MAX, SERVICE_NAME_CHARS_MAX};
-use crate::load::read_file;
+use crate::load::{self, read_file};
 use crate::problem::{ConfigError, Problem};
-use crate::raw;
-use crate::settings::Config;
 
 #[cfg(test)]
 mod tests;
@@ -132,70 +128,16 @@ impl OnionBalance {
     ///
     /// # Errors
     /// `base` has problems, or conflicts with the imported services.
-    pub fn into_full_config(
-        self,
-        base: Option<&Path>,
-        in_process: Option<&InProcess>,
-    ) -> Result<FullConfig, ConfigError> {
-        let (raw, mut problems) = match base {
-            Some(base) => raw::read(&read_file(base)?),
-            None => (RawConfig::default(), Vec::new()),
-        };
-        let file = base.unwrap_or(&self.file).to_owned();
-        let is_syntax_error = |problem: &Problem| problem.key.is_empty();
-        if problems.iter().any(is_syntax_error) {
-            return Err(ConfigError::wrong(&file, problems));
-        }
-        if let Some(service) = raw.services.first() {
-            let reason = "the services are those of OnionBalance's configuration";
-            let fix =
-                "take [[service]] out here, or convert with `rustbalance import onionbalance`";
-            problems.push(service.place.problem(reason, fix));
-            return Err(ConfigError::wrong(&file, problems));
-        }
-        // The generated text is valid, so reading it should find no problems.
-        let (imported, unexpected) = raw::read(&self.to_toml(in_process));
-        debug_assert!(unexpected.is_empty(), "{unexpected:?}");
-        problems.extend(unexpected);
-        let raw = merge(raw, imported);
-        let checked = checked::from_raw(raw, &file, problems);
-        let mut config = checked.map_err(|error| match base {
-            Some(_) => error,
-            None => without_lines(error),
-        })?;
-        let prefixed = |warning: String| format!("{}:{warning}", self.file.display());
-        config.warnings.extend(self.warnings.into_iter().map(prefixed));
-        Ok(config)
-    }
-
-    /// Like [`into_full_config`](Self::into_full_config), but returns a [`Config`].
-    ///
-    /// # Errors
-    /// Also fails if `base` has a key for which `Config` has no field.
     pub fn into_config(
         self,
         base: Option<&Path>,
         in_process: Option<&InProcess>,
-    ) -> Result<Config, ConfigError> {
-        self.into_full_config(base, in_process)?.try_into()
+    ) -> Result<FullConfig, ConfigError> {
+        let mut config = load::with_imported(base, &self.to_toml(in_process), &self.file)?;
+        let prefixed = |warning: String| format!("{}:{warning}", self.file.display());
+        config.warnings.extend(self.warnings.into_iter().map(prefixed));
+        Ok(config)
     }
-}
-
-/// Removes the line numbers, which refer to generated text that the operator has not seen.
-fn without_lines(error: ConfigError) -> ConfigError {
-    let ConfigError::Wrong { file, mut problems } = error else { return error };
-    problems.iter_mut().for_each(|problem| problem.line = None);
-    ConfigError::Wrong { file, problems }
-}
-
-/// Returns `base` with the services of `imported`. Other imported keys apply only if `base` does
-/// not set them.
-fn merge(mut base: RawConfig, imported: RawConfig) -> RawConfig {
-    base.services = imported.services;
-    base.turbo.instances = base.turbo.instances.or(imported.turbo.instances);
-    base.admin.onionbalance_socket =
-        base.admin.onionbalance_socket.or(imported.admin.onionbalance_socket);
-    base
 }
 
 impl Reader<'_> {

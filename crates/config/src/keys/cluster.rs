@@ -7,7 +7,7 @@
 //! prints. The doc comments are copied into the example configuration and the reference
 //! documentation. [`crate::declaration::table`] describes the full syntax.
 
-use rustbalance_policy::hydra::HydraMode;
+use rustbalance_status::{HydraMode, RouletteLevel};
 
 use crate::declaration::table;
 use crate::full::FullConfig;
@@ -18,7 +18,7 @@ use crate::limits::{
     ROULETTE_EPOCH_SECONDS_DEFAULT,
 };
 use crate::schema::{number, subtable, switch, text, unset};
-use crate::settings::{PROFILES, RouletteLevel};
+use crate::settings::PROFILES;
 use crate::shown::{Shown, word};
 
 table! {
@@ -139,11 +139,7 @@ table! {
         /// Nodes that are published at a time, 1 to 32. With fewer than twice as many nodes, all
         /// are published. `"auto"`: half of the nodes, but at most three.
         draw: NumberOrAuto = number(ROULETTE_DRAW_DEFAULT as u64), Restart,
-            |config| if config.extension.is_draw_auto {
-                Shown::from("auto")
-            } else {
-                Shown::from(config.cluster.roulette.draw)
-            };
+            |config| config.cluster.roulette.draw.map_or("auto".into(), Shown::from);
 
         /// Seconds that a selection lasts at the level `calm`, 300 to 86400, plus up to a tenth at
         /// random. Clients could not follow faster changes.

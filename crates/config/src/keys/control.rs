@@ -25,43 +25,43 @@ table! {
         /// A file with a control port needs no `[[service]]`. See
         /// [Control port](docs/reference/control-port.md).
         listen: Text = text(""), Restart, |config| {
-            config.extension.control.listen.as_ref().map(ToString::to_string).unwrap_or_default()
+            config.control.listen.as_ref().map(ToString::to_string).unwrap_or_default()
         };
 
         /// `true`: `listen` may be any IP address, for a controller in another container. The
         /// protocol carries logins and services' keys unencrypted, so `check` warns.
         listen_beyond_loopback: Switch = switch(false), Restart,
-            |config| config.extension.control.may_listen_beyond_loopback;
+            |config| config.control.may_listen_beyond_loopback;
 
         /// Gets a new cookie at each start, with mode 0600, or 0640 if `group` is set. An upgrade
         /// keeps the cookie.
         cookie_file: Text = unset("none", "\"/run/rustbalance/control.authcookie\""), Restart,
-            |config| config.extension.control.cookie_file.as_deref();
+            |config| config.control.cookie_file.as_deref();
 
         /// What `tor --hash-password PASSWORD` prints, for programs of other users.
         hashed_password: Text = unset(
             "none",
             "\"16:E600ADC1B52C80BB6022A0E999A7734571A451EB6AE50FED489B72E3DF\"",
-        ), Restart, |config| config.extension.control.password.as_ref().map(|_| REDACTED);
+        ), Restart, |config| config.control.password.as_ref().map(|_| REDACTED);
 
         /// The group whose members may read the cookie (mode 0640) and connect to the socket (mode
         /// 0660): a name, a number, or `"auto"` for the group with which RustBalance runs.
         ///
         /// See [Programs of other users](docs/reference/control-port.md#programs-of-other-users).
         group: GroupOrAuto = unset("only RustBalance's user has access", "\"auto\""), Restart,
-            |config| config.extension.control.group;
+            |config| config.control.group;
 
         /// The host names that `ADD_ONION` may give as a target. They are looked up past Tor, at a
         /// fixed pace that no client changes.
         ///
         /// See [Containers](docs/reference/control-port.md#containers).
         allow_hostnames: Texts = unset("none", "[\"app\"]"), Restart,
-            |config| show_host_names(&config.extension.control.host_names);
+            |config| show_host_names(&config.control.host_names);
 
         /// The SOCKS port of a tor beside RustBalance, as `IP:PORT`. It is only reported, to
         /// programs that ask the control port where to make their own connections.
         socks_address: Text = unset("none", "\"127.0.0.1:9050\""), Restart, |config| {
-            config.extension.control.socks_address.as_ref().map(ToString::to_string)
+            config.control.socks_address.as_ref().map(ToString::to_string)
         };
 
         /// `true`: a service from `ADD_ONION` has proof of work, unless the command switches it
@@ -69,33 +69,33 @@ table! {
         ///
         /// See [Defaults](docs/reference/control-port.md#defaults-of-added-services).
         default_pow: Switch = switch(false), Restart,
-            |config| config.extension.control.defaults.has_pow;
+            |config| config.control.defaults.has_pow;
 
         ///
         /// `[service.pow] queue_rate`, unless the command has `PoWQueueRate`.
         default_pow_queue_rate: NumberOrAuto = text("auto"), Restart, |config| {
-            config.extension.control.defaults.pow_queue_rate.map_or("auto".into(), Shown::from)
+            config.control.defaults.pow_queue_rate.map_or("auto".into(), Shown::from)
         };
 
         ///
         /// `streams_per_circuit_max`, unless the command has a `MaxStreams` above 0.
         default_streams_per_circuit_max: Number = unset("as in a service", "100"), Restart,
-            |config| config.extension.control.defaults.streams_max;
+            |config| config.control.defaults.streams_max;
 
         ///
         /// `streams_per_circuit_per_second`, with a burst of ten seconds' worth.
         default_streams_per_circuit_per_second: Number = unset("no limit", "20"), Restart,
-            |config| config.extension.control.defaults.streams_per_second;
+            |config| config.control.defaults.streams_per_second;
 
         ///
         /// `bytes_per_circuit_per_second`, with a burst of ten seconds' worth.
         default_bytes_per_circuit_per_second: Number = unset("no limit", "5000000"), Restart,
-            |config| config.extension.control.defaults.bytes_per_second;
+            |config| config.control.defaults.bytes_per_second;
 
         ///
         /// `over_limit`, unless the command has the flag `MaxStreamsCloseCircuit`.
         default_over_limit: Text = text("end"), Restart,
-            |config| word(&OVER_LIMIT, &config.extension.control.defaults.over_limit);
+            |config| word(&OVER_LIMIT, &config.control.defaults.over_limit);
     }
 }
 

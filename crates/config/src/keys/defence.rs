@@ -23,30 +23,30 @@ table! {
         ///
         /// See [guard discovery](docs/reference/guards.md#checks-against-guard-discovery).
         rendezvous_use_ratio: Number = number(RENDEZVOUS_USE_RATIO_DEFAULT as u64), Reload,
-            |config| config.defence().rendezvous_use_ratio;
+            |config| config.defence.rendezvous_use_ratio;
 
         /// Build no circuit to an overused rendezvous point. An attacker can use this to shut out
         /// the clients of a popular relay, so by default the log only warns.
-        close_overused: Switch = switch(false), Reload, |config| config.defence().closes_overused;
+        close_overused: Switch = switch(false), Reload, |config| config.defence.closes_overused;
 
         /// Bytes that an HSDir may answer with, unless the answer is the signed descriptor.
         hsdir_bytes_max: Number = number(HSDIR_ANSWER_BYTES_DEFAULT), Reload,
-            |config| config.defence().hsdir_bytes_max;
+            |config| config.defence.hsdir_bytes_max;
 
         /// A client's circuit closes when its streams have carried this many bytes. The add-on
         /// suggests 100000000 for a service without large downloads.
-        circuit_bytes_max: Number = number(0), Reload, |config| config.defence().circuit_bytes_max;
+        circuit_bytes_max: Number = number(0), Reload, |config| config.defence.circuit_bytes_max;
 
         /// A client's circuit closes at this age in seconds, also with open streams.
         circuit_age_max_s: Number = unset("after 24 hours, once it has no stream", "86400"), Reload,
-            |config| config.defence().age_cuts_streams.then(|| config.defence().circuit_age_max);
+            |config| config.defence.age_cuts_streams.then_some(config.defence.circuit_age_max);
 
         /// Warn after this many seconds without a link to any relay.
         no_link_s: Number = number(NO_LINK_SECONDS_DEFAULT), Reload,
-            |config| config.defence().no_link;
+            |config| config.defence.no_link;
 
         /// Warn when every client's circuit has failed for this many seconds.
         circuits_failing_s: Number = number(CIRCUITS_FAILING_SECONDS_DEFAULT), Reload,
-            |config| config.defence().circuits_failing;
+            |config| config.defence.circuits_failing;
     }
 }

@@ -9,12 +9,11 @@
 //! comment of the preceding key.
 
 use rustbalance_proxy::config::{
-    BackendAddress, BackendConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol,
-    ResolvedPort, Verdict,
+    BackendAddress, BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget,
+    ProxyProtocol, Verdict,
 };
 
 use crate::declaration::table;
-use crate::full::FullCheck;
 use crate::kinds::{KeyType, Number, PortOrRange, RawTable, Switch, Text, Texts};
 use crate::limits::{
     BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
@@ -27,13 +26,13 @@ use crate::shown::{Shown, quoted, word};
 
 table! {
     /// A virtual port is one that clients ask for: `http://<address>.onion:80`.
-    RawPort [place] "[[service.port]]", Uncommented, of ResolvedPort {
+    RawPort [place] "[[service.port]]", Uncommented, of PortConfig {
         /// A port, `80`, or a range, `"8000-8010"`, which all goes to the same backends.
         virtual_ports as "virtual": PortOrRange = needed("needed", "80"), Reload,
-            |port| if port.config.virtual_first == port.config.virtual_last {
-                Shown::from(port.config.virtual_first)
+            |port| if port.virtual_first == port.virtual_last {
+                Shown::from(port.virtual_first)
             } else {
-                Shown::from(format!("{}-{}", port.config.virtual_first, port.config.virtual_last))
+                Shown::from(format!("{}-{}", port.virtual_first, port.virtual_last))
             };
 
         /// Which backend a new stream goes to, of those that are up: `"round_robin"` (each in turn,
@@ -41,15 +40,15 @@ table! {
         /// `"random_two"` (the better of two that are drawn; cheaper with many), `"circuit"` (the
         /// same one for all streams of a client's circuit, for servers that keep sessions in
         /// memory).
-        balance: Text = text("round_robin"), Reload, |port| match &port.config.target {
+        balance: Text = text("round_robin"), Reload, |port| match &port.target {
             PortTarget::Hello => Shown::Nothing,
-            PortTarget::Backends(_) => Shown::from(port.config.balance.name()),
+            PortTarget::Backends(_) => Shown::from(port.balance.name()),
         };
 
         /// List of servers, 1 to 256: addresses, or tables. Host names are refused unless they are
         /// allowed below: the DNS query would show others what this service talks to.
         backends: Backends = needed("needed, unless `hello`", "[\"127.0.0.1:8080\"]"), Reload,
-            |port| show_backends(&port.config);
+            |port| show_backends(port);
 
         /// Host names that backends may have, at most 256. Use them only with your own resolver:
         /// they are looked up outside Tor, when the configuration is read, at each interval, and
@@ -57,25 +56,25 @@ table! {
         ///
         /// See [Host names](docs/tasks/backends.md#host-names).
         allow_hostnames: Texts = unset("none", "[\"app.internal\"]"), "looked up past Tor", Reload,
-            |port| show_host_names(&port.config);
+            |port| show_host_names(port);
 
         ///
         /// Seconds from one look-up of such a name to the next, 1 to 86400.
         resolve_interval_s: Number = number(RESOLVE_SECONDS_DEFAULT), Reload,
-            |port| match show_host_names(&port.config) {
-                Shown::Value(_) => Shown::from(port.config.resolve_interval),
+            |port| match show_host_names(port) {
+                Shown::Value(_) => Shown::from(port.resolve_interval),
                 _ => Shown::Nothing,
             };
 
         /// `true`: instead of `backends`, serve a built-in test page that names the instance.
         hello: Switch = switch(false), "the built-in page", Reload,
-            |port| Shown::if_some((port.config.target == PortTarget::Hello).then_some(true));
+            |port| Shown::if_some((port.target == PortTarget::Hello).then_some(true));
 
         /// Seconds that a backend has to accept a connection, 1 to 120. 5 is ample for a local
         /// backend; a client whose stream is refused can try again.
         connect_timeout_s: Number = number(BACKEND_CONNECT_SECONDS_DEFAULT)
             .in_words("5; 60 where a backend is an onion service"), Reload,
-            |port| port.config.connect_timeout;
+            |port| port.connect_timeout;
 
         /// Streams that may wait while every backend is at its `connections_max`, 0 to 65536, and
         /// for how many seconds each. A waiting client holds one stream of its circuit and little
@@ -87,19 +86,19 @@ table! {
         /// the most is refused in favour of a circuit with at least two fewer. Clients of a
         /// `[[listen]]` without a PROXY header count as one circuit.
         queue_max: Number = number(BACKEND_QUEUE_DEFAULT as u64), "streams", Reload,
-            |port| port.config.queue_max;
+            |port| port.queue_max;
 
         ///
         /// Seconds that a stream may wait in the queue, 1 to 120; then the client is refused.
         queue_timeout_s: Number = number(BACKEND_QUEUE_SECONDS_DEFAULT), Reload,
-            |port| port.config.queue_timeout;
+            |port| port.queue_timeout;
 
         /// Seconds that a stream may be idle in both directions, 0 to 86400; 0: no limit, as with C
         /// tor. Onion clients keep connections open for long, so think of hours. The stream ends
         /// with a reset, since an answer may be incomplete. A listener's client that is still
         /// draining the kernel's send buffer is not idle.
         idle_timeout_s: Number = number(0), "0: never", Reload,
-            |port| port.config.idle_timeout.unwrap_or_default();
+            |port| port.idle_timeout.unwrap_or_default();
 
         /// Seconds, 1 to 86400, that a stream may be idle once one side has ended it, for example
         /// while a backend finishes its answer to a complete request.
@@ -107,22 +106,18 @@ table! {
         /// A side that has not been told the other's end by then is reset. A backend that has yet
         /// to take the rest of an upload gets 60 times as long.
         half_close_timeout_s: Number = number(HALF_CLOSE_SECONDS_DEFAULT), Reload,
-            |port| port.config.half_close_timeout;
+            |port| port.half_close_timeout;
 
         /// Seconds, 0 to 3600, in which the share of a recovered backend grows from a tenth to its
         /// full weight: for servers with caches to fill.
-        slow_start_s: Number = number(0), Reload, |port| port.config.slow_start;
+        slow_start_s: Number = number(0), Reload, |port| port.slow_start;
 
         /// `"v1"`, `"v2"` or `"tor"`: send a PROXY protocol header whose source address stands for
         /// the client's circuit. The backends must expect it. Empty: no header.
         ///
         /// A backend gets it before the client's first byte, see below.
         proxy_protocol: Text = text(""), Reload,
-            |port| if port.has_tor_line && port.config.proxy_protocol == Some(ProxyProtocol::V1) {
-                PROXY_PROTOCOL_TOR
-            } else {
-                word(&PROXY_PROTOCOLS, &port.config.proxy_protocol)
-            };
+            |port| word(&PROXY_PROTOCOLS, &port.proxy_protocol);
 
         ///
         /// The table `[service.port.check]`, below. Without it no backend is checked.
@@ -168,64 +163,64 @@ table! {
 table! {
     /// Health checks. Without them a backend is down when it refuses a stream, which then goes to
     /// another.
-    RawCheck "[service.port.check]", Commented, of FullCheck {
+    RawCheck "[service.port.check]", Commented, of CheckConfig {
         /// `"tcp"`: a connection is accepted. `"http"`: `GET` is answered with a good status.
         ///
         /// The status line of the final response decides (`100` and `103` are passed over); headers
         /// are ignored.
         kind: Text = text("http")
             .in_words("`\"http\"` with `path`, `host` or `status`, else `\"tcp\"`"),
-            Reload, |check| match check.config.request {
+            Reload, |check| match check.request {
                 CheckRequest::Tcp => "tcp",
                 CheckRequest::Http { .. } => "http",
             };
 
         /// The path in the `GET` request.
-        path: Text = text("/"), Reload, |check| match &check.config.request {
+        path: Text = text("/"), Reload, |check| match &check.request {
             CheckRequest::Tcp => Shown::Nothing,
             CheckRequest::Http { path, .. } => Shown::from(path.as_str()),
         };
 
         /// The `Host` header.
-        host: Text = text("localhost"), Reload, |check| match &check.config.request {
+        host: Text = text("localhost"), Reload, |check| match &check.request {
             CheckRequest::Tcp => Shown::Nothing,
             CheckRequest::Http { host, .. } => Shown::from(host.as_str()),
         };
 
         /// The only good status, 200 to 599.
         status: Number = unset("any from 200 to 399", "401"), Reload,
-            |check| match check.config.request {
+            |check| match check.request {
                 CheckRequest::Tcp => Shown::Nothing,
-                CheckRequest::Http { .. } => Shown::from(check.extension.status),
+                CheckRequest::Http { .. } => Shown::from(check.status),
             };
 
         /// `true`: the check speaks TLS, and accepts any certificate.
         ///
         /// An HTTP check sends `host` as the server's name. A TCP check ends after the handshake.
-        tls: Switch = switch(false), Reload, |check| check.extension.tls;
+        tls: Switch = switch(false), Reload, |check| check.tls;
 
         /// Seconds from one check to the next, give or take a tenth, 1 to 3600.
         interval_s: Number = number(CHECK_INTERVAL_SECONDS_DEFAULT)
             .in_words("2; 60 where a backend is an onion service"), Reload,
-            |check| check.config.interval;
+            |check| check.interval;
 
         /// Seconds that a backend has to answer, 1 to 120.
         timeout_s: Number = number(CHECK_TIMEOUT_SECONDS_DEFAULT)
             .in_words("2; 60 where a backend is an onion service"), Reload,
-            |check| check.config.timeout;
+            |check| check.timeout;
 
         /// Good checks in a row until a backend is up, 1 to 100.
         rise: Number = number(CHECK_RISE_DEFAULT as u64), "good checks in a row", Reload,
-            |check| check.config.rise;
+            |check| check.rise;
 
         /// Bad checks in a row until a backend is down, 1 to 100. A wrong first answer is enough.
         fall: Number = number(CHECK_FALL_DEFAULT as u64), "bad checks in a row", Reload,
-            |check| check.config.fall;
+            |check| check.fall;
 
         /// `true`: a backend that is down gets no stream, even if no other backend is up.
         ///
         /// Otherwise a backend that only answers late is the last resort.
-        strict: Switch = switch(false), Reload, |check| check.extension.strict;
+        strict: Switch = switch(false), Reload, |check| check.is_strict;
     }
 }
 
@@ -282,14 +277,10 @@ fn show_host_names(port: &PortConfig) -> Shown {
 pub(crate) const LANES: [(&str, Verdict); 3] =
     [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
 
-/// The value of `proxy_protocol` for C tor's variant of the PROXY v1 header. `PortConfig` stores
-/// both this value and `"v1"` as `V1`; `ResolvedPort::has_tor_line` distinguishes them.
-pub(crate) const PROXY_PROTOCOL_TOR: &str = "tor";
-
 /// The values of `proxy_protocol`, each with the version of the PROXY header.
 pub(crate) const PROXY_PROTOCOLS: [(&str, Option<ProxyProtocol>); 4] = [
     ("v1", Some(ProxyProtocol::V1)),
     ("v2", Some(ProxyProtocol::V2)),
-    (PROXY_PROTOCOL_TOR, Some(ProxyProtocol::V1)),
+    ("tor", Some(ProxyProtocol::Tor)),
     ("", None),
 ];

@@ -8,14 +8,14 @@
 //! documentation. [`crate::declaration::table`] describes the full syntax.
 
 use crate::declaration::table;
-use crate::full::FullService;
 use crate::kinds::{Number, NumberOrAuto, Switch};
 use crate::schema::{switch, text, unset};
+use crate::service::ServiceConfig;
 use crate::shown::Shown;
 
 table! {
     /// Proof of work: under a flood of introductions, clients that solve a puzzle are served first.
-    RawPow "[service.pow]", Uncommented, of FullService {
+    RawPow "[service.pow]", Uncommented, of ServiceConfig {
         /// `true`: descriptors have a puzzle, whose effort is 0 until introductions queue up.
         /// Cannot be combined with `[ctor]` or `[[service.remote]]`.
         enabled: Switch = switch(false), Reload, |service| service.settings.pow.enabled;

@@ -46,7 +46,7 @@ table! {
         ///
         /// See [A trusted group](docs/reference/keys.md#a-trusted-group).
         trusted_group: Number = unset("no group", "65532"), Restart,
-            |config| config.extension.trusted_group;
+            |config| config.trusted_group;
 
         /// Seconds for which open streams are served after SIGTERM, 0 to 3600. 30 leaves room below
         /// the 90 seconds after which systemd kills. After an upgrade, the time counts from a
@@ -60,7 +60,7 @@ table! {
         /// have ended or `drain_s` is over. Later streams then get two more seconds. With `false`,
         /// a restart refuses new clients for the whole drain.
         drain_serves_new: Switch = switch(true), Reload,
-            |config| !config.extension.drain_refuses_new;
+            |config| config.drain_serves_new;
 
         /// Memory that the process may use: a percentage of the machine's or the cgroup's, or an
         /// amount of at least 32 MiB, as in `"2 GiB"` or `"500 MB"`. Near the limit, circuits
@@ -74,7 +74,7 @@ table! {
         /// Services that may be [added at run time](docs/embedding.md#services-at-run-time), 0 to
         /// 1024; one more is refused. A file that has this key needs no `[[service]]`.
         added_services_max: Number = number(ADDED_SERVICES_DEFAULT as u64), Reload,
-            |config| config.extension.added_services_max() as u64;
+            |config| config.added_services_max as u64;
 
         /// `true`: an address that was served through `outbound_proxy` may be served without a
         /// proxy, so that its guards see this machine's address. `false`: it is refused.
@@ -177,7 +177,7 @@ table! {
         /// `rustbalance check` names the number of guards, and warns if the rate cannot be reached.
         /// Not in single onion mode.
         bandwidth_mbit: Number = unset("relays are used evenly", "400"), Restart,
-            |config| config.extension.bandwidth.map(|bandwidth| bandwidth.mbit);
+            |config| config.turbo.bandwidth_mbit;
 
         /// Tor stacks that the instances share: a number up to that of the instances, or
         /// `"per-instance"`. One stack is one set of guards, and one connection to each of them,
@@ -185,7 +185,7 @@ table! {
         /// more relays know the service's address. They add much bandwidth only with
         /// `bandwidth_mbit`, which chooses their number if this key is absent.
         stacks: NumberOrPerInstance = number(1), Restart, |config| match config.turbo.stacks {
-            _ if config.extension.has_derived_stacks() => Shown::Nothing,
+            _ if config.turbo.has_derived_stacks => Shown::Nothing,
             StackCount::PerInstance => Shown::from("per-instance"),
             StackCount::Number(stacks) => Shown::from(stacks),
         };
@@ -313,7 +313,7 @@ table! {
         /// The file is only read. Its group may read it, and other users may not. See
         /// [a cluster](docs/monitoring.md#a-cluster).
         metrics_token_file: Text = unset("none", "\"/etc/rustbalance/metrics.token\""), Restart,
-            |config| config.extension.metrics_token_file.as_deref();
+            |config| config.admin.metrics_token_file.as_deref();
 
         /// `true`: the dashboard is an onion service as well, for Tor Browser, which reaches no
         /// loopback address. Its name is `dashboard`, and it has a key and an address of its own.

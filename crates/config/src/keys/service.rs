@@ -13,19 +13,19 @@ use rustbalance_proxy::config::{OverLimit, Rate};
 
 use super::{RawPort, RawPow};
 use crate::declaration::table;
-use crate::full::FullService;
 use crate::kinds::{Number, Switch, Text};
 use crate::limits::{
     INTRO_POINTS_DEFAULT, INTRO_POINTS_PER_INSTANCE_DEFAULT, REMOTE_INTERVAL_SECONDS_MAX_DEFAULT,
     REMOTE_INTERVAL_SECONDS_MIN_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, THEFT_CHECK_SECONDS_DEFAULT,
 };
 use crate::schema::{needed, number, subtable, switch, text, unset};
-use crate::settings::{SERVICE_NAME_DEFAULT, Service};
+use crate::service::ServiceConfig;
+use crate::settings::SERVICE_NAME_DEFAULT;
 use crate::shown::{Shown, word};
 
 table! {
     /// One service is one onion address. There may be several of them.
-    RawService [place] "[[service]]", Uncommented, of FullService {
+    RawService [place] "[[service]]", Uncommented, of ServiceConfig {
         /// Name in log and status, and in file names: 1 to 64 of a-z, A-Z, 0-9, `-` and `_`, not
         /// starting with `-`. Each service has its own.
         name: Text = text(SERVICE_NAME_DEFAULT), Reload, |service| service.settings.name.as_str();
@@ -60,7 +60,7 @@ table! {
         /// file that holds anything but an onion address is not replaced; the log and the status
         /// say so.
         hostname_file: Text = unset("no file is written", "\"hostname\""), Reload,
-            |service| service.extension.hostname_file.as_deref();
+            |service| service.hostname_file.as_deref();
 
         /// Introduction points of each instance that keeps any, 1 to 20, at most
         /// `intro_points_max`. 3 is what C tor has: one may fail, and one more, before clients
@@ -73,7 +73,7 @@ table! {
         /// services. In single onion mode the default is all instances.
         intro_instances: Number = unset("as many as fill one descriptor, and the standbys", "1"),
             Reload,
-            |service| service.extension.intro_instances;
+            |service| service.intro_instances;
 
         /// Introduction points in a published descriptor, all instances together, 1 to 20. C tor
         /// clients reject a descriptor with 21. 16 keep it below 30 kB, where the vanguards add-on
@@ -181,7 +181,7 @@ table! {
 
 table! {
     /// Who may reach the service: without `directory`, everybody who knows the address.
-    RawClients "[service.clients]", Uncommented, of FullService {
+    RawClients "[service.clients]", Uncommented, of ServiceConfig {
         /// Makes the service private: only clients with a file `NAME.auth` in this directory, as C
         /// tor has them, can read its descriptor. With an empty directory no client can.
         /// `rustbalance client` adds and removes clients.
@@ -231,7 +231,7 @@ fn show_burst(rate: Option<Rate>) -> Shown {
 }
 
 /// Formats `interval` for `check --explain`, if the service has remote instances.
-fn show_remote_interval(service: &Service, interval: std::time::Duration) -> Shown {
+fn show_remote_interval(service: &ServiceConfig, interval: std::time::Duration) -> Shown {
     Shown::if_some((!service.settings.remotes.is_empty()).then_some(interval))
 }
 

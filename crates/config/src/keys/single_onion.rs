@@ -20,16 +20,16 @@ table! {
         /// For all services of the process and all nodes of a cluster. Needs `location_is_public`.
         ///
         /// See [Single onion mode](docs/tasks/single-onion.md).
-        enabled: Switch = switch(false), Restart, |config| config.single_onion().is_some();
+        enabled: Switch = switch(false), Restart, |config| config.single_onion.is_some();
 
         /// Confirms that this machine's location may become public. Each of the two keys needs the
         /// other.
         location_is_public: Switch = switch(false), Restart,
-            |config| config.single_onion().is_some();
+            |config| config.single_onion.is_some();
 
         /// Onion addresses that were served anonymously, and whose location may become public.
         confirmed: Texts = toml_literal("[]"), Reload, |config| {
-            let addresses = config.single_onion().into_iter().flat_map(|mode| &mode.confirmed);
+            let addresses = config.single_onion.iter().flat_map(|mode| &mode.confirmed);
             Shown::Value(format!("{:?}", addresses.map(ToString::to_string).collect::<Vec<_>>()))
         };
     }

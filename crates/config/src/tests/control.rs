@@ -13,7 +13,7 @@ fn with(lines: &str) -> String {
 
 #[test]
 fn the_control_port_is_off_by_default_and_never_open_or_without_a_login() {
-    assert_eq!(good(MINIMAL).extension.control.listen, None);
+    assert_eq!(good(MINIMAL).control.listen, None);
     assert!(good("[control]\nlisten = \"[::1]:9051\"\ncookie_file = \"c\"").services.is_empty());
     let refusal = |lines: &str| problem(&with(lines), 6, "control.listen");
     assert!(refusal("listen = \"127.0.0.1:9051\"").contains("has no login"));
@@ -50,7 +50,7 @@ fn a_listener_beyond_loopback_and_host_names_are_choices_with_a_warning() {
     let shared = format!("{}[admin]\nlisten = \"127.0.0.1:9051\"", listen("0.0.0.0:9051"));
     assert!(problem(&shared, 6, "control.listen").contains("[admin] has this address"));
     let config = good(&with("allow_hostnames = [\"App\"]"));
-    assert_eq!(config.extension.control.host_names, ["app"]);
+    assert_eq!(config.control.host_names, ["app"]);
     assert!(config.warnings.concat().contains("past Tor"), "{:?}", config.warnings);
 }
 
@@ -58,7 +58,7 @@ fn a_listener_beyond_loopback_and_host_names_are_choices_with_a_warning() {
 fn a_group_has_a_name_or_a_number_or_is_that_of_the_process() {
     let own = nix::unistd::getegid().as_raw();
     for (value, id) in [("\"root\"", 0), ("4711", 4711), ("\"auto\"", own)] {
-        assert_eq!(good(&with(&format!("group = {value}"))).extension.control.group, Some(id));
+        assert_eq!(good(&with(&format!("group = {value}"))).control.group, Some(id));
     }
     for (value, words) in [("\"no-such-group\"", "no group"), ("4294967295", "out of range")] {
         let text = problem(&with(&format!("group = {value}")), 6, "control.group");
@@ -73,5 +73,5 @@ fn the_printed_configuration_has_the_same_control_keys() {
          default_streams_per_circuit_max = 1\ndefault_streams_per_circuit_per_second = 2\n\
          default_bytes_per_circuit_per_second = 3\ndefault_over_limit = \"close\"",
     ));
-    assert_eq!(good(&explain(&config)).extension.control, config.extension.control);
+    assert_eq!(good(&explain(&config)).control, config.control);
 }

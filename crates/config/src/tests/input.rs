@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{MINIMAL, problem, problems, read};
-use crate::Config;
+use crate::FullConfig;
 
 #[test]
 fn a_character_from_a_web_page_is_named() {
@@ -52,7 +52,7 @@ fn a_device_or_a_pipe_without_a_writer_is_refused_by_its_name() {
     let pipe = directory.path().join("pipe");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).expect("there is room");
     for (file, words) in [(Path::new("/dev/zero"), "not a regular file"), (&pipe, "pipe")] {
-        let said = Config::load(file).expect_err("it is none").to_string();
+        let said = FullConfig::load(file).expect_err("it is none").to_string();
         assert!(said.starts_with(&*file.to_string_lossy()) && said.contains(words), "{said}");
     }
 }

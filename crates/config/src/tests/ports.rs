@@ -9,7 +9,6 @@ use rustbalance_proxy::config::{
 
 use super::{MINIMAL, good, problem};
 use crate::explain::explain;
-use crate::full::CheckExtension;
 
 /// The one port of a minimal configuration with these lines below it.
 fn port(lines: &str) -> PortConfig {
@@ -107,12 +106,8 @@ fn a_check_with_tls_and_a_status_belongs_to_its_port_and_is_explained() {
     let full = good(&format!("{MINIMAL}[service.port.check]\ntls = true\nstatus = 401\n"));
     let check = full.services[0].ports[0].check.as_ref().expect("a check");
     assert!(matches!(check.request, CheckRequest::Http { .. }));
-    let checks = full.extension.service(&full.services[0].settings.name).checks;
-    assert_eq!(
-        checks,
-        [(80, CheckExtension { tls: true, status: Some(401), strict: false })].into()
-    );
-    assert_eq!(good(&explain(&full)).extension, full.extension);
+    assert_eq!((check.tls, check.status, check.is_strict), (true, Some(401), false));
+    assert_eq!(good(&explain(&full)).services[0].ports, full.services[0].ports);
 }
 
 #[test]
@@ -120,12 +115,15 @@ fn checks_are_tcp_unless_they_ask_for_something() {
     let tcp = port("[service.port.check]").check.expect("a check");
     let (second, rise, fall) = (Duration::from_secs(1), 2, 3);
     let (interval, timeout) = (2 * second, 2 * second);
-    assert_eq!(tcp, CheckConfig { request: CheckRequest::Tcp, interval, timeout, rise, fall });
+    assert_eq!(
+        tcp,
+        CheckConfig { rise, fall, ..CheckConfig::new(CheckRequest::Tcp, interval, timeout) }
+    );
     let lines = "[service.port.check]\npath = \"/health\"\nhost = \"app\"\ninterval_s = 5\n\
                  timeout_s = 1\nrise = 1\nfall = 9";
     let request = CheckRequest::Http { path: "/health".to_owned(), host: "app".to_owned() };
     let (interval, timeout, rise, fall) = (5 * second, second, 1, 9);
-    let expected = CheckConfig { request, interval, timeout, rise, fall };
+    let expected = CheckConfig { rise, fall, ..CheckConfig::new(request, interval, timeout) };
     assert_eq!(port(lines).check, Some(expected));
 
     for (wrong, line, key) in [
@@ -173,7 +171,7 @@ fn a_listener_leads_to_a_port_of_a_service() {
         proxy_protocol: false,
         backlog: 4096,
     };
-    assert_eq!((config.config.listens, config.config.warnings), (vec![expected], Vec::new()));
+    assert_eq!((config.listens, config.warnings), (vec![expected], Vec::new()));
     let open = good(&listen("address = \"192.0.2.1:90\"\nvirtual = 80"));
     assert!(open.warnings[0].contains("past Tor"), "{:?}", open.warnings);
 

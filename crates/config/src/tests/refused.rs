@@ -187,6 +187,6 @@ fn single_onion_mode_needs_both_keys_and_the_circuit_engine() {
         assert!(found.iter().any(|one| one.reason.contains(words)), "{lines}: {found:?}");
     }
     let config = read(&with(&format!("{both}\nconfirmed = [{ONION:?}]"))).expect("it is right");
-    assert_eq!(config.single_onion().map(|mode| mode.confirmed.len()), Some(1));
-    assert!(read(&with("")).expect("it is right").single_onion().is_none());
+    assert_eq!(config.single_onion.as_ref().map(|mode| mode.confirmed.len()), Some(1));
+    assert!(read(&with("")).expect("it is right").single_onion.is_none());
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use rustbalance_config::Config;
+use rustbalance_config::{FullConfig, workload};
 use rustbalance_vault::file::is_protected;
 
 use super::change::{apply, rollback};
@@ -124,7 +124,10 @@ impl Tree {
                     address = \"127.0.0.1:20000\"\nvirtual = 80\n";
         let file = self.root.path().join("rustbalance.toml");
         std::fs::write(&file, text).expect("it is ours");
-        Machine::at(self.root.path(), Some(&Config::load(&file).expect("it is right").workload()))
+        Machine::at(
+            self.root.path(),
+            Some(&workload(&FullConfig::load(&file).expect("it is right"))),
+        )
     }
 
     /// `tune apply`.

@@ -53,7 +53,7 @@ fn inherit(release: &str) -> (Value, PathBuf, ServiceSettings) {
     whole_file::replace(&path, text).expect("there is room");
     let config = FullConfig::load(&path).expect("the file is right");
     let checked = definition.check(key, &config, &Handlers::default()).expect("it can be served");
-    let settings = checked.resolved.settings;
+    let settings = checked.config.settings;
     assert_eq!(checked.keys.onion_address().to_string(), read("address").trim());
     assert_eq!(settings.name, "mirror");
     (handed_on, directory, settings)

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::change_lock::ChangeError;
 use crate::command::RunCommand;
 use crate::registry::ServiceShared;
-use rustbalance_config::builder::ServiceBuilder;
+use rustbalance_config::builder::{ServiceBuilder, service_table};
 use rustbalance_config::{ConfigError, Problem};
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_vault::MasterKey;
@@ -61,8 +61,7 @@ pub enum ServiceError {
          it; add it to the configuration of every node"
     )]
     InCluster,
-    /// The process runs no instance itself (it only uses C tor daemons or remote instances), or it
-    /// was started without `Launch`.
+    /// The process runs no instance itself (it only uses C tor daemons or remote instances).
     #[error("an added service needs an instance in this process; set [turbo] instances")]
     NoInstance,
     /// No added service has this name or address.
@@ -92,13 +91,12 @@ impl NewService {
     /// Describe a service that gets a newly generated key, unless [`NewService::key`] sets one.
     /// `service` must not name a key file.
     pub fn new(service: ServiceBuilder) -> NewService {
-        NewService::from_table(service.into_table())
+        NewService::from_table(service_table(service))
     }
 
     /// As [`NewService::new`], from a `[[service]]` table. If the table has no `name`, the process
     /// chooses a name.
-    #[doc(hidden)]
-    pub fn from_table(table: toml::Table) -> NewService {
+    pub(crate) fn from_table(table: toml::Table) -> NewService {
         NewService { table, key: None, clients: Vec::new(), is_bound: false }
     }
 

@@ -20,8 +20,8 @@ impl AdminHandler {
     /// address cannot be bound, the onion services keep running, and the bind is retried. In an
     /// upgrade, the old process keeps the dashboard's port until the new one is ready.
     pub(crate) async fn serve_dashboard(self: &Arc<AdminHandler>) {
-        let ProcessContext { lifecycle, options, .. } = &*self.process;
-        let Some(address) = options.dashboard else {
+        let ProcessContext { lifecycle, config, .. } = &*self.process;
+        let Some(address) = config.admin.listen else {
             return std::future::pending().await;
         };
         lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
@@ -33,7 +33,7 @@ impl AdminHandler {
                 let draining = lifecycle.wait_until(|state| state.command() >= RunCommand::Drain);
                 let listen = (address, DASHBOARD_SOCKET);
                 let state_dir = self.process.state_dir.path();
-                let hosts = options.dashboard_hosts.clone();
+                let hosts = config.admin.hosts.clone();
                 let token = shared_token.clone();
                 let ended = http::serve(hosts, token, listen, state_dir, source, draining).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
@@ -65,8 +65,8 @@ impl AdminHandler {
     /// Reads the token of `[admin] metrics_token_file`. A bad file is logged as an error, and does
     /// not keep the server from starting.
     fn shared_metrics_token(&self) -> Option<Arc<Token>> {
-        let path = self.process.components.extension.borrow().metrics_token_file.clone()?;
-        let token = load_metrics_token(&path).inspect_err(|text| tracing::error!("{text}"));
+        let path = self.process.config.admin.metrics_token_file.as_ref()?;
+        let token = load_metrics_token(path).inspect_err(|text| tracing::error!("{text}"));
         token.ok().map(Arc::new)
     }
 }

@@ -27,8 +27,8 @@ impl LocalNode {
     /// Returns the ports of this node's configured services.
     pub(super) fn own_ports(&self) -> ServicePorts {
         let entry = |service: &Arc<ServiceShared>| {
-            let resolved = service.resolved.lock();
-            let ports = resolved.ports.iter().map(|port| &port.config);
+            let config = service.config.lock();
+            let ports = config.ports.iter();
             (
                 service.onion.clone(),
                 ports.map(|port| (port.virtual_first, port.virtual_last)).collect(),

@@ -16,7 +16,7 @@ use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::node::{Node, SeenSwap};
 use rustbalance_cluster::state::State;
-use rustbalance_config::{Cluster as Config, HydraMode};
+use rustbalance_config::{ClusterConfig, HydraMode};
 use rustbalance_onion::status::LiveDescriptor;
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::roulette::grace::{Grace, Visibility};
@@ -34,14 +34,14 @@ pub(super) fn is_selected(state: &State, id: MemberId) -> bool {
 }
 
 /// The selection rules from `[cluster.roulette]` and `[cluster.hydra]`.
-pub(super) fn rules(config: &Config, is_draw_auto: bool) -> Rules {
+pub(super) fn rules(config: &ClusterConfig) -> Rules {
     #[cfg(feature = "fault-injection")]
     let epoch = crate::fault::epoch().unwrap_or(config.roulette.epoch);
     #[cfg(not(feature = "fault-injection"))]
     let epoch = config.roulette.epoch;
     Rules {
         level: config.roulette.level,
-        draw: if is_draw_auto { Rules::DRAW_AUTO } else { usize::from(config.roulette.draw) },
+        draw: config.roulette.draw.map_or(Rules::DRAW_AUTO, usize::from),
         epoch,
         standby: match config.hydra.mode {
             HydraMode::Off => 0,

@@ -23,7 +23,10 @@ pub(super) fn command(
     let grants_keys =
         matches!(command, ClusterCommand::Ticket { grant, .. } if grant != ClusterGrant::None);
     let answer = components.cluster.command(command);
-    let Some(config) = components.added.config().filter(|_| grants_keys) else { return answer };
+    if !grants_keys {
+        return answer;
+    }
+    let config = components.config.borrow().clone();
     let complete = move |ticket: String| {
         with_settings(&ticket, &config).unwrap_or_else(|error| {
             tracing::warn!("this ticket cannot configure a node: {error}");

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use rustbalance_config::builder::{PortBuilder, ServiceBuilder};
-use rustbalance_config::full::AddOnionDefaults;
+use rustbalance_config::AddOnionDefaults;
+use rustbalance_config::builder::{PortBuilder, ServiceBuilder, service_table};
 use rustbalance_config::tor_pow::queue_rate_and_burst;
 use rustbalance_proxy::config::{BackendAddress, OverLimit};
 use rustbalance_proxy::limits::RESOLVE_STEADY_SECONDS_MAX;
@@ -38,7 +38,7 @@ pub(super) fn new_service(request: OnionRequest, defaults: &AddOnionDefaults) ->
     if request.has_pow.unwrap_or(defaults.has_pow) {
         service = service.set("pow", pow_table(&request, defaults));
     }
-    let mut table = service.into_table();
+    let mut table = service_table(service);
     // Without a name in the table, the service gets a generated name when it is added.
     table.remove("name");
     let mut service = NewService::from_table(table);
@@ -95,7 +95,7 @@ fn pow_table(request: &OnionRequest, defaults: &AddOnionDefaults) -> toml::Table
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_config::full::AddOnionDefaults;
+    use rustbalance_config::AddOnionDefaults;
     use rustbalance_proxy::config::OverLimit;
     use rustbalance_torcontrol::{OnionRequest, OnionTarget};
     use rustbalance_vault::client_keys::ClientKey;
@@ -142,12 +142,14 @@ mod tests {
 
     #[test]
     fn a_default_holds_where_the_command_says_nothing() {
-        let mut defaults = AddOnionDefaults::default();
-        defaults.has_pow = true;
-        defaults.streams_max = Some(7);
-        defaults.streams_per_second = Some(8);
-        defaults.bytes_per_second = Some(9);
-        defaults.over_limit = OverLimit::Close;
+        let defaults = AddOnionDefaults {
+            has_pow: true,
+            pow_queue_rate: None,
+            streams_max: Some(7),
+            streams_per_second: Some(8),
+            bytes_per_second: Some(9),
+            over_limit: OverLimit::Close,
+        };
         let table = |streams_max: u16, pow: &str| {
             format!(
                 "streams_per_circuit_max = {streams_max}\nstreams_per_circuit_per_second = 8\n\

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_config::full::{ControlAddress, ControlKeys};
+use rustbalance_config::{ControlAddress, ControlConfig};
 use rustbalance_onion::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
@@ -43,7 +43,8 @@ struct ControlConnections {
 /// returns.
 pub(super) async fn serve(controlled: ControlledProcess) {
     let process = Arc::clone(&controlled.process);
-    let ProcessContext { lifecycle, controllers, control_keys: keys, .. } = &*process;
+    let ProcessContext { lifecycle, controllers, config, .. } = &*process;
+    let keys = &config.control;
     let Some(address) = &keys.listen else { return std::future::pending().await };
     let server = Arc::new(ControlServer::new(controlled));
     let (paused, paused_connections) = mpsc::channel(CONTROL_CONNECTIONS_MAX);
@@ -194,7 +195,7 @@ impl ControlConnections {
 /// failure here is only logged, and does not stop the services.
 async fn open(
     address: &ControlAddress,
-    keys: &ControlKeys,
+    keys: &ControlConfig,
     is_upgrade: bool,
 ) -> (ControlListener, Arc<ControlSecrets>) {
     let repeats = Repeats::new();

@@ -61,12 +61,12 @@ impl Controlled for ControlledProcess {
     }
 
     fn host_names(&self) -> &[String] {
-        &self.process.control_keys.host_names
+        &self.process.config.control.host_names
     }
 
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
         let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
-        let service = new_service(request, &self.process.control_keys.defaults);
+        let service = new_service(request, &self.process.config.control.defaults);
         let added_services = Arc::clone(&self.process.components.added);
         let result = on_own_thread(move || added_services.add(service)).await;
         match result.map_err(|error| refused(&error))? {
@@ -114,7 +114,7 @@ impl Controlled for ControlledProcess {
     }
 
     fn socks_address(&self) -> Option<SocketAddr> {
-        self.process.control_keys.socks_address
+        self.process.config.control.socks_address
     }
 
     fn events(&self) -> broadcast::Receiver<ControlEvent> {

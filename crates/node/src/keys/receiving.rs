@@ -4,13 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rustbalance_config::resolved::ResolvedService;
+use rustbalance_config::ServiceConfig;
 
 /// A service whose keys come from another node.
 #[derive(Clone, Debug)]
 pub struct ReceivingService {
     /// The configuration with which the service starts once its keys have arrived.
-    pub resolved: ResolvedService,
+    pub config: ServiceConfig,
     /// The file in which a received master key is stored.
     pub key_file: PathBuf,
     /// The file in which received credentials are stored. Credentials allow publishing for some
@@ -23,6 +23,6 @@ pub struct ReceivingService {
 impl ReceivingService {
     /// The service's name.
     pub fn name(&self) -> &str {
-        &self.resolved.settings.name
+        &self.config.settings.name
     }
 }

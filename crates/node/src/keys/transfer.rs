@@ -310,7 +310,7 @@ impl HostServices for KeyTransfer {
                 Some(at) => {
                     services[at].settings.insert("key".to_owned(), "cluster".to_owned());
                 }
-                None => services.push(common_settings(&receiver.resolved.settings, None)),
+                None => services.push(common_settings(&receiver.config.settings, None)),
             }
         }
         services
@@ -511,7 +511,7 @@ impl KeyTransfer {
         if existing.is_none()
             && let Some(receiver) = receiver
         {
-            self.registry.add(vec![self.registry.make(receiver.resolved, keys, Vec::new())?]);
+            self.registry.add(vec![self.registry.make(receiver.config, keys, Vec::new())?]);
             self.listeners.update_daemon_listeners()?;
         }
         Ok(Some(format!("service {name:?}: {how}")))

@@ -28,7 +28,7 @@ use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
-use rustbalance_config::{Config, Service};
+use rustbalance_config::{FullConfig, ServiceConfig};
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::config::Unlock;
@@ -161,7 +161,7 @@ pub async fn on_own_thread<T: Send + 'static>(
 }
 
 /// Returns the file from which a service's keys are read, according to the configuration.
-pub fn source(config: &Config, service: &Service) -> KeySource {
+pub fn source(config: &FullConfig, service: &ServiceConfig) -> KeySource {
     match &service.credentials_path {
         Some(path) => KeySource::Credentials(path.clone(), config.vault.warn_before),
         None => {
@@ -180,7 +180,11 @@ pub fn source(config: &Config, service: &Service) -> KeySource {
 /// Returns the address of the keys that were `found` for a service. That of sealed keys is known
 /// only from a file: `rustbalance key seal` writes one next to the keys, and `save_address`
 /// writes one to the state directory.
-pub fn address_of(config: &Config, service: &Service, found: &Found) -> Option<OnionAddress> {
+pub fn address_of(
+    config: &FullConfig,
+    service: &ServiceConfig,
+    found: &Found,
+) -> Option<OnionAddress> {
     if let Found::Keys(keys) = found {
         return Some(keys.onion_address());
     }
@@ -189,8 +193,8 @@ pub fn address_of(config: &Config, service: &Service, found: &Found) -> Option<O
 }
 
 /// Returns the name and the key file of each configured service.
-pub fn sources(config: &Config) -> Vec<(String, KeySource)> {
-    let entry = |service: &Service| (service.settings.name.clone(), source(config, service));
+pub fn sources(config: &FullConfig) -> Vec<(String, KeySource)> {
+    let entry = |service: &ServiceConfig| (service.settings.name.clone(), source(config, service));
     config.services.iter().map(entry).collect()
 }
 
@@ -211,8 +215,8 @@ impl SealedKeysContext<'_> {
     /// A sentence on why the service cannot run with locked keys.
     pub fn keys(
         &self,
-        config: &Config,
-        service: &Service,
+        config: &FullConfig,
+        service: &ServiceConfig,
         found: Found,
     ) -> Result<Arc<ServiceKeys>, String> {
         let name = &service.settings.name;
@@ -347,7 +351,7 @@ impl Vault {
 
     /// Use the key files of a reloaded configuration. The caller holds the guard of
     /// [`Self::lock_count`].
-    pub fn reconfigure(&self, config: &Config) {
+    pub fn reconfigure(&self, config: &FullConfig) {
         *self.sources.lock() = sources(config);
         self.inspected.lock().clear();
         self.stored_periods.send_replace(config.vault.stored_periods);

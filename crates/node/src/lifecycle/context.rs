@@ -1,14 +1,17 @@
 //! Defines [`ProcessContext`], on which the steps of the life cycle act. The module `start` makes
 //! the context, and the tasks of the control thread share it.
 
-use rustbalance_config::full::ControlKeys;
+use std::sync::Arc;
+
+use rustbalance_config::FullConfig;
+use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::StateDir;
 use tokio::sync::watch;
 
 use super::Lifecycle;
 use super::passed_connections::ConnectionHandOver;
-use crate::options::Options;
 use crate::progress::Progress;
+use crate::resources::Resources;
 use crate::wiring::Components;
 
 /// A process's components, its life cycle, and the settings that only a restart changes.
@@ -19,11 +22,11 @@ pub(crate) struct ProcessContext {
     pub(crate) components: Components,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) state_dir: StateDir,
-    /// The options of the start. The fields `services`, `key_files` and `unlocker` are empty,
-    /// because the components have taken their values.
-    pub(crate) options: Options,
-    /// The control port's settings (`[control]`), as they were at the start.
-    pub(crate) control_keys: ControlKeys,
+    /// The configuration of the start. `Components::config` has the one in force.
+    pub(crate) config: Arc<FullConfig>,
+    pub(crate) resources: Resources,
+    /// The program's log, if commands may read it.
+    pub(crate) log_book: Option<Arc<dyn LogBook>>,
     /// `false` in a program's test, which reaches no Tor network.
     pub(crate) uses_tor: bool,
     /// Reports the process's state, such as readiness, to the `Running` handle.
@@ -35,6 +38,6 @@ pub(crate) struct ProcessContext {
 impl ProcessContext {
     /// Whether the process is configured as a node of a cluster.
     pub(crate) fn is_node(&self) -> bool {
-        self.options.cluster.0.enabled
+        self.config.cluster.enabled
     }
 }

@@ -37,7 +37,7 @@ impl ProcessContext {
     /// cluster.
     pub(crate) async fn drain(&self) {
         let drain_clients = async {
-            let idle_limit = IdleLimit::new(self.options.drain);
+            let idle_limit = IdleLimit::new(self.config.drain);
             tokio::select! {
                 () = self.run_drain_steps(&idle_limit) => {}
                 () = self.lifecycle.wait_until(|state| state.command() == RunCommand::Stop) => {}
@@ -74,7 +74,7 @@ impl ProcessContext {
     }
 
     async fn perform(&self, step: DrainStep, idle_limit: &Arc<IdleLimit>) {
-        let time_max = self.options.drain;
+        let time_max = self.config.drain;
         match step {
             DrainStep::NotBegun | DrainStep::Finished => std::future::pending().await,
             DrainStep::Successor => {
@@ -161,7 +161,7 @@ impl ProcessContext {
                 sleep(Duration::from_millis(limits::DRAIN_MOVING_POLL_MS)).await;
                 log_idle_cuts(idle_limit);
                 for shared in registry.all() {
-                    eviction::close_idle_for(&shared.service, self.options.drain);
+                    eviction::close_idle_for(&shared.service, self.config.drain);
                 }
             }
         };
@@ -178,7 +178,7 @@ impl ProcessContext {
     /// starts its own daemons only then, so theirs are the streams that get no more than `drain_s`.
     pub(crate) async fn wait_for_end_of_daemons(&self) {
         self.lifecycle.wait_until(|state| state.drain_step() == DrainStep::MovingStreams).await;
-        sleep(self.options.drain).await;
+        sleep(self.config.drain).await;
         if self.has_daemons() {
             tracing::warn!("the old process ends its C tor daemons, and cuts their streams");
         }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::registry::ServiceRegistry;
-use rustbalance_config::{Config, FullConfig};
+use rustbalance_config::FullConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
 
@@ -28,7 +28,7 @@ impl TakeOver {
 }
 
 pub(crate) fn find_predecessor(
-    _: &Config,
+    _: &FullConfig,
     _: &ArtiSettings,
     _: u16,
 ) -> Result<Option<Predecessor>, String> {

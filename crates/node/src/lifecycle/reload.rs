@@ -15,18 +15,17 @@ use std::sync::Arc;
 use crate::change_lock::{ChangeError, ChangeLock};
 use crate::command::{ChangeKind, RunCommand};
 use crate::keys::vault::{SealedKeysContext, VaultError};
-use crate::registry::{ServiceRegistry, ServiceShared, needs_new_generation, reconfigure};
-use rustbalance_config::full::ConfigExtension;
-use rustbalance_config::{FullConfig, restart};
+use crate::registry::{
+    KeyedService, ServiceRegistry, ServiceShared, needs_new_generation, reconfigure,
+};
+use rustbalance_config::{FullConfig, restart, workload};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
 use rustbalance_vault::unlock::Found;
-use tokio::sync::watch;
 
-use super::service_options::wanted_services;
+use super::wanted_services::wanted_services;
 use crate::error::{Cause, Error, ErrorKind};
 use crate::notice::Notice;
-use crate::options::{KeyedService, ServiceOptions};
 use crate::preflight::{existing_keys, unused_socket_warnings};
 use crate::wiring::Components;
 
@@ -51,7 +50,7 @@ impl Components {
     pub(crate) fn reload(
         &self,
         config: &FullConfig,
-        started_with: Option<&FullConfig>,
+        started_with: &FullConfig,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, Error> {
         self.check_reloadable(config, started_with)?;
@@ -119,16 +118,15 @@ impl Components {
         }
         let mut changes =
             change_services(registry, change_lock, wanted.keyed).map_err(change_error)?;
-        self.extension.send_replace(config.extension.clone());
+        self.set_config(config);
         self.hostname_files.refresh();
         self.cluster.reconfigure(wanted.receiving);
         self.vault.reconfigure(config);
         self.hydra.configure(config.hydra);
-        added.set_config(config);
         drop(lock_count_guard);
         // `turbo` changes the number of instances at run time. Its engine is the kind of instance
         // whose number it changes: in-process instances, or C tor daemons (`Engine::Ctor`).
-        let options = turbo_options(&config.workload());
+        let options = turbo_options(&workload(config));
         if turbo.engine() != options.map(|options| options.engine) {
             notify(Notice::Warning(restart::zero_notice("[turbo] instances")));
         } else if let Some(options) = options {
@@ -142,6 +140,18 @@ impl Components {
         changes.listeners = listeners.apply(listens).map_err(listen_error)?;
         listeners.update_daemon_listeners().map_err(listen_error)?;
         Ok(changes)
+    }
+
+    /// Makes `config` the configuration in force. `[admin]`, `[arti]` and `[cluster]` keep their
+    /// earlier values, since only a restart changes them.
+    fn set_config(&self, config: &FullConfig) {
+        let mut config = config.clone();
+        self.config.send_modify(|in_force| {
+            config.admin = in_force.admin.clone();
+            config.arti = in_force.arti.clone();
+            config.cluster = in_force.cluster.clone();
+            *in_force = Arc::new(config);
+        });
     }
 }
 
@@ -158,21 +168,6 @@ fn listen_error(error: impl Into<Cause>) -> Error {
     Error::from_cause(ErrorKind::Address, error).transient()
 }
 
-/// Takes `change_lock`, and changes the registry's services to `wanted`.
-pub(crate) fn set_services(
-    registry: &ServiceRegistry,
-    change_lock: &ChangeLock,
-    wanted: Vec<ServiceOptions>,
-    extension: &watch::Sender<ConfigExtension>,
-) -> Result<Changes, ChangeError> {
-    let _one_at_a_time = change_lock.begin()?;
-    if wanted.is_empty() {
-        return Err(ChangeError::NoService);
-    }
-    let wanted = wanted.into_iter().map(|service| service.resolve(&extension.borrow())).collect();
-    change_services(registry, change_lock, wanted)
-}
-
 /// Change the registry's services to `wanted`. The caller holds `change_lock`.
 fn change_services(
     registry: &ServiceRegistry,
@@ -186,30 +181,30 @@ fn change_services(
     let mut updates = Vec::new();
     let mut kept_onions = Vec::new();
     let mut key_updates = Vec::new();
-    for KeyedService { resolved, keys } in wanted {
-        let name = resolved.settings.name.clone();
+    for KeyedService { config, keys } in wanted {
+        let name = config.settings.name.clone();
         let onion = keys.onion_address().to_string();
         let generations: Vec<Arc<ServiceShared>> =
             running.iter().filter(|generation| generation.onion == onion).cloned().collect();
         kept_onions.push(onion);
-        updates.push((generations.clone(), resolved.clone()));
+        updates.push((generations.clone(), config.clone()));
         match generations.last() {
-            Some(newest) if !needs_new_generation(newest, &resolved) => {
+            Some(newest) if !needs_new_generation(newest, &config) => {
                 key_updates.push((Arc::clone(newest), keys));
                 continue;
             }
             Some(_) => changes.changed.push(name),
             None => changes.added.push(name),
         }
-        new_generations.push(registry.make(resolved, keys, generations)?);
+        new_generations.push(registry.make(config, keys, generations)?);
     }
     // From here on nothing fails.
     for (service, keys) in key_updates {
         service.set_keys(keys);
         registry.configure_clients(&service);
     }
-    for (generations, resolved) in updates {
-        reconfigure(&generations, &resolved);
+    for (generations, config) in updates {
+        reconfigure(&generations, &config);
     }
     for removed in running.iter().filter(|generation| !kept_onions.contains(&generation.onion)) {
         if removed.command() == RunCommand::Serve {
@@ -234,15 +229,14 @@ mod tests {
     use crate::daemons::{DaemonOptions, Daemons};
     use crate::listeners::Listeners;
     use crate::registry::testing::{keys, registry, service, settings};
-    use rustbalance_proxy::config::{
-        BackendAddress, CircuitLimits, ListenConfig, PortConfig, PortTarget,
-    };
+    use rustbalance_config::ServiceConfig;
+    use rustbalance_proxy::config::{BackendAddress, ListenConfig, PortConfig, PortTarget};
     use rustbalance_proxy::passed::PassedSockets;
     use rustbalance_proxy::status::{BackendCommand, BackendState};
-    use tokio::sync::watch;
 
     use super::{
-        ChangeError, ChangeLock, Changes, RunCommand, ServiceOptions, ServiceRegistry, set_services,
+        ChangeError, ChangeLock, Changes, KeyedService, RunCommand, ServiceRegistry,
+        change_services,
     };
     use crate::lifecycle::Lifecycle;
     use crate::lifecycle::machine::LifecycleMachine;
@@ -264,8 +258,9 @@ mod tests {
 
     impl Process {
         /// Serve the `wanted` services from now on.
-        fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
-            set_services(&self.registry, &self.change_lock, wanted, &watch::Sender::default())
+        fn set_services(&self, wanted: Vec<KeyedService>) -> Result<Changes, ChangeError> {
+            let _one_at_a_time = self.change_lock.begin()?;
+            change_services(&self.registry, &self.change_lock, wanted)
         }
 
         /// Returns an empty set of listeners.
@@ -276,13 +271,9 @@ mod tests {
     }
 
     /// Returns a service with `points` introduction points, whose key is the file `key`.
-    fn options(directory: &Path, key: &str, name: &str, points: u8) -> ServiceOptions {
-        ServiceOptions {
-            settings: settings(name, points),
-            ports: Vec::new(),
-            circuit_limits: CircuitLimits::default(),
-            keys: keys(directory, key),
-        }
+    fn keyed(directory: &Path, key: &str, name: &str, points: u8) -> KeyedService {
+        let config = ServiceConfig::new(settings(name, points), Vec::new());
+        KeyedService { config, keys: keys(directory, key) }
     }
 
     /// The names of `services`.
@@ -295,13 +286,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let at = directory.path();
         let process = process(at);
-        let change = |wanted: Vec<ServiceOptions>| process.set_services(wanted);
-        let as_before = change(vec![options(at, "a", "a", 3), options(at, "b", "b", 3)]);
+        let change = |wanted: Vec<KeyedService>| process.set_services(wanted);
+        let as_before = change(vec![keyed(at, "a", "a", 3), keyed(at, "b", "b", 3)]);
         assert_eq!(as_before.expect("it serves"), Changes::default());
         assert_eq!(process.registry.all().len(), 2);
 
         // Another key under an old name, and an old key under another name.
-        let changes = change(vec![options(at, "c", "a", 3), options(at, "b", "new", 3)]);
+        let changes = change(vec![keyed(at, "c", "a", 3), keyed(at, "b", "new", 3)]);
         let expected = Changes {
             added: names(&["a"]),
             changed: names(&["new"]),
@@ -328,7 +319,7 @@ mod tests {
         assert!(all[2].take_control_part().expect("no publisher runs").replaces.is_empty());
 
         // Again before the first change has been published: both older generations are replaced.
-        let changes = change(vec![options(at, "b", "new", 2)]);
+        let changes = change(vec![keyed(at, "b", "new", 2)]);
         let expected =
             Changes { changed: names(&["new"]), removed: names(&["a"]), ..Changes::default() };
         assert_eq!(changes.expect("it serves"), expected);
@@ -344,9 +335,9 @@ mod tests {
         let address = BackendAddress::Unix(at.join("app.sock"));
         let with = |points| {
             let target = PortTarget::backends([address.clone()]);
-            let ports = vec![PortConfig::new(80, target)];
-            let [a, b] = ["a", "b"].map(|key| options(at, key, key, points));
-            vec![ServiceOptions { ports, ..a }, b]
+            let [mut a, b] = ["a", "b"].map(|key| keyed(at, key, key, points));
+            a.config.ports = vec![PortConfig::new(80, target)];
+            vec![a, b]
         };
         process.set_services(with(3)).expect("it serves");
         let proxy = Arc::clone(&process.registry.all()[0].proxy);
@@ -368,7 +359,7 @@ mod tests {
         for state in [LifecycleMachine::taking_over(), LifecycleMachine::new()] {
             process.lifecycle.update(|machine| *machine = state);
             std::fs::create_dir_all(&unused).expect("there is room");
-            process.set_services(vec![options(at, "a", "a", 3)]).expect("the process serves");
+            process.set_services(vec![keyed(at, "a", "a", 3)]).expect("the process serves");
             assert_eq!(unused.exists(), state.is_successor());
         }
     }
@@ -429,15 +420,14 @@ mod tests {
         let at = directory.path();
         let process = process(at);
         let refused = |wanted| process.set_services(wanted).expect_err("it is refused");
-        assert!(matches!(refused(Vec::new()), ChangeError::NoService));
         process
             .lifecycle
             .update(|machine| machine.offer(OfferFacts::default()))
             .expect("it serves");
-        assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::HandingOver));
+        assert!(matches!(refused(vec![keyed(at, "a", "a", 4)]), ChangeError::HandingOver));
         process.lifecycle.update(|machine| machine.hand_over(HandOverEvent::Failed));
         process.lifecycle.update(|machine| machine.drain(false));
-        assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::Ending));
+        assert!(matches!(refused(vec![keyed(at, "a", "a", 4)]), ChangeError::Ending));
         let all = process.registry.all();
         let commands: Vec<_> = all.iter().map(|generation| generation.command()).collect();
         assert_eq!(commands, [RunCommand::Serve; 2]);

@@ -2,34 +2,37 @@
 //! the old process is called the *predecessor*.
 //!
 //! The thread that launches the process calls [`find_predecessor`], [`open_state_dir`],
-//! [`prepare_with_config`] and [`start_data_cores`], in this order. The control thread then runs
+//! [`prepare`] and [`start_data_cores`], in this order. The control thread then runs
 //! [`run_steps`], and calls [`wait_until_may_publish`] once it has the Tor directory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::change_lock::ChangeLock;
 use crate::cluster::Cluster;
 use crate::cores::Cores;
 use crate::daemons::{self, Daemons};
 use crate::hydra::Hydra;
-use crate::keys::vault::Vault;
+use crate::keys::vault::{Vault, sources};
 use crate::link_ports;
 use crate::listeners::Listeners;
-use crate::memory::Memory;
-use crate::registry::{Common, ServiceRegistry};
+use crate::memory::{Memory, MemoryBudget};
+use crate::registry::{Common, KeyedService, ServiceRegistry};
 use crate::stacks::Stacks;
 use crate::turbo::Turbo;
 use futures::FutureExt as _;
 use rustbalance_circuit::crypto::Backend;
-use rustbalance_config::full::ConfigExtension;
-use rustbalance_config::{Config, FullConfig};
+use rustbalance_config::FullConfig;
 use rustbalance_host::sizing::choice;
 use rustbalance_link::CoreGroup;
 use rustbalance_onion::Instances;
 use rustbalance_onion::publish::revision::RevisionError;
+use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ListenerError;
-use rustbalance_tor::{ArtiSettings, GuardPlan};
+use rustbalance_proxy::passed::PassedSockets;
+use rustbalance_tor::GuardPlan;
 use rustbalance_torcontrol::limits::CONTROL_EVENTS_MAX;
+use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::unlock::Unlocker;
 use tokio::sync::{broadcast, watch};
@@ -39,17 +42,34 @@ use super::context::ProcessContext;
 use super::machine::LifecycleMachine;
 use super::steps::{StartStep, StepOutcome};
 use super::upgrade::{self, Predecessor, TakeOver};
+use super::wanted_services::WantedServices;
 use crate::added::AddedServices;
 use crate::data_core::DataCore;
 use crate::data_cores::DataCores;
 use crate::error::{Error, ErrorKind};
 use crate::limits;
 use crate::notice::Notice;
-use crate::options::{KeyedService, Options, TurboOptions, WantedServices};
 use crate::preflight::admin_sockets;
 use crate::progress::Progress;
+use crate::resources::Resources;
 use crate::state_files::is_disk_full;
 use crate::wiring::Components;
+
+/// What the program that starts a process gives to it, besides the configuration.
+#[derive(Debug)]
+pub(crate) struct ProgramInputs {
+    /// The backends that the program implements itself (`handler:NAME`).
+    pub(crate) handlers: Handlers,
+    /// Sockets for listeners that are already bound.
+    pub(crate) sockets: PassedSockets,
+    /// Decrypts sealed key files.
+    pub(crate) unlocker: Unlocker,
+    /// Returns the allocator's cached memory of the calling thread to the kernel.
+    pub(crate) trim: Option<fn()>,
+    pub(crate) log_book: Option<Arc<dyn LogBook>>,
+    /// `false` in a program's test, which reaches no Tor network.
+    pub(crate) uses_tor: bool,
+}
 
 /// Why a start was refused.
 #[derive(Debug, thiserror::Error)]
@@ -80,14 +100,14 @@ pub enum StartError {
 /// Returns the old process, if an upgrade was requested and such a process runs. Otherwise checks
 /// that the admin socket's path is free.
 pub(crate) fn find_predecessor(
-    config: &Config,
-    arti: &ArtiSettings,
-    stacks: u16,
+    config: &FullConfig,
+    resources: &Resources,
     take_over: bool,
     notify: &mut impl FnMut(Notice),
 ) -> Result<Option<Predecessor>, Error> {
     if take_over {
-        let found = upgrade::find_predecessor(config, arti, stacks).map_err(refused)?;
+        let found = upgrade::find_predecessor(config, &resources.arti, resources.stacks)
+            .map_err(refused)?;
         if found.is_some() {
             return Ok(found);
         }
@@ -98,80 +118,65 @@ pub(crate) fn find_predecessor(
     Ok(None)
 }
 
-/// Opens the state directory. Also returns `arti`, adapted to this process's rights there.
+/// Opens the state directory. Also returns `resources`, adapted to this process's rights there.
 pub(crate) fn open_state_dir(
-    config: &Config,
-    arti: ArtiSettings,
-    turbo: Option<TurboOptions>,
+    config: &FullConfig,
+    resources: Resources,
     predecessor: Option<&Predecessor>,
-) -> Result<(StateDir, ArtiSettings), Error> {
+) -> Result<(StateDir, Resources), Error> {
     if predecessor.is_some() {
         // The old process still holds the locks. So open the state directory without locking it,
         // and let arti only read its state for now.
         let state_dir = StateDir::beside(&config.state_dir).map_err(state_dir_error)?;
-        return Ok((state_dir, arti.sharing_state()));
+        return Ok((state_dir, Resources { arti: resources.arti.sharing_state(), ..resources }));
     }
     let state_dir = StateDir::take(&config.state_dir).map_err(state_dir_error)?;
     // `rustbalance turbo` stores the operator's choice of the number of instances in a file. Log
     // that choice if it still applies; otherwise remove the file.
-    choice::log_or_remove(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
-    Ok((state_dir, arti))
+    choice::log_or_remove(&config.state_dir, resources.turbo.and_then(|turbo| turbo.chosen));
+    Ok((state_dir, resources))
 }
 
-/// Calls [`prepare`] for a process that has a configuration. In an upgrade, the process also gets
-/// the services that were added to the old process at run time.
-pub(crate) fn prepare_with_config(
+/// Creates the directories of the managed C tor daemons, and the components. Starts no thread. In
+/// an upgrade, the process also gets the services that were added to the old process at run time.
+pub(crate) fn prepare(
+    config: FullConfig,
+    resources: Resources,
     state_dir: StateDir,
-    options: Options,
+    program: ProgramInputs,
     wanted: WantedServices,
-    config: &FullConfig,
     predecessor: Option<&Predecessor>,
 ) -> Result<ProcessContext, Error> {
     let imported = match predecessor {
-        Some(old) => upgrade::import_services(old, config, &options.handlers).map_err(refused)?,
+        Some(old) => upgrade::import_services(old, &config, &program.handlers).map_err(refused)?,
         None => Vec::new(),
     };
-    let mut process = prepare(state_dir, options, wanted, config.extension.clone(), predecessor)
-        .map_err(start_error)?;
-    let components = &mut process.components;
-    components.added.set_config(config);
-    components.added.import(imported).map_err(|error| {
-        refused(format!("cannot take over a service that was added at run time: {error}"))
-    })?;
-    let file = config.file.as_ref().filter(|file| file.is_file());
-    let file = file.and_then(|file| std::path::absolute(file).ok());
-    components.config_file = file.and_then(|file| file.into_os_string().into_string().ok());
-    Ok(process)
-}
-
-/// Creates the directories of the managed C tor daemons, and the components. Starts no thread.
-pub(crate) fn prepare(
-    state_dir: StateDir,
-    mut options: Options,
-    wanted: WantedServices,
-    extension: ConfigExtension,
-    predecessor: Option<&Predecessor>,
-) -> Result<ProcessContext, StartError> {
-    let (cluster, _) = &options.cluster;
-    if cluster.enabled && wanted.is_empty() {
-        return Err(StartError::NoService);
+    if config.cluster.enabled && wanted.is_empty() {
+        return Err(start_error(StartError::NoService));
     }
-    let daemons = 1..=options.daemons.instances;
-    daemons::make_directories(state_dir.path(), daemons).map_err(StartError::Daemons)?;
+    daemons::make_directories(state_dir.path(), 1..=resources.daemons.instances)
+        .map_err(|text| start_error(StartError::Daemons(text)))?;
     let machine =
         predecessor.map_or_else(LifecycleMachine::new, |_| LifecycleMachine::taking_over());
     let lifecycle = Lifecycle::new(machine);
-    let control_keys = extension.control.clone();
-    let components = make_components(&state_dir, &mut options, wanted, extension, &lifecycle)?;
+    let config = Arc::new(config);
+    let log_book = program.log_book.clone();
+    let uses_tor = program.uses_tor;
+    let components = make_components(&config, &resources, &state_dir, program, wanted, &lifecycle)
+        .map_err(start_error)?;
+    components.added.import(imported).map_err(|error| {
+        refused(format!("cannot take over a service that was added at run time: {error}"))
+    })?;
     let services = components.registry.all_configured();
     let onions = services.iter().map(|service| service.onion.clone()).collect();
     Ok(ProcessContext {
         components,
         lifecycle,
         state_dir,
-        options,
-        control_keys,
-        uses_tor: true,
+        config,
+        resources,
+        log_book,
+        uses_tor,
         progress: watch::Sender::new(Progress { onions, ..Progress::default() }),
         controllers: Default::default(),
     })
@@ -186,7 +191,7 @@ pub(crate) fn start_data_cores(process: &ProcessContext) -> Result<(), StartErro
     // The new process of an upgrade does this later: the old process still uses the listeners'
     // addresses and the files.
     if process.lifecycle.state().owns_state_dir() {
-        components.listeners.set(&process.options.listens)?;
+        components.listeners.set(&process.config.listens)?;
         components.registry.erase_unused_points();
         components.added.erase_unused_files();
     }
@@ -225,31 +230,32 @@ fn finish_step(process: &ProcessContext, step: StartStep) {
 
 /// Make the components. No thread runs yet.
 fn make_components(
+    config: &Arc<FullConfig>,
+    resources: &Resources,
     state_dir: &StateDir,
-    options: &mut Options,
+    program: ProgramInputs,
     wanted: WantedServices,
-    extension: ConfigExtension,
     lifecycle: &Lifecycle,
 ) -> Result<Components, StartError> {
-    let core_count = options.plan.data.len();
-    let core_count_u16 = u16::try_from(core_count).unwrap_or(u16::MAX);
-    let stack_count = options.stacks.clamp(1, core_count_u16);
-    let source_count = u16::try_from(options.source_addresses.len()).unwrap_or(u16::MAX);
-    let cores = Arc::new(make_cores(options, core_count, stack_count));
-    let instance_count = if options.in_process { core_count_u16 } else { 0 };
+    let ProgramInputs { handlers, sockets, unlocker, trim, .. } = program;
+    let core_count = u16::try_from(resources.cpus.data.len()).unwrap_or(u16::MAX);
+    let stack_count = resources.stacks.clamp(1, core_count);
+    let source_count = u16::try_from(config.turbo.source_addresses.len()).unwrap_or(u16::MAX);
+    let cores = Arc::new(make_cores(config, resources, stack_count));
+    let instance_count = if resources.in_process { core_count } else { 0 };
     // Leave room for the data cores that `Turbo` starts when it adds instances at run time.
-    let cores_max = core_count_u16.max(limits::INSTANCES_MAX);
+    let cores_max = core_count.max(limits::INSTANCES_MAX);
     let instances = Arc::new(Instances::new(instance_count, cores_max));
     let change_lock = Arc::new(lifecycle.new_change_lock());
     // `Hydra` (flood detection) keeps some instances unpublished, as replacements. It is created
     // before the services, so that they never publish those instances.
-    let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
-    let registry = make_registry(state_dir, options, wanted.keyed, &instances)?;
-    let memory = Arc::new(Memory::new(options.memory, &registry.common().overload));
-    let daemons = Arc::new(Daemons::new(options.daemons.clone(), &registry));
-    let listeners = Listeners::new(cores_max.into(), options.sockets.clone(), &registry, &daemons);
-    let listeners = Arc::new(listeners);
-    let stacks = Arc::new(Stacks::new(GuardPlan::new(stack_count, source_count), &options.arti));
+    let hydra = Arc::new(Hydra::new(config.hydra, &instances, &cores, &change_lock));
+    let registry = make_registry(state_dir, resources, handlers, wanted.keyed, &instances)?;
+    let budget = MemoryBudget { max: resources.memory_bytes_max, trim };
+    let memory = Arc::new(Memory::new(budget, &registry.common().overload));
+    let daemons = Arc::new(Daemons::new(resources.daemons.clone(), &registry));
+    let listeners = Arc::new(Listeners::new(cores_max.into(), sockets, &registry, &daemons));
+    let stacks = Arc::new(Stacks::new(GuardPlan::new(stack_count, source_count), &resources.arti));
     let template = DataCore {
         number: 0,
         cpu: None,
@@ -258,23 +264,20 @@ fn make_components(
         registry: Arc::clone(&registry),
         instances: Arc::clone(&instances),
         cores_with_thread: Arc::default(),
-        serves_listeners_only: !options.in_process,
+        serves_listeners_only: !resources.in_process,
         listeners: Arc::clone(&listeners),
-        arti: options.arti.clone(),
+        arti: resources.arti.clone(),
         command: lifecycle.commands(),
     };
-    let data_cores = Arc::new(DataCores::new(template, options.plan.clone()));
+    let data_cores = Arc::new(DataCores::new(template, resources.cpus.clone()));
     let threads = Arc::clone(&data_cores);
-    let turbo = Turbo::new(options.turbo, threads, &cores, &daemons, &registry, &change_lock);
-    let unlocker = std::mem::replace(&mut options.unlocker, Unlocker::closed());
-    let files = std::mem::take(&mut options.key_files);
-    let vault = Vault::new(unlocker, files, options.stored_periods, &registry, &change_lock);
-    vault.requires_approval.store(options.requires_approval, Ordering::Relaxed);
-    let vault = Arc::new(vault);
-    let (config, _) = &options.cluster;
-    let waiting = wanted.receiving;
-    let is_auto = extension.is_draw_auto;
-    let node = Cluster::new(config, is_auto, waiting, &registry, &change_lock, &listeners, &vault);
+    let turbo = Turbo::new(resources.turbo, threads, &cores, &daemons, &registry, &change_lock);
+    let vault = make_vault(config, unlocker, &registry, &change_lock);
+    let receiving = wanted.receiving;
+    let node =
+        Cluster::new(&config.cluster, receiving, &registry, &change_lock, &listeners, &vault);
+    let in_force = watch::Sender::new(Arc::clone(config));
+    let added = AddedServices::new(&registry, &change_lock, lifecycle.commands(), &in_force);
     Ok(Components {
         vault,
         cluster: Arc::new(node.map_err(StartError::Cluster)?),
@@ -284,15 +287,15 @@ fn make_components(
         hydra,
         stacks,
         bootstrap: Arc::default(),
-        added: Arc::new(AddedServices::new(&registry, &change_lock, lifecycle.commands())),
+        added: Arc::new(added),
         registry,
         instances,
         change_lock,
         daemons,
         listeners,
         memory,
-        extension: watch::Sender::new(extension),
-        config_file: None,
+        config: in_force,
+        config_file: absolute_file(config),
         hostname_files: Arc::default(),
         events: Arc::default(),
         recent: Arc::default(),
@@ -301,34 +304,54 @@ fn make_components(
     })
 }
 
-fn make_cores(options: &Options, core_count: usize, stack_count: u16) -> Cores {
+fn make_cores(config: &FullConfig, resources: &Resources, stack_count: u16) -> Cores {
     let group = CoreGroup::new();
     group.set_stacks(stack_count);
-    group.set_sources(options.source_addresses.clone());
-    Cores::new(group, core_count, options.io, options.io_falls_back, options.spin)
+    group.set_sources(config.turbo.source_addresses.clone());
+    let core_count = resources.cpus.data.len();
+    Cores::new(group, core_count, resources.io, resources.io_falls_back, config.turbo.spin)
+}
+
+fn make_vault(
+    config: &FullConfig,
+    unlocker: Unlocker,
+    registry: &Arc<ServiceRegistry>,
+    change_lock: &Arc<ChangeLock>,
+) -> Arc<Vault> {
+    let periods = config.vault.stored_periods;
+    let vault = Vault::new(unlocker, sources(config), periods, registry, change_lock);
+    vault.requires_approval.store(config.vault.requires_approval, Ordering::Relaxed);
+    Arc::new(vault)
+}
+
+/// Returns the absolute path of the configuration's file, if it has come from one.
+fn absolute_file(config: &FullConfig) -> Option<String> {
+    let file = config.file.as_ref().filter(|file| file.is_file())?;
+    std::path::absolute(file).ok()?.into_os_string().into_string().ok()
 }
 
 /// Make the registry with `services`.
 fn make_registry(
     state_dir: &StateDir,
-    options: &Options,
+    resources: &Resources,
+    handlers: Handlers,
     services: Vec<KeyedService>,
     instances: &Arc<Instances>,
 ) -> Result<Arc<ServiceRegistry>, StartError> {
     let common = Common {
         state_dir: state_dir.path().to_owned(),
-        daemons: Arc::new(watch::channel((1..=options.daemons.instances).collect()).0),
+        daemons: Arc::new(watch::channel((1..=resources.daemons.instances).collect()).0),
         instances: Arc::clone(instances),
         overload: Arc::default(),
-        handlers: options.handlers.clone(),
+        handlers,
         onion_clients: Arc::default(),
-        is_single_onion: options.arti.is_single_onion(),
+        is_single_onion: resources.arti.is_single_onion(),
     };
     if common.is_single_onion {
         tracing::warn!("single onion mode: relays and clients can learn where this machine is");
     }
     let registry = Arc::new(ServiceRegistry::new(common));
-    let make = |service: KeyedService| registry.make(service.resolved, service.keys, Vec::new());
+    let make = |service: KeyedService| registry.make(service.config, service.keys, Vec::new());
     registry.add(services.into_iter().map(make).collect::<Result<_, _>>()?);
     Ok(registry)
 }

@@ -28,7 +28,7 @@ mod version;
 pub(crate) use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::services::{self, InheritedService};
 pub(crate) use rustbalance_admin::upgrade::Predecessor;
-use rustbalance_config::{Config, FullConfig};
+use rustbalance_config::FullConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
 use rustbalance_vault::control_port;
@@ -45,7 +45,7 @@ use crate::added::{CheckedService, ServiceDefinition};
 /// # Errors
 /// A sentence for the operator that says what prevents the upgrade.
 pub(crate) fn find_predecessor(
-    config: &Config,
+    config: &FullConfig,
     arti: &ArtiSettings,
     stacks: u16,
 ) -> Result<Option<Predecessor>, String> {
@@ -82,7 +82,7 @@ pub(crate) fn import_services(
     let import = || -> Result<Vec<_>, Box<dyn std::error::Error>> {
         // First the detached services, then the services that end with a controller's connection.
         let mut services = services::inherit(&config.admin_socket(), false)?;
-        if config.extension.control.listen.is_some() {
+        if config.control.listen.is_some() {
             services.extend(services::inherit(&config.admin_socket(), true)?);
         }
         services.into_iter().map(check).collect()

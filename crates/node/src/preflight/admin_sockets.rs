@@ -6,24 +6,24 @@ use std::path::Path;
 
 use rustbalance_admin::http::token::{Token, TokenError};
 use rustbalance_admin::{AdminError, http};
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 use rustbalance_types::socket_file;
 use rustbalance_types::state_dir::StateDirError;
 
 use crate::error::Cause;
 
-fn is_socket_in_state_dir(config: &Config) -> bool {
+fn is_socket_in_state_dir(config: &FullConfig) -> bool {
     config.admin_socket().parent() == Some(&*config.state_dir)
 }
 
 /// Check that the admin socket's path is free; the error is a sentence for the operator.
-pub(crate) fn check_socket(config: &Config) -> Result<(), String> {
+pub(crate) fn check_socket(config: &FullConfig) -> Result<(), String> {
     rustbalance_admin::check(&config.admin_socket(), is_socket_in_state_dir(config))
         .map_err(|error| error.to_string())
 }
 
 /// Returns a sentence for the operator if another process listens at the admin socket.
-pub(crate) fn running_process_problem(config: &Config) -> Option<String> {
+pub(crate) fn running_process_problem(config: &FullConfig) -> Option<String> {
     let socket = config.admin_socket();
     let in_state_dir = is_socket_in_state_dir(config);
     match rustbalance_admin::check(&socket, in_state_dir) {
@@ -43,7 +43,7 @@ fn has_listener(socket: &Path) -> bool {
 }
 
 /// Returns the reason why the dashboard cannot bind its address, if there is one.
-pub(crate) fn dashboard_problem(config: &Config) -> Option<Cause> {
+pub(crate) fn dashboard_problem(config: &FullConfig) -> Option<Cause> {
     http::check(config.admin.listen?).err().map(Cause::from)
 }
 

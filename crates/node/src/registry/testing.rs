@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rustbalance_config::resolved::ResolvedService;
+use rustbalance_config::ServiceConfig;
 use rustbalance_onion::ServiceSettings;
 use rustbalance_vault::{MasterKey, ServiceKeys};
 
@@ -40,6 +40,6 @@ pub fn service_with_keys(
     keys: Arc<ServiceKeys>,
     name: &str,
 ) -> Arc<ServiceShared> {
-    let resolved = ResolvedService::new(settings(name, 3));
-    registry.make(resolved, keys, Vec::new()).expect("no counters yet")
+    let config = ServiceConfig::new(settings(name, 3), Vec::new());
+    registry.make(config, keys, Vec::new()).expect("no counters yet")
 }

@@ -25,9 +25,8 @@ impl Running {
         let begun = self.components.change_lock.begin();
         let _one_at_a_time =
             begun.map_err(|error| Error::from_cause(ErrorKind::Busy, error).transient())?;
-        if let Some(config) = self.components.added.config() {
-            check_provided_key(&config, service, &key)?;
-        }
+        let config = self.components.config.borrow().clone();
+        check_provided_key(&config, service, &key)?;
         let provided = self.components.vault.provide(service, key);
         provided.map_err(|error| Error::from_cause(ErrorKind::Key, error))
     }

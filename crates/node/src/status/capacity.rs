@@ -27,13 +27,13 @@ pub(super) fn add_limit(status: &mut FullStatus, components: &Components) {
     let Some(capacity) = &mut status.capacity else { return };
     let turbo = &status.turbo_status;
     let stacks = &components.stacks;
-    let extension = components.extension.borrow();
+    let configured = &components.config.borrow().turbo;
     let plan = CapacityPlan {
         instances: turbo.instances,
         stacks: stacks.count(),
         sources: stacks.plan().sources(),
         is_weighted: stacks.is_weighted,
-        has_explicit_stacks: !extension.has_derived_stacks()
+        has_explicit_stacks: !configured.has_derived_stacks
             && (stacks.is_weighted || stacks.count() > 1),
     };
     capacity.limit = limit(capacity);

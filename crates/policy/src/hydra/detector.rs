@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_types::role::Role;
 
-use crate::hydra::Hydra;
+use crate::hydra::HydraConfig;
 use crate::hydra::peers::NodeStanding;
 use crate::limits;
 
@@ -58,7 +58,7 @@ pub struct Detector {
     baseline: f64,
     /// Set while the rate is high. A short pause does not clear it.
     high_period: Option<HighRatePeriod>,
-    /// How long the rate has been high, up to [`Hydra::hold`], the time after which a high rate can
+    /// How long the rate has been high, up to [`HydraConfig::hold`], after which a high rate can
     /// count as a flood. A pause reduces this value by only a fraction of the pause's length, so
     /// that an intermittent flood is detected too.
     high_for: Duration,
@@ -105,7 +105,7 @@ impl Detector {
     }
 
     /// Updates the baseline and [`Self::is_flooded`] from the instance's current counters.
-    pub fn poll(&mut self, counts: Counts, now: Instant, rules: &Hydra) {
+    pub fn poll(&mut self, counts: Counts, now: Instant, rules: &HydraConfig) {
         let sample = FloodSample { at: now, counts };
         let Some(last) = self.last.replace(sample) else { return };
         let since_last = now.saturating_duration_since(last.at);
@@ -147,7 +147,7 @@ impl Detector {
     /// Whether the rate has just become high, and the introductions since then have done harm.
     /// [`Self::is_harmed`] measures a longer window, in which earlier, harmless traffic could hide
     /// that harm.
-    fn is_harmed_since_rise(&self, now: FloodSample, rules: &Hydra) -> bool {
+    fn is_harmed_since_rise(&self, now: FloodSample, rules: &HydraConfig) -> bool {
         self.high_period.as_ref().is_some_and(|HighRatePeriod { start, .. }| {
             let window = now.at.saturating_duration_since(start.at);
             // Starting `failed` and `waiting` at `u64::MAX` makes their increase zero, so they are
@@ -162,7 +162,7 @@ impl Detector {
 
     /// Whether introductions have done harm since `harm_window_start`. Starts a new window when the
     /// current one has reached its maximum length.
-    fn is_harmed(&mut self, now: FloodSample, last: FloodSample, rules: &Hydra) -> bool {
+    fn is_harmed(&mut self, now: FloodSample, last: FloodSample, rules: &HydraConfig) -> bool {
         let since = self.harm_window_start.get_or_insert(last);
         let window = now.at.saturating_duration_since(since.at);
         let harmed = window >= rules.hold && has_harmed(&since.counts, &now.counts, window, rules);
@@ -174,7 +174,7 @@ impl Detector {
 }
 
 /// Whether the introductions between two samples have done harm.
-fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bool {
+fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &HydraConfig) -> bool {
     let delta = |counter: fn(&Counts) -> u64| counter(to).saturating_sub(counter(from));
     let is_harmful = |part: u64, total: u64| {
         part > 0 && part.saturating_mul(100) >= total.saturating_mul(u64::from(rules.harm_percent))

@@ -12,7 +12,7 @@ use rustbalance_types::allowance::Allowance;
 use rustbalance_types::role::Role;
 
 use crate::hydra::peers::NodeStanding;
-use crate::hydra::{Hydra, HydraMode, HydraState};
+use crate::hydra::{HydraConfig, HydraMode, HydraState};
 use crate::limits;
 
 /// A snapshot of one in-process instance of a service.
@@ -163,7 +163,7 @@ impl Swaps {
         &mut self,
         locals: &[LocalSnapshot],
         standing: NodeStanding,
-        rules: &Hydra,
+        rules: &HydraConfig,
         now: Instant,
     ) -> (RoleChanges, HydraState) {
         let is_node_published = standing.may_be_published();
@@ -210,7 +210,7 @@ impl Swaps {
         &mut self,
         number: usize,
         locals: &[LocalSnapshot],
-        rules: &Hydra,
+        rules: &HydraConfig,
         now: Instant,
     ) -> Result<RoleChanges, Refused> {
         let successor = self.check(number, locals, rules, now)?;
@@ -232,7 +232,7 @@ impl Swaps {
         &mut self,
         number: usize,
         locals: &[LocalSnapshot],
-        rules: &Hydra,
+        rules: &HydraConfig,
         now: Instant,
     ) -> Result<usize, Refused> {
         let local = locals.iter().find(|local| local.number == number).ok_or(Refused::Unknown)?;
@@ -269,7 +269,7 @@ impl Swaps {
         &mut self,
         locals: &[LocalSnapshot],
         standing: NodeStanding,
-        rules: &Hydra,
+        rules: &HydraConfig,
         now: Instant,
     ) -> RoleChanges {
         let closes_all = standing.is_replaced() && std::mem::take(&mut self.was_published);
@@ -342,7 +342,7 @@ impl Swaps {
     fn publish_fewer(
         &mut self,
         locals: &[LocalSnapshot],
-        rules: &Hydra,
+        rules: &HydraConfig,
         now: Instant,
     ) -> RoleChanges {
         let mut published: Vec<&LocalSnapshot> =
@@ -364,7 +364,7 @@ impl Swaps {
 }
 
 /// Returns how many instances should be published: all but the configured standbys.
-fn published_target(locals: &[LocalSnapshot], rules: &Hydra) -> usize {
+fn published_target(locals: &[LocalSnapshot], rules: &HydraConfig) -> usize {
     let standby = match rules.mode {
         HydraMode::Off => 0,
         _ => usize::from(rules.standby).min(locals.len().saturating_sub(1)),
@@ -374,7 +374,11 @@ fn published_target(locals: &[LocalSnapshot], rules: &Hydra) -> usize {
 
 /// Publishes standbys, if too few instances are published. If there is neither a published instance
 /// nor a standby, falls back on replaced and closed instances.
-fn publish_more(locals: &[LocalSnapshot], is_node_published: bool, rules: &Hydra) -> RoleChanges {
+fn publish_more(
+    locals: &[LocalSnapshot],
+    is_node_published: bool,
+    rules: &HydraConfig,
+) -> RoleChanges {
     let count = |role: Role| locals.iter().filter(|local| local.role == role).count();
     let published = count(Role::Named);
     let is_candidate = |local: &&LocalSnapshot| match local.role {

@@ -18,7 +18,7 @@ use crate::{ServiceProxy, health};
 /// A quick check.
 pub(super) fn check(request: CheckRequest) -> CheckConfig {
     let (interval, timeout) = (Duration::from_millis(20), Duration::from_millis(500));
-    CheckConfig { request, interval, timeout, rise: 2, fall: 2 }
+    CheckConfig { rise: 2, fall: 2, ..CheckConfig::new(request, interval, timeout) }
 }
 
 /// A proxy whose backend is checked, and the task that checks it.

@@ -271,13 +271,9 @@ async fn a_backend_that_hangs_is_found_by_its_check_and_keeps_the_streams_it_has
             held.push(connection);
         }
     });
-    let check = CheckConfig {
-        request: CheckRequest::Http { path: "/".to_owned(), host: "localhost".to_owned() },
-        interval: Duration::from_millis(20),
-        timeout: Duration::from_millis(100),
-        rise: 2,
-        fall: 2,
-    };
+    let request = CheckRequest::Http { path: "/".to_owned(), host: "localhost".to_owned() };
+    let (interval, timeout) = (Duration::from_millis(20), Duration::from_millis(100));
+    let check = CheckConfig { rise: 2, fall: 2, ..CheckConfig::new(request, interval, timeout) };
     let target = PortTarget::backends([its_address, address]);
     let proxy =
         ServiceProxy::new(vec![PortConfig { target, check: Some(check), ..port_80(Vec::new()) }]);

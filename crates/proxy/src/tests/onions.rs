@@ -134,7 +134,7 @@ async fn an_onion_service_is_not_checked_before_there_is_tor_and_at_once_from_th
     let pipes = Arc::new(Pipes(Mutex::default(), watch::Sender::new(true)));
     let minute = Duration::from_secs(60);
     let request = CheckRequest::Tcp;
-    let check = CheckConfig { request, interval: minute, timeout: minute, rise: 1, fall: 1 };
+    let check = CheckConfig::new(request, minute, minute);
     let proxy = proxy(&pipes, 80, |port| PortConfig { check: Some(check.clone()), ..port });
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     for _ in 0..100 {
@@ -152,7 +152,7 @@ async fn a_check_opens_a_stream_and_asks_where_it_is_to() {
     let pipes = Arc::new(Pipes::default());
     let second = Duration::from_secs(1);
     let request = CheckRequest::Http { path: "/up".to_owned(), host: "abc.onion".to_owned() };
-    let check = CheckConfig { request, interval: second, timeout: second * 60, rise: 1, fall: 1 };
+    let check = CheckConfig::new(request, second, second * 60);
     let proxy = proxy(&pipes, 80, |port| PortConfig { check: Some(check.clone()), ..port });
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     let (_, _, mut service) = pipes.next().await;

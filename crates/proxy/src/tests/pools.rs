@@ -14,7 +14,7 @@ use super::checks::{check, once};
 use super::support::{begin, closed_port, listen, port_80, serve, soon};
 use crate::activity::now_ms;
 use crate::config::{
-    BackendAddress, BackendConfig, Balance, CheckRequest, PortConfig, PortTarget, ResolvedPort,
+    BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, PortConfig, PortTarget,
     Verdict,
 };
 use crate::limits::NAME_OMISSIONS_MAX;
@@ -123,8 +123,9 @@ async fn a_slow_backend_comes_after_a_backup_and_never_after_a_wrong_status() {
         proxy.set_order(&slow.address.to_string(), None, command);
         assert_eq!(visit(&proxy, [0]).await, names);
     }
-    for (is_check_strict, names) in [(true, "-"), (false, "s")] {
-        proxy.set_resolved_ports(vec![ResolvedPort { is_check_strict, ..port.clone().into() }]);
+    for (is_strict, names) in [(true, "-"), (false, "s")] {
+        let check = port.check.clone().map(|check| CheckConfig { is_strict, ..check });
+        proxy.set_ports(vec![PortConfig { check, ..port.clone() }]);
         assert_eq!(visit(&proxy, [0]).await, names);
     }
     slow.answer.send_replace((503, SLOW.1));

@@ -11,7 +11,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::checks::{check, once};
 use super::support::port_80;
-use crate::config::{BackendAddress, CheckConfig, CheckRequest, PortConfig, ResolvedPort};
+use crate::config::{BackendAddress, CheckConfig, CheckRequest, PortConfig};
 use crate::{ServiceProxy, health};
 
 /// The bytes before an Ed25519 seed in PKCS #8 (RFC 8410, section 7).
@@ -46,12 +46,10 @@ fn tls_server() -> BackendAddress {
 }
 
 /// Returns the result of the first check of a new TLS server.
-async fn first_result(request: CheckRequest, check_tls: bool, check_status: Option<u16>) -> String {
+async fn first_result(request: CheckRequest, tls: bool, status: Option<u16>) -> String {
     let timeout = std::time::Duration::from_secs(30);
-    let check = Some(CheckConfig { timeout, ..check(request) });
-    let proxy = ServiceProxy::new(Vec::new());
-    let config = PortConfig { check, ..port_80(vec![tls_server()]) };
-    proxy.set_resolved_ports(vec![ResolvedPort { check_tls, check_status, ..config.into() }]);
+    let check = Some(CheckConfig { timeout, tls, status, ..check(request) });
+    let proxy = ServiceProxy::new(vec![PortConfig { check, ..port_80(vec![tls_server()]) }]);
     tokio::spawn(health::watch(Arc::downgrade(&proxy)));
     once(&proxy, |status| status.check.is_some()).await.check.expect("it was checked")
 }

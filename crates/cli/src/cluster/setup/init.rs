@@ -13,7 +13,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, ensure};
 use rustbalance_admin::client;
 use rustbalance_cluster::files::{self, StoredMembership};
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 
 use super::config_file::ConfigFile;
 use super::installation::{Installation, check_listen, wait_for_node};
@@ -80,13 +80,13 @@ fn add_tables(file: &mut ConfigFile, args: &InitArgs) {
 }
 
 /// Whether the process that runs `file` is in a cluster, or searches for the other nodes of one.
-fn is_member(config: &Config, file: &Path) -> anyhow::Result<bool> {
+fn is_member(config: &FullConfig, file: &Path) -> anyhow::Result<bool> {
     let status = status_of_process(config, file)?;
     Ok(status["cluster"]["role"].as_str().is_some_and(|role| role != "outside"))
 }
 
 /// Returns the status of the running process, which must have loaded `file`.
-fn status_of_process(config: &Config, file: &Path) -> anyhow::Result<serde_json::Value> {
+fn status_of_process(config: &FullConfig, file: &Path) -> anyhow::Result<serde_json::Value> {
     let status = client::status_of_any_version(&config.admin_socket())?;
     let running_file = status["config_file"].as_str();
     ensure!(
@@ -98,7 +98,7 @@ fn status_of_process(config: &Config, file: &Path) -> anyhow::Result<serde_json:
 }
 
 /// Checks that a process runs `file`, and is no node yet.
-fn check_process(config: &Config, file: &Path) -> anyhow::Result<()> {
+fn check_process(config: &FullConfig, file: &Path) -> anyhow::Result<()> {
     ensure!(
         status_of_process(config, file)?["cluster"].is_null(),
         "this process is a node already, with other settings; see `rustbalance cluster status`"
@@ -107,7 +107,7 @@ fn check_process(config: &Config, file: &Path) -> anyhow::Result<()> {
 }
 
 /// Stores a cluster of this machine alone, unless the machine remembers other nodes.
-fn store_cluster(config: &Config) -> anyhow::Result<()> {
+fn store_cluster(config: &FullConfig) -> anyhow::Result<()> {
     let machine = files::identity(&config.state_dir)?.public();
     let is_alone = |stored: StoredMembership| {
         stored.lost.is_empty() && stored.known().iter().all(|known| *known == machine)

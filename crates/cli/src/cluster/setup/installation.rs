@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use rustbalance_admin::client;
 use rustbalance_admin::status::ClusterStatus;
 use rustbalance_config::place::SYSTEM_STATE_DIR;
-use rustbalance_config::{Config, FullConfig};
+use rustbalance_config::{FullConfig, from_backends};
 use rustbalance_node::cluster;
 use rustbalance_types::clock;
 
@@ -66,10 +66,10 @@ impl Installation {
 }
 
 /// Returns the configuration of `--config`, or else one with the default state directory.
-pub(super) fn find_config(target: &Target) -> anyhow::Result<Config> {
+pub(super) fn find_config(target: &Target) -> anyhow::Result<FullConfig> {
     match &target.config {
-        Some(file) => Ok(with_unit_state_dir(FullConfig::load(file)?, file)?.config),
-        None => Ok(Config::from_backends(&[], true)),
+        Some(file) => Ok(with_unit_state_dir(FullConfig::load(file)?, file)?),
+        None => Ok(from_backends(&[], true)),
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Fails if the node could not bind its address.
-pub(super) fn check_listen(config: &Config) -> anyhow::Result<()> {
+pub(super) fn check_listen(config: &FullConfig) -> anyhow::Result<()> {
     let Some(address) = config.cluster.listen else { return Ok(()) };
     std::net::TcpListener::bind(address).map(drop).map_err(|error| {
         anyhow!("cannot listen at {address}: {error}; give --listen a free address of this machine")
@@ -91,7 +91,7 @@ pub(super) fn check_listen(config: &Config) -> anyhow::Result<()> {
 
 /// Waits until the process answers as a node whose status meets `condition`.
 pub(super) fn wait_for_node(
-    config: &Config,
+    config: &FullConfig,
     condition: impl Fn(&ClusterStatus) -> bool,
 ) -> anyhow::Result<ClusterStatus> {
     let started = clock::now();

@@ -15,7 +15,7 @@ use rustbalance_cluster::files::{self, StoredMembership};
 use rustbalance_cluster::ticket::{self, Grant, Ticket, TicketError};
 use rustbalance_config::import::escape::shell_word;
 use rustbalance_config::node_settings::NodeSettings;
-use rustbalance_config::{Config, DASHBOARD_SERVICE};
+use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_node::preflight::{self, Lasts};
 use rustbalance_proxy::config::PortTarget;
 use rustbalance_types::clock;
@@ -111,7 +111,7 @@ fn is_from_package(services: &toml::Value) -> bool {
 }
 
 /// Whether a node runs. Fails if a process runs that is no node.
-fn is_node_running(config: &Config) -> anyhow::Result<bool> {
+fn is_node_running(config: &FullConfig) -> anyhow::Result<bool> {
     refuse_other_process(config).map_err(|error| anyhow!("{error}"))?;
     match client::status(&config.admin_socket()) {
         Ok(status) if status.cluster.is_some() => Ok(true),
@@ -124,10 +124,10 @@ fn is_node_running(config: &Config) -> anyhow::Result<bool> {
 /// Checks that single onion mode is on only if both the cluster and the operator want it.
 fn check_single_onion(
     tables: &toml::Table,
-    config: &Config,
+    config: &FullConfig,
     args: &JoinArgs,
 ) -> anyhow::Result<()> {
-    if config.single_onion().is_some() {
+    if config.single_onion.is_some() {
         ensure!(
             tables.contains_key("single_onion"),
             "the cluster is anonymous; remove [single_onion] from this machine's configuration"
@@ -142,7 +142,7 @@ fn check_single_onion(
 }
 
 /// Fails if a service has keys: its address would be lost, or mistaken for the cluster's.
-fn check_no_keys(config: &Config) -> anyhow::Result<()> {
+fn check_no_keys(config: &FullConfig) -> anyhow::Result<()> {
     ensure!(
         StoredMembership::load(&config.state_dir)?.is_none(),
         "this machine is a node already, with other settings; join without --listen"
@@ -161,7 +161,7 @@ fn check_no_keys(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Makes those of the cluster's checks of a ticket that need no member.
-fn check_ticket(ticket: &Ticket, config: &Config) -> anyhow::Result<()> {
+fn check_ticket(ticket: &Ticket, config: &FullConfig) -> anyhow::Result<()> {
     let machine = files::identity(&config.state_dir)?.public();
     ensure!(ticket.holder == Some(machine), TicketError::OtherMachine);
     check_expiry(ticket.until, clock::wall())
@@ -180,8 +180,8 @@ fn check_expiry(until: u64, now: SystemTime) -> anyhow::Result<()> {
     }
 }
 
-fn check_start(config: &Config) -> anyhow::Result<()> {
-    let mut problems = preflight::problems_without_control_port(config).into_iter();
+fn check_start(config: &FullConfig) -> anyhow::Result<()> {
+    let mut problems = preflight::problems(config).into_iter();
     match problems.find(|problem| problem.lasts == Lasts::Always) {
         Some(problem) => bail!("the node would not start: {}", problem.text),
         None => Ok(()),
@@ -189,7 +189,7 @@ fn check_start(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Lists the backends that the ticket's services would expose.
-fn format_backends(config: &Config) -> String {
+fn format_backends(config: &FullConfig) -> String {
     let mut text = "Visitors will reach these backends from this machine:\n".to_owned();
     for service in config.services.iter().filter(|service| service.has_clusters_key) {
         for port in &service.ports {
@@ -218,7 +218,7 @@ fn is_confirmed() -> anyhow::Result<bool> {
 }
 
 /// Has the running node join, and prints its answer.
-fn join(text: &str, ticket: &Ticket, config: &Config) -> anyhow::Result<()> {
+fn join(text: &str, ticket: &Ticket, config: &FullConfig) -> anyhow::Result<()> {
     for warning in local_backends::try_each(config).into_iter().filter_map(Result::err) {
         logging::print_stderr(&format_args!("warning: {warning}"));
     }
@@ -236,7 +236,7 @@ fn join(text: &str, ticket: &Ticket, config: &Config) -> anyhow::Result<()> {
 }
 
 /// Whether this machine is in the cluster of the ticket's signer, and has stored the granted keys.
-fn has_joined(ticket: &Ticket, config: &Config) -> bool {
+fn has_joined(ticket: &Ticket, config: &FullConfig) -> bool {
     let stored = StoredMembership::load(&config.state_dir).ok().flatten();
     stored.is_some_and(|stored| stored.known().contains(&ticket.signer))
         && config.services.iter().all(|service| {

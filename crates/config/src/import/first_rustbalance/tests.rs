@@ -5,7 +5,7 @@ use std::path::Path;
 use rustbalance_proxy::config::PortTarget;
 
 use super::FirstRustBalance;
-use crate::Config;
+use crate::FullConfig;
 
 /// A file as its own example has it, with secrets.
 const FILE: &str = "\
@@ -52,7 +52,7 @@ fn the_service_goes_on_with_its_target_as_an_onion_backend() {
         assert!(!found.warnings.iter().any(|one| one.contains(secret)), "{:?}", found.warnings);
     }
     let file = Path::new("/etc/rustbalance/rustbalance.toml");
-    let config = Config::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
+    let config = FullConfig::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
     let [port] = &config.services[0].ports[..] else { panic!("one port") };
     assert_eq!(port.virtual_first, 80);
     let PortTarget::Backends(backends) = &port.target else { panic!("{:?}", port.target) };
@@ -71,11 +71,11 @@ fn a_target_with_tls_is_to_be_named_anew() {
     assert!(printed.contains("had use_tls") && !printed.contains("25njqamc"), "{printed}");
     // Not one server is guessed: the file is refused at that line alone.
     let file = Path::new("/etc/rustbalance/rustbalance.toml");
-    let error = Config::from_text(&printed, file).expect_err("there are no backends");
+    let error = FullConfig::from_text(&printed, file).expect_err("there are no backends");
     let [problem] = error.problems() else { panic!("{error}") };
     assert_eq!(problem.key, "service[0].port[0].backends", "{error}");
     let named = printed.replace("backends = []", "backends = [\"127.0.0.1:8080\"]");
-    Config::from_text(&named, file).expect("it is right once they are named");
+    FullConfig::from_text(&named, file).expect("it is right once they are named");
 }
 
 /// Proves that every key of its example is either in what is printed or in a warning.
@@ -123,7 +123,7 @@ fn the_backends_of_its_first_months_are_remote_instances() {
                 \"25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion\"\n";
     let printed = read(text).expect("it is right").to_toml(None);
     let file = Path::new("/etc/rustbalance/rustbalance.toml");
-    let config = Config::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
+    let config = FullConfig::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(config.services[0].settings.remotes.len(), 1);
 }
 

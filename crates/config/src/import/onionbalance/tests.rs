@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{InProcess, LocalPorts, OnionBalance};
 use crate::limits::{CONFIGURED_SERVICES_MAX, REMOTES_MAX};
-use crate::{Config, InstanceCount};
+use crate::{FullConfig, InstanceCount};
 
 /// Addresses of services that exist nowhere.
 const FIRST: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";
@@ -63,10 +63,11 @@ fn the_printed_configuration_is_the_one_that_is_run() {
         let found = read(&text).expect("it is right");
         let printed = found.to_toml(in_process);
         let file = Path::new("/etc/onionbalance/config.yaml");
-        let printed = Config::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
+        let printed =
+            FullConfig::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
         let run = found.into_config(None, in_process).expect("it is right");
-        let explained = crate::explain::explain(&run.into());
-        assert_eq!(crate::explain::explain(&printed.into()), explained);
+        let explained = crate::explain::explain(&run);
+        assert_eq!(crate::explain::explain(&printed), explained);
         assert!(explained.contains("onionbalance_socket = \"/run/onionbalance/control\""));
     }
 }

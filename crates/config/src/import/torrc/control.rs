@@ -14,8 +14,8 @@ use rustbalance_torcontrol::HashedPassword;
 
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
+use crate::ControlAddress;
 use crate::address::parse_backend;
-use crate::full::ControlAddress;
 use crate::import::escape::{is_printable_text, printable_path};
 use crate::shown::{quoted, quoted_path};
 

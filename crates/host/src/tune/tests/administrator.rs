@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
-use rustbalance_config::Config;
+use rustbalance_config::{FullConfig, workload};
 
 use super::{Tree, line};
 use crate::tune::machine::Machine;
@@ -73,11 +73,12 @@ fn every_local_port_of_the_configuration_is_reserved() {
                 [admin]\nlisten = \"127.0.0.1:20006\"\n\
                 [[listen]]\naddress = \"127.0.0.1:20000\"\nvirtual = 80";
     tree.write("rustbalance.toml", text);
-    let mut config = Config::load(&tree.root.path().join("rustbalance.toml")).expect("it is right");
+    let mut config =
+        FullConfig::load(&tree.root.path().join("rustbalance.toml")).expect("it is right");
     config.cluster.enabled = true;
     config.cluster.listen = Some(([192, 0, 2, 2], 20008).into());
     let lines =
-        plan(&Profile::built_in(), &Machine::at(tree.root.path(), Some(&config.workload())), false);
+        plan(&Profile::built_in(), &Machine::at(tree.root.path(), Some(&workload(&config))), false);
     let reserved = line(&lines, "net.ipv4.ip_local_reserved_ports");
     assert_eq!(reserved.wanted, "20000,20002,20006,20008");
 }

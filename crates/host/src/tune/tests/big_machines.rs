@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rustbalance_config::Config;
+use rustbalance_config::{FullConfig, workload};
 
 use super::Tree;
 use crate::topology::parse_list;
@@ -56,8 +56,8 @@ fn machine(tree: &Tree, name: &str, turbo: &str) -> Machine {
     let file = format!("etc/rustbalance/{name}.toml");
     let service = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true";
     tree.write(&file, &format!("state_dir = \"state\"\n{service}\n[turbo]\n{turbo}"));
-    let config = Config::load(&tree.root.path().join(file)).expect("it is right");
-    Machine::at(tree.root.path(), Some(&config.workload()))
+    let config = FullConfig::load(&tree.root.path().join(file)).expect("it is right");
+    Machine::at(tree.root.path(), Some(&workload(&config)))
 }
 
 /// All CPUs that the lines of a setting want.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_cluster::keys::Handed;
-use rustbalance_config::resolved::ResolvedService;
+use rustbalance_config::ServiceConfig;
 use rustbalance_onion::ServiceSettings;
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_types::clock;
@@ -27,7 +27,7 @@ fn keys(directory: &Path) -> KeyTransfer {
     let daemons = Arc::new(Daemons::new(DaemonOptions::default(), &registry));
     let listeners = Listeners::new(1, PassedSockets::default(), &registry, &daemons);
     let shop = ReceivingService {
-        resolved: ResolvedService::new(ServiceSettings::new("shop")),
+        config: ServiceConfig::new(ServiceSettings::new("shop"), Vec::new()),
         key_file: directory.join("shop.key"),
         credentials_file: directory.join("shop.periods"),
         warn_before: Duration::ZERO,

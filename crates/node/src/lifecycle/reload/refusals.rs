@@ -5,7 +5,7 @@ use std::path::absolute;
 
 use crate::keys::vault::address_of;
 use crate::registry::ServiceShared;
-use rustbalance_config::{Config, DASHBOARD_SERVICE, FullConfig, Service, restart};
+use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, ServiceConfig, restart};
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
 
@@ -19,19 +19,18 @@ impl Components {
     pub(super) fn check_reloadable(
         &self,
         config: &FullConfig,
-        started_with: Option<&FullConfig>,
+        started_with: &FullConfig,
     ) -> Result<(), Error> {
         let common = self.registry.common();
         if absolute(&config.state_dir).ok() != absolute(&common.state_dir).ok() {
             let error = "state_dir cannot change while the service runs: restart to change it";
             return Err(Error::config(vec![error.to_owned()]));
         }
-        if config.single_onion().is_some() != common.is_single_onion {
+        if config.single_onion.is_some() != common.is_single_onion {
             let error = "[single_onion] cannot change while the service runs: restart to change it";
             return Err(Error::config(vec![error.to_owned()]));
         }
-        let mut pending =
-            started_with.map(|old| restart::protections(old, config)).unwrap_or_default();
+        let mut pending = restart::protections(started_with, config);
         if self.daemons.has_other_extra(config) {
             pending.push("[ctor] extra_torrc".to_owned());
         }
@@ -57,7 +56,7 @@ impl Components {
     /// services.
     pub(super) fn check_addresses(
         &self,
-        config: &Config,
+        config: &FullConfig,
         keys: &[Option<Found>],
     ) -> Result<(), Error> {
         let mut problems = self.lost_key_errors(config, keys);
@@ -70,7 +69,7 @@ impl Components {
 
     /// Returns an error message for each running service that has lost its key file. A new key
     /// would change the service's address.
-    fn lost_key_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
+    fn lost_key_errors(&self, config: &FullConfig, keys: &[Option<Found>]) -> Vec<String> {
         let served = self.registry.configured_names();
         let mut errors = Vec::new();
         for (service, key) in config.services.iter().zip(keys) {
@@ -89,9 +88,9 @@ impl Components {
     /// Returns an error message for each service whose credentials file (which allows publishing
     /// without the master key) now belongs to another onion address. Most likely the wrong file was
     /// copied, and the clients of the old address would lose the service.
-    fn address_change_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
+    fn address_change_errors(&self, config: &FullConfig, keys: &[Option<Found>]) -> Vec<String> {
         let served = self.registry.configured();
-        let error_message = |(service, keys): (&Service, &Option<Found>)| {
+        let error_message = |(service, keys): (&ServiceConfig, &Option<Found>)| {
             let Some(Found::Keys(keys)) = keys else { return None };
             if matches!(**keys, ServiceKeys::Master(_)) {
                 return None;
@@ -111,7 +110,7 @@ impl Components {
 
     /// Returns an error message if one address would end while a service gets a new key. Most
     /// likely a service was renamed, whose key file has the old name.
-    fn replacement_error(&self, config: &Config, keys: &[Option<Found>]) -> Option<String> {
+    fn replacement_error(&self, config: &FullConfig, keys: &[Option<Found>]) -> Option<String> {
         let services = || config.services.iter().zip(keys);
         let is_kept = |shared: &ServiceShared| {
             services().any(|(service, found)| {

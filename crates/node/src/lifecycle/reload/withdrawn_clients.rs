@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::command::ChangeKind;
 use crate::keys::vault::{address_of, source};
-use rustbalance_config::Config;
+use rustbalance_config::FullConfig;
 use rustbalance_vault::unlock::Unlocker;
 
 use crate::notice::Notice;
@@ -17,7 +17,7 @@ impl Components {
     /// could be read; it may name other directories. Blocks.
     pub(crate) fn revoke_withdrawn_clients(
         &self,
-        refused: Option<&Config>,
+        refused: Option<&FullConfig>,
         notify: impl FnMut(Notice),
     ) {
         // The new process of an upgrade reads the files itself.
@@ -42,7 +42,7 @@ impl Components {
 }
 
 /// Returns the client directory of each private service whose address is known.
-fn directories_by_address(config: &Config) -> HashMap<String, &Path> {
+fn directories_by_address(config: &FullConfig) -> HashMap<String, &Path> {
     let entries = config.services.iter().filter_map(|service| {
         let directory = service.settings.clients_directory.as_deref()?;
         let found = Unlocker::closed().load(&source(config, service)).ok()?;

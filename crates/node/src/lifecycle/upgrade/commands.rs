@@ -13,8 +13,7 @@ use crate::lifecycle::context::ProcessContext;
 
 /// Copies the commands. Call it only while the admin socket is the old process's. Blocks.
 pub(super) fn inherit(process: &ProcessContext) {
-    let Some(socket) = &process.options.admin_socket else { return };
-    let status = match client::status(socket) {
+    let status = match client::status(&process.config.admin_socket()) {
         Ok(status) => status,
         Err(error) => {
             return tracing::warn!("`backend` and `admission` commands may be lost: {error}");

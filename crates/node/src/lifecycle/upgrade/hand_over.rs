@@ -150,7 +150,7 @@ impl HandOverHandler {
         HandOverHandler {
             process: Arc::clone(process),
             predecessor,
-            links: LentLinks::new(&process.options),
+            links: LentLinks::new(process),
             exported: Mutex::default(),
             resumed: watch::Sender::new(()),
         }

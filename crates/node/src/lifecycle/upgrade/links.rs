@@ -25,8 +25,9 @@ use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
+use crate::lifecycle::context::ProcessContext;
 use crate::limits;
-use crate::options::Options;
+use crate::resources::Resources;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -93,10 +94,12 @@ pub(super) fn has_guard_link(path: &Path) -> bool {
 }
 
 impl LentLinks {
-    pub(super) fn new(options: &Options) -> LentLinks {
+    pub(super) fn new(process: &ProcessContext) -> LentLinks {
+        let Resources { arti, stacks, .. } = &process.resources;
+        let sources = &process.config.turbo.source_addresses;
         LentLinks {
-            settings: link_settings(&options.arti, options.stacks, &options.source_addresses),
-            terms: link_terms(&options.arti, &options.source_addresses),
+            settings: link_settings(arti, *stacks, sources),
+            terms: link_terms(arti, sources),
             dial_hold: OnceLock::new(),
         }
     }
@@ -125,8 +128,8 @@ impl LentLinks {
 }
 
 impl BorrowedLinks {
-    pub(super) fn new(options: &Options) -> BorrowedLinks {
-        let terms = link_terms(&options.arti, &options.source_addresses);
+    pub(super) fn new(process: &ProcessContext) -> BorrowedLinks {
+        let terms = link_terms(&process.resources.arti, &process.config.turbo.source_addresses);
         BorrowedLinks { terms, inherited: Mutex::default() }
     }
 

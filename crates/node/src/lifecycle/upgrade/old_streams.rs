@@ -143,13 +143,13 @@ pub(super) async fn end_for_upgrade(old_process: Option<Arc<OldProcess>>, lifecy
 /// Carries out a command of the new process, and returns the answer; `None` if the command is
 /// malformed, or comes from a process that does not have the state directory.
 pub(super) fn obey(process: &ProcessContext, command: DrainCommand) -> Option<bool> {
-    let ProcessContext { components, lifecycle, options, .. } = process;
+    let ProcessContext { components, lifecycle, config, .. } = process;
     if !lifecycle.state().has_released() {
         return None;
     }
     let services = components.registry.all();
     match command {
-        DrainCommand::KeepStreams if options.drain.is_zero() => {}
+        DrainCommand::KeepStreams if config.drain.is_zero() => {}
         DrainCommand::KeepStreams => lifecycle.update(LifecycleMachine::ask_to_keep_streams),
         DrainCommand::Configure { onion, settings } => {
             let settings: ProxySettings = serde_json::from_value(settings).ok()?;

@@ -44,21 +44,24 @@ impl TakeOver {
     /// Opens the further connections to the old process. Call it before this process accepts a
     /// command or a client. Blocks.
     pub(crate) fn connect(predecessor: &Predecessor, process: &Arc<ProcessContext>) -> TakeOver {
-        let options = &process.options;
-        if process.control_keys.listen.is_some() {
+        let admin_socket = process.config.admin_socket();
+        if process.config.control.listen.is_some() {
             // Without the stream, the controllers lose their connections and services.
             *process.controllers.old_process.lock() = predecessor.ask_for_controllers().ok();
         }
-        let old_process = options.admin_socket.as_deref().map(OldProcess::connect);
-        if let Some(old_process) = &old_process {
-            // Keep the circuit numbers of the two processes distinct.
-            circuit_number::begin_apart_from(old_process.next_serial());
-            old_streams::include_in_locks(old_process, process);
-        }
+        let old_process = OldProcess::connect(&admin_socket);
+        // Keep the circuit numbers of the two processes distinct.
+        circuit_number::begin_apart_from(old_process.next_serial());
+        old_streams::include_in_locks(&old_process, process);
         commands::inherit(process);
-        let old_had_guard = options.admin_socket.as_deref().is_some_and(links::has_guard_link);
-        let links = BorrowedLinks::new(options);
-        TakeOver { process: Arc::clone(process), links, old_had_guard, old_process }
+        let old_had_guard = links::has_guard_link(&admin_socket);
+        let links = BorrowedLinks::new(process);
+        TakeOver {
+            process: Arc::clone(process),
+            links,
+            old_had_guard,
+            old_process: Some(old_process),
+        }
     }
 
     /// Runs the upgrade, once the data cores run. Returns only if this process has to give up, with
@@ -154,7 +157,7 @@ impl TakeOver {
                 }
                 StartAction::UseStateDir => {
                     clients::read_all(registry);
-                    for error in listeners.rebind(&self.process.options.listens) {
+                    for error in listeners.rebind(&self.process.config.listens) {
                         // Not fatal: clients still come over Tor and through the other listeners.
                         tracing::error!("{error}; free the address, and SIGHUP tries again");
                     }

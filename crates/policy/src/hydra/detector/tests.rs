@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::clock;
 
 use super::{Counts, Detector};
-use crate::hydra::Hydra;
+use crate::hydra::HydraConfig;
 use crate::limits;
 
 /// What comes in a second.
@@ -34,7 +34,7 @@ struct Instance {
     /// What was counted.
     counts: Counts,
     /// The thresholds.
-    rules: Hydra,
+    rules: HydraConfig,
     /// The time.
     now: Instant,
 }
@@ -43,7 +43,7 @@ impl Instance {
     /// For which so many introductions a second are usual.
     fn new(baseline: f64) -> Instance {
         let (detector, now) = (Detector::new(baseline), clock::now());
-        Instance { detector, counts: Counts::default(), rules: Hydra::default(), now }
+        Instance { detector, counts: Counts::default(), rules: HydraConfig::default(), now }
     }
 
     /// A second passes; whether the instance is flooded then.
@@ -184,15 +184,18 @@ fn the_highest_factor_that_a_half_life_allows_still_finds_a_flood() {
 
 #[test]
 fn the_thresholds_of_harm_are_those_of_the_configuration() {
-    let found = |rules: Hydra, second: &dyn Fn(u64) -> Second| {
+    let found = |rules: HydraConfig, second: &dyn Fn(u64) -> Second| {
         let mut instance = Instance { rules, ..Instance::new(0.0) };
         (1..=20).any(|at| instance.pass(second(at)))
     };
-    let (rules, many) = (Hydra::default(), Second { introductions: 100, ..Second::default() });
+    let (rules, many) =
+        (HydraConfig::default(), Second { introductions: 100, ..Second::default() });
     let busy = |at: u64| Second { busy: 80, waiting: at * 10, ..many };
-    assert!(!found(rules, &busy) && found(Hydra { busy_percent: 75, ..rules }, &busy));
+    assert!(!found(rules, &busy) && found(HydraConfig { busy_percent: 75, ..rules }, &busy));
     let fails = |_| Second { failed: 60, ..many };
-    assert!(found(rules, &fails) && !found(Hydra { rendezvous_floor: 5000, ..rules }, &fails));
+    assert!(
+        found(rules, &fails) && !found(HydraConfig { rendezvous_floor: 5000, ..rules }, &fails)
+    );
 }
 
 /// Clocks that jump change nothing: only the time since the last poll counts. A machine that was

@@ -9,7 +9,7 @@ use rustbalance_types::role::Role;
 
 use super::{LocalSnapshot, Refused, RoleChanges, Swaps, UpdatedHsDirs};
 use crate::hydra::peers::NodeStanding;
-use crate::hydra::{Hydra, HydraMode, HydraState};
+use crate::hydra::{HydraConfig, HydraMode, HydraState};
 use crate::limits;
 
 /// A service with instances, HSDirs and points that do what they are told.
@@ -19,7 +19,7 @@ struct World {
     /// The instances.
     seen: Vec<LocalSnapshot>,
     /// The configuration.
-    rules: Hydra,
+    rules: HydraConfig,
     /// The time.
     now: Instant,
     /// Whether HSDirs take descriptors.
@@ -46,7 +46,11 @@ fn standby(number: usize) -> LocalSnapshot {
 impl World {
     /// So many instances, of which so many stand by.
     fn new(instances: usize, standby_wanted: u16) -> World {
-        let rules = Hydra { mode: HydraMode::Auto, standby: standby_wanted, ..Hydra::default() };
+        let rules = HydraConfig {
+            mode: HydraMode::Auto,
+            standby: standby_wanted,
+            ..HydraConfig::default()
+        };
         let seen = (0..instances).map(standby).collect();
         let (swaps, now, hsdirs) = (Swaps::default(), clock::now(), UpdatedHsDirs::All);
         World { swaps, seen, rules, now, hsdirs, turn: NodeStanding::Selected }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
-use rustbalance_policy::hydra::Hydra;
+use rustbalance_policy::hydra::HydraConfig;
 use rustbalance_policy::hydra::detector::{Counts, Detector};
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::hydra::swaps::{LocalSnapshot, Swaps, UpdatedHsDirs};
@@ -197,7 +197,7 @@ impl SimulatedNode {
         let calm_for = if self.is_overloaded() { RECOVERING } else { Duration::from_secs(2) };
         self.overload
             .take_if(|span| !self.standing.may_be_published() || span.end + calm_for <= now);
-        let rules = Hydra::default();
+        let rules = HydraConfig::default();
         self.detector.poll(self.counts, now, &rules);
         let local = LocalSnapshot {
             number: 0,

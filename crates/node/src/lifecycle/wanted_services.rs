@@ -1,4 +1,4 @@
-//! Resolves each configured service and joins it with its keys, for a start or a reload.
+//! Joins each configured service with its keys, for a start or a reload.
 //! A service without a key gets a new key here.
 
 use std::sync::Arc;
@@ -6,14 +6,27 @@ use std::sync::Arc;
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::SealedKeysContext;
 use crate::served;
-use rustbalance_config::resolved::{Declared, ResolvedService};
-use rustbalance_config::{Config, DASHBOARD_SERVICE, FullConfig, Service};
+use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, ServiceConfig};
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{FileProtection, MasterKey};
 
 use crate::error::{Error, ErrorKind};
 use crate::notice::Notice;
-use crate::options::{KeyedService, WantedServices};
+use crate::registry::KeyedService;
+
+/// The services that a start or a reload asks for.
+pub(crate) struct WantedServices {
+    /// The services that have their keys.
+    pub(crate) keyed: Vec<KeyedService>,
+    /// All services with `key = "cluster"`, even those whose keys have arrived.
+    pub(crate) receiving: Vec<ReceivingService>,
+}
+
+impl WantedServices {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keyed.is_empty() && self.receiving.is_empty()
+    }
+}
 
 /// Returns the configured services, and generates missing keys. `loaded_keys` has one entry for
 /// each configured service, `None` if it has no key yet. `sealed_keys` decides whether a service
@@ -31,11 +44,12 @@ pub(crate) fn wanted_services(
     let refused = |text: String| Error::new(ErrorKind::Key, vec![text]);
     let mut wanted = WantedServices { keyed: Vec::new(), receiving: Vec::new() };
     for (service, found) in config.services.iter().zip(loaded_keys) {
+        #[cfg(feature = "fault-injection")]
+        let service = &with_faults(service.clone());
         let name = &service.settings.name;
-        let resolved = resolve(config, service);
         if service.has_clusters_key {
             wanted.receiving.push(ReceivingService {
-                resolved: resolved.clone(),
+                config: service.clone(),
                 key_file: config.key_file(service),
                 credentials_file: config.clusters_credentials_file(service),
                 warn_before: config.vault.warn_before,
@@ -76,19 +90,17 @@ pub(crate) fn wanted_services(
         };
         // The address of a sealed key is known only now.
         let onion = keys.onion_address().to_string();
-        let refusal =
-            served::refusal(&config.state_dir, &service.settings, resolved.declared, &onion);
-        if let Some(text) = refusal {
+        if let Some(text) = served::refusal(&config.state_dir, service, &onion) {
             return Err(refused(text));
         }
-        wanted.keyed.push(KeyedService { resolved, keys });
+        wanted.keyed.push(KeyedService { config: service.clone(), keys });
     }
     Ok(wanted)
 }
 
 /// Whether `service` may be one of the `old` process's services. It may have been renamed, so it
 /// counts if any of the old names is no longer configured.
-fn may_have_served(old: &[String], config: &Config, service: &Service) -> bool {
+fn may_have_served(old: &[String], config: &FullConfig, service: &ServiceConfig) -> bool {
     let is_gone =
         |name: &String| config.services.iter().all(|service| service.settings.name != *name);
     let name = &service.settings.name;
@@ -106,21 +118,14 @@ fn log_protection(service: &str, protection: Option<FileProtection>) {
     }
 }
 
-/// Returns all settings of `service`. A test with fault injection can override how many rendezvous
-/// circuits are built at a time, and their age limit.
-fn resolve(config: &FullConfig, service: &Service) -> ResolvedService {
-    #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
-    let mut settings = service.settings.clone();
-    #[cfg(feature = "fault-injection")]
+/// Lets a test override how many rendezvous circuits are built at a time, and their age limit.
+#[cfg(feature = "fault-injection")]
+fn with_faults(mut service: ServiceConfig) -> ServiceConfig {
     if let Some(slots) = crate::fault::rendezvous_slots() {
-        settings.rendezvous_building_max = slots;
+        service.settings.rendezvous_building_max = slots;
     }
-    #[cfg(feature = "fault-injection")]
     if let Some(age_max) = crate::fault::circuit_age_max() {
-        settings.defence.circuit_age_max = age_max;
+        service.settings.defence.circuit_age_max = age_max;
     }
-    let extension = config.extension.service(&settings.name);
-    let resolved =
-        extension.resolve(settings, service.ports.clone(), service.circuit_limits.clone());
-    ResolvedService { declared: Declared::of(config, service), ..resolved }
+    service
 }
