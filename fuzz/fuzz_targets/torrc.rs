@@ -3,5 +3,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    rustbalance_config::fuzzing::torrc(data);
+    rustbalance_cli::fuzzing::torrc(data);
 });

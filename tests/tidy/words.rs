@@ -60,7 +60,7 @@ const MAY_OPEN: &[&str] = &[
     "crates/types/src/bounded_file.rs",
     "crates/types/src/no_follow.rs",
     "crates/vault/src/file.rs",
-    "crates/config/src/generate.rs",
+    "crates/cli/src/generate.rs",
 ];
 
 /// What to use in place of a call that writes through a link.

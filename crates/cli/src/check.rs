@@ -6,8 +6,6 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use rustbalance_config::import::escape::{printable_path, shell_word};
-use rustbalance_config::import::torrc;
 use rustbalance_config::{ConfigError, FullConfig, Overrides, explain, with_overrides, workload};
 use rustbalance_host::sizing::chosen_instances;
 use rustbalance_node::capacity;
@@ -16,6 +14,8 @@ use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
 use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE};
+use crate::importers::escape::{printable_path, shell_word};
+use crate::importers::torrc;
 use crate::package::{self, PACKAGE_FILE};
 use crate::{configuration, local_backends};
 

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
-use rustbalance_config::import::onionbalance::OnionBalance;
 use rustbalance_config::{ConfigError, FullConfig, from_backends, trust_group, with_overrides};
 
 use crate::args::RunArgs;
 use crate::errors::{error_lines, error_text};
+use crate::importers::onionbalance::OnionBalance;
 use crate::onionbalance;
 use crate::service_user::ServiceUser;
 

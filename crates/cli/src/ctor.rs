@@ -5,7 +5,6 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use rustbalance_config::generate::{GenerateError, GenerateRequest, generate, ignored_keys};
 use rustbalance_config::{FullConfig, ServiceConfig, from_backends, trust_group};
 use rustbalance_node::preflight::existing_keys;
 use rustbalance_types::bounded_file::read_text;
@@ -15,6 +14,7 @@ use rustbalance_vault::{MasterKey, ServiceKeys, control_port};
 
 use crate::args::{CtorArgs, CtorSubcommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs};
 use crate::errors::{error_lines, error_text};
+use crate::generate::{GenerateError, GenerateRequest, generate, ignored_keys};
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{print_stderr, warn};
 use crate::passphrase;

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_config::ConfigError;
-use rustbalance_config::import::first_rustbalance::FirstRustBalance;
-use rustbalance_config::import::onionbalance::OnionBalance;
-use rustbalance_config::import::{check_result, torrc};
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::{KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, ImportArgs, ImportSubcommand};
+use crate::importers::first_rustbalance::FirstRustBalance;
+use crate::importers::onionbalance::OnionBalance;
+use crate::importers::{check_result, torrc};
 use crate::key::GOBALANCE_LEAKS;
 
 /// Runs `rustbalance import`. Exits with 0, or with 78 if the file cannot be read.

@@ -14,7 +14,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use rustbalance_config::import::AUTHORIZED_CLIENTS;
 use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::{secret, trusted_group};
@@ -32,6 +31,7 @@ use zeroize::Zeroizing;
 use self::files::one_line;
 use self::service_directory::{KEY_FILE, ServiceDirectory};
 use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
+use crate::importers::AUTHORIZED_CLIENTS;
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
 use crate::passphrase;
 use crate::service_user::ServiceUser;

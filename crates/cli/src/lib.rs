@@ -7,6 +7,8 @@
 //! | `passed` | file descriptors inherited from systemd, or from another RustBalance process |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `configuration`, `onionbalance` | load the configuration that the arguments name |
+//! | `importers` | convert the configurations of other programs, such as a torrc |
+//! | `generate` | writes the files of C tor, OnionBalance and HAProxy, for `ctor generate` |
 //! | `local_backends` | try the backends on this machine, for `check` and `doctor` |
 //! | `output` | error messages, tables and other output that subcommands share |
 //! | `target`, `procfs` | find the running process that a command addresses |
@@ -34,8 +36,12 @@ mod doctor;
 mod errors;
 mod event_log;
 pub mod events;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+mod generate;
 mod hydra;
 mod import;
+mod importers;
 mod journal;
 mod key;
 pub mod limits;

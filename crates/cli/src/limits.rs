@@ -1,5 +1,5 @@
-//! The size limits, timeouts and poll intervals of the command line and the log. Assertions at the
-//! end check limits that depend on each other.
+//! The size limits, timeouts and poll intervals of the command line and the log. Assertions check
+//! limits that depend on each other.
 
 pub(crate) use rustbalance_admin::limits::*;
 pub(crate) use rustbalance_config::limits::*;
@@ -7,6 +7,7 @@ pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_node::limits::*;
 pub(crate) use rustbalance_onion::limits::*;
 pub(crate) use rustbalance_policy::limits::*;
+pub(crate) use rustbalance_proxy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 pub(crate) use rustbalance_vault::limits::*;
 
@@ -97,3 +98,63 @@ pub(crate) const NODE_START_SECONDS_MAX: u64 = 60;
 /// The longest answer to a question on the terminal: a line, as termios(3) limits it.
 #[cfg(feature = "cluster")]
 pub(crate) const CONFIRMATION_BYTES_MAX: u64 = 4096;
+
+// `rustbalance ctor generate`.
+
+/// The maximum number of daemons that `ctor generate` chooses by default. On a machine with more
+/// CPUs, the command notes that more daemons are possible.
+pub(crate) const CTOR_DAEMONS_PROPOSED_MAX: u16 = 8;
+
+/// The maximum number of daemons for `ctor generate`. OnionBalance publishes two introduction
+/// points of each daemon without limiting the total, and clients reject a descriptor with more than
+/// `INTRO_POINTS_MAX`.
+pub(crate) const CTOR_DAEMONS_MAX: u16 = 10;
+
+/// The limit on open files (`LimitNOFILE`) that `ctor generate` sets for a daemon. A daemon needs a
+/// file descriptor for each stream and for each connection to a relay.
+pub(crate) const CTOR_DESCRIPTORS: u32 = 262_144;
+
+/// The longest path of a unix socket for HAProxy, which first binds the path with its process ID
+/// appended.
+pub(crate) const HAPROXY_SOCKET_PATH_BYTES_MAX: usize = 97;
+
+const _: () = assert!(CTOR_DAEMONS_MAX * 2 <= INTRO_POINTS_MAX as u16);
+const _: () = assert!(CTOR_DAEMONS_PROPOSED_MAX <= CTOR_DAEMONS_MAX);
+
+// Imports.
+
+/// The maximum nesting of lists and maps in a YAML file. OnionBalance's file has four levels.
+pub(crate) const YAML_DEPTH_MAX: usize = 16;
+
+/// The most memory that the copies for a YAML file's anchors and aliases may take together.
+pub(crate) const YAML_COPIED_BYTES_MAX: usize = 16 << 20;
+
+/// The maximum size of a torrc together with all included files.
+pub(crate) const TORRC_BYTES_MAX: usize = 1 << 20;
+
+/// The maximum nesting of `%include`, counting the torrc itself (C tor:
+/// `MAX_INCLUDE_RECURSION_LEVEL`).
+pub(crate) const TORRC_DEPTH_MAX: usize = 31;
+
+/// The maximum number of files that a torrc import reads. A file counts each time that it is
+/// included.
+pub(crate) const TORRC_FILES_MAX: usize = 1024;
+
+/// The maximum number of options in a torrc and its included files. It leaves room for a
+/// `HiddenServicePort` line for every port that a node of a cluster can have.
+pub(crate) const TORRC_OPTIONS_MAX: usize = 20_000;
+
+/// The maximum number of directory entries that all `%include` lines together examine.
+pub(crate) const TORRC_ENTRIES_MAX: usize = 10_000;
+
+/// The maximum length of a path in a torrc (`PATH_MAX`).
+pub(crate) const TORRC_PATH_BYTES_MAX: usize = 4096;
+
+/// The maximum length of a quotation from a torrc in a comment or message; the rest is cut off.
+pub(crate) const TORRC_SHOWN_CHARS_MAX: usize = 200;
+
+/// The maximum number of a torrc's problems that are printed; the rest are counted.
+pub(crate) const TORRC_PROBLEMS_MAX: usize = 100;
+
+const _: () = assert!(SERVICES_MAX * PORTS_PER_SERVICE_MAX < TORRC_OPTIONS_MAX);
+const _: () = assert!(TORRC_DEPTH_MAX <= TORRC_FILES_MAX && TORRC_FILES_MAX <= TORRC_ENTRIES_MAX);

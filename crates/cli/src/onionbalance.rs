@@ -10,11 +10,11 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-use rustbalance_config::import::onionbalance::{InProcess, LocalPorts, OnionBalance};
 use rustbalance_config::{FullConfig, LogConfig};
 
 use crate::args::RunArgs;
 use crate::errors::error_lines;
+use crate::importers::onionbalance::{InProcess, LocalPorts, OnionBalance};
 
 /// The prefix of OnionBalance's environment variables.
 const PREFIX: &str = "ONIONBALANCE_";

@@ -3,7 +3,7 @@
 //! In an [`AddressError`], the field `right` is the corrected address that the message suggests.
 
 mod error;
-pub(crate) mod quoted;
+pub mod quoted;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -262,7 +262,7 @@ fn is_host_name(host: &str) -> bool {
 }
 
 /// The index of a network interface of this machine, as text.
-pub(crate) fn interface_number(name: &str) -> Option<String> {
+pub fn interface_number(name: &str) -> Option<String> {
     let is_plain_name =
         !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0']);
     let file = Path::new("/sys/class/net").join(name).join("ifindex");

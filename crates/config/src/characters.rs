@@ -4,7 +4,7 @@
 /// Find the first character that is invisible, or that only looks like an ASCII space, quote or
 /// dash. Text copied from a web page or a word processor often has such characters. Returns a
 /// message that names the character and its column, and advice on how to fix it.
-pub(crate) fn lookalike(text: &str) -> Option<(String, &'static str)> {
+pub fn lookalike(text: &str) -> Option<(String, &'static str)> {
     const SPACE_FIX: &str = "type a plain space in its place";
     text.chars().enumerate().find_map(|(index, character)| {
         let (name, fix) = match character {

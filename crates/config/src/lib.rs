@@ -1,37 +1,29 @@
-//! Reads, checks and prints RustBalance's configuration. Also imports the configurations of other
-//! programs, such as a torrc, and generates configuration files for other programs.
+//! Reads, checks and prints RustBalance's configuration.
 //!
 //! 1. `keys` declares each key once: its name, type, default and documentation.
 //! 2. A file, the [`builder`] or an import yields the *raw* configuration: the values as written,
 //!    each with its line number. The checks call such a value an `entry`.
 //! 3. `checked` turns the raw configuration into a [`FullConfig`], or into a [`ConfigError`] that
 //!    gives the line, the key, the reason and a fix for each problem.
-//! 4. [`explain`] prints the checked configuration, and [`generate`] writes other programs' files
-//!    from it.
+//! 4. [`explain`] prints the checked configuration.
 //!
 //! A new key is declared in `keys`, checked in `checked`, stored in `full`, `settings` or
 //! `service`, and used in the crate that it concerns. The crates that this one depends on never see
 //! the whole configuration. Each of them defines a type for its own settings, and this crate fills
 //! that type in.
 //!
-//! Only [`generate`] writes files. This crate never resolves a host name. It may look up a group of
-//! users, and the index of a network interface for the zone of an IPv6 address.
+//! This crate writes no file, and never resolves a host name. It may look up a group of users,
+//! and the index of a network interface for the zone of an IPv6 address.
 
 pub mod address;
 pub mod builder;
 pub mod capacity;
-mod characters;
+pub mod characters;
 mod checked;
 mod daemon_links;
 mod declaration;
 pub mod explain;
 mod full;
-#[cfg(feature = "import")]
-#[cfg(any(test, fuzzing))]
-pub mod fuzzing;
-pub mod generate;
-#[cfg(feature = "import")]
-pub mod import;
 mod keys;
 mod kinds;
 pub mod limits;
@@ -45,7 +37,7 @@ pub mod restart;
 mod schema;
 mod service;
 mod settings;
-mod shown;
+pub mod shown;
 pub mod tor_pow;
 mod value;
 mod workload;

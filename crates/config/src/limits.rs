@@ -57,7 +57,7 @@ const _: () = assert!(DRAIN_SECONDS_DEFAULT <= DRAIN_SECONDS_MAX);
 pub const SERVICE_NAME_CHARS_MAX: usize = 64;
 
 /// The default of `added_services_max`: the number of services that may be added at run time.
-pub(crate) const ADDED_SERVICES_DEFAULT: usize = 256;
+pub const ADDED_SERVICES_DEFAULT: usize = 256;
 /// The largest `added_services_max`.
 pub(crate) const ADDED_SERVICES_MAX: usize = 1024;
 
@@ -206,75 +206,11 @@ pub const ROULETTE_DRAW_DEFAULT: u16 = 3;
 /// selection only if the cluster has at least twice `draw` nodes.
 pub const ROULETTE_DRAW_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 / 2;
 
-// C tor daemons: those that this process runs (`[ctor]`), and those for which the command
-// `rustbalance ctor generate` writes configuration files.
-
-/// The maximum number of daemons that `ctor generate` chooses by default. On a machine with more
-/// CPUs, the command notes that more daemons are possible.
-pub const CTOR_DAEMONS_PROPOSED_MAX: u16 = 8;
-
-/// The maximum number of daemons for `ctor generate`. OnionBalance publishes two introduction
-/// points of each daemon without limiting the total, and clients reject a descriptor with more than
-/// `INTRO_POINTS_MAX`.
-pub const CTOR_DAEMONS_MAX: u16 = 10;
-
-/// The limit on open files (`LimitNOFILE`) that `ctor generate` sets for a daemon. A daemon needs a
-/// file descriptor for each stream and for each connection to a relay.
-pub const CTOR_DESCRIPTORS: u32 = 262_144;
-
-/// The longest path of a unix socket for HAProxy, which first binds the path with its process ID
-/// appended.
-pub const HAPROXY_SOCKET_PATH_BYTES_MAX: usize = 97;
+// Managed C tor daemons.
 
 /// The room that a unix socket's path must leave for a suffix. The socket is first bound under a
 /// temporary name, which is its path followed by a dot and a process ID.
 pub const SOCKET_SUFFIX_BYTES_MAX: usize = 8;
-
-const _: () = assert!(CTOR_DAEMONS_MAX * 2 <= INTRO_POINTS_MAX as u16);
-const _: () = assert!(CTOR_DAEMONS_PROPOSED_MAX <= CTOR_DAEMONS_MAX);
-
-// Imports.
-
-/// The maximum nesting of lists and maps in a YAML file. OnionBalance's file has four levels.
-pub const YAML_DEPTH_MAX: usize = 16;
-
-/// The most memory that the copies for a YAML file's anchors and aliases may take together.
-#[cfg(feature = "import")]
-pub(crate) const YAML_COPIED_BYTES_MAX: usize = 16 << 20;
-
-/// The maximum size of a torrc together with all included files.
-#[cfg(feature = "import")]
-pub(crate) const TORRC_BYTES_MAX: usize = 1 << 20;
-
-/// The maximum nesting of `%include`, counting the torrc itself (C tor:
-/// `MAX_INCLUDE_RECURSION_LEVEL`).
-pub(crate) const TORRC_DEPTH_MAX: usize = 31;
-
-/// The maximum number of files that a torrc import reads. A file counts each time that it is
-/// included.
-pub(crate) const TORRC_FILES_MAX: usize = 1024;
-
-/// The maximum number of options in a torrc and its included files. It leaves room for a
-/// `HiddenServicePort` line for every port that a node of a cluster can have.
-pub(crate) const TORRC_OPTIONS_MAX: usize = 20_000;
-
-/// The maximum number of directory entries that all `%include` lines together examine.
-pub(crate) const TORRC_ENTRIES_MAX: usize = 10_000;
-
-/// The maximum length of a path in a torrc (`PATH_MAX`).
-#[cfg(feature = "import")]
-pub(crate) const TORRC_PATH_BYTES_MAX: usize = 4096;
-
-/// The maximum length of a quotation from a torrc in a comment or message; the rest is cut off.
-#[cfg(feature = "import")]
-pub(crate) const TORRC_SHOWN_CHARS_MAX: usize = 200;
-
-/// The maximum number of a torrc's problems that are printed; the rest are counted.
-#[cfg(feature = "import")]
-pub(crate) const TORRC_PROBLEMS_MAX: usize = 100;
-
-const _: () = assert!(SERVICES_MAX * PORTS_PER_SERVICE_MAX < TORRC_OPTIONS_MAX);
-const _: () = assert!(TORRC_DEPTH_MAX <= TORRC_FILES_MAX && TORRC_FILES_MAX <= TORRC_ENTRIES_MAX);
 
 // Relations between the limits of the crates that this crate depends on.
 

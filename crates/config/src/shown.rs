@@ -1,5 +1,5 @@
 //! Formats configuration values for `rustbalance check --explain`, which prints the configuration
-//! in effect. Each key declaration in [`crate::keys`] converts its key's value to a [`Shown`].
+//! in effect. Each key declaration in `keys` converts its key's value to a `Shown`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -82,11 +82,11 @@ pub(crate) fn word<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'st
 }
 
 /// Quotes a text as a TOML string.
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
 
 /// Quotes a path as a TOML string.
-pub(crate) fn quoted_path(path: &Path) -> String {
+pub fn quoted_path(path: &Path) -> String {
     quoted(&path.to_string_lossy())
 }

@@ -10,7 +10,7 @@
 //! | `lines` | reads lines of bounded length |
 //! | [`torrc`] | generates the text of a torrc |
 //!
-//! The crate `node` calls this crate to run the daemons, and `config::generate` calls it to
+//! The crate `node` calls this crate to run the daemons, and `cli::generate` calls it to
 //! write torrc files. Both callers say which onion services a daemon carries. This crate does not
 //! use arti, parse descriptors or connect to backends. The files that it writes contain no secret:
 //! tor generates the instances' keys itself, and never gets a service's master key.

@@ -1,5 +1,5 @@
 //! Generates the text of a C tor daemon's torrc, and of the `ob_config` file in each of its hidden
-//! service directories. Neither file contains a secret. [`crate::daemon`] and `config::generate`
+//! service directories. Neither file contains a secret. [`crate::daemon`] and `cli::generate`
 //! write the files.
 //!
 //! Each hidden service is an OnionBalance instance: it has keys of its own, and also answers for

@@ -10,7 +10,7 @@
 //! may be *sealed*, that is encrypted with `age`.
 //!
 //! The crate `node` loads keys through [`unlock`], `onion::descriptor` gets a period's
-//! credentials, and `config::generate` and `cli` make and import keys. The module `cluster::keys`
+//! credentials, and `cli` makes and imports keys. The module `cluster::keys`
 //! hands keys to another node: `transfer` encrypts them for that node, and `grant` signs the
 //! statement that the node may have them.
 //!

@@ -9,8 +9,6 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use rustbalance_config::import::escape::printable_path;
-use rustbalance_config::import::{AUTHORIZED_CLIENTS, client_files};
 use rustbalance_types::bounded_file;
 use rustbalance_types::secret;
 use rustbalance_vault::client_keys::ClientFile;
@@ -18,6 +16,8 @@ use rustbalance_vault::{KeyError, MasterKey, file};
 use zeroize::Zeroizing;
 
 use super::files::one_line;
+use crate::importers::escape::printable_path;
+use crate::importers::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::service_user::ServiceUser;
 

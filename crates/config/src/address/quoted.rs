@@ -26,7 +26,7 @@ pub enum QuotesError {
 
 /// Returns the bytes between the quotes, with escape sequences decoded. `text` must begin and end
 /// with a double quote.
-pub(crate) fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
+pub fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
     let mut rest = text.strip_prefix('"').ok_or(QuotesError::Missing)?.as_bytes();
     let mut out = Vec::new();
     loop {

@@ -13,7 +13,6 @@ use rustbalance_admin::status::{FullStatus, KeysState};
 use rustbalance_admin::{ClusterCommand, SecretText};
 use rustbalance_cluster::files::{self, StoredMembership};
 use rustbalance_cluster::ticket::{self, Grant, Ticket, TicketError};
-use rustbalance_config::import::escape::shell_word;
 use rustbalance_config::node_settings::NodeSettings;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_node::preflight::{self, Lasts};
@@ -23,6 +22,7 @@ use rustbalance_types::clock;
 use super::config_file::format_tables;
 use super::installation::{Installation, check_listen, systemctl, wait_for_node};
 use crate::args::{JoinArgs, Target};
+use crate::importers::escape::shell_word;
 use crate::limits::CONFIRMATION_BYTES_MAX;
 use crate::output::print_stdout;
 use crate::target::refuse_other_process;
@@ -50,7 +50,7 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
     let config = installation.check_changes()?;
     let is_changed = installation.file.text().parse::<toml::Table>()? != before;
     let Installation { file, user, .. } = &installation;
-    let is_running = user.run(&config, |config| is_node_running(config))?;
+    let is_running = user.run(&config, is_node_running)?;
     if is_changed {
         check_single_onion(&tables, &config, args)?;
         let input = (&installation.config, &config, &ticket, is_running);

@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::ControlAddress;
+use rustbalance_config::address::parse_backend;
+use rustbalance_config::shown::{quoted, quoted_path};
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_torcontrol::HashedPassword;
 
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
-use crate::ControlAddress;
-use crate::address::parse_backend;
-use crate::import::escape::{is_printable_text, printable_path};
-use crate::shown::{quoted, quoted_path};
+use crate::importers::escape::{is_printable_text, printable_path};
 
 pub(super) const PORT: &str = "ControlPort";
 pub(super) const SOCKET: &str = "ControlSocket";

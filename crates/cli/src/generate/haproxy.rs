@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use rustbalance_config::ServiceConfig;
 use rustbalance_proxy::config::{
     BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, PortConfig, PortTarget,
     ProxyProtocol, Verdict,
@@ -14,7 +15,6 @@ use rustbalance_proxy::config::{
 use super::ClassicSetup;
 use super::layout::Layout;
 use super::text::{self, MADE_BY};
-use crate::ServiceConfig;
 
 /// The timeout that stands for "never". HAProxy warns about a disabled timeout. So this value is
 /// used instead, which is close to HAProxy's maximum of 2^31 ms.
@@ -22,7 +22,7 @@ const NEVER: &str = "24d";
 
 /// Why HAProxy cannot serve a port. The field `port` has the form `SERVICE-NUMBER`.
 #[derive(Debug, thiserror::Error)]
-pub enum HaproxyError {
+pub(crate) enum HaproxyError {
     /// The port has the built-in test page (`hello = true`), which only RustBalance can serve.
     #[error("{port}: the built-in page is RustBalance's own; give backends for HAProxy to serve")]
     Hello {

@@ -5,29 +5,30 @@
 
 use std::fmt::Display;
 
-use crate::ConfigError;
-use crate::import::escape::printable;
+use rustbalance_config::ConfigError;
+
+use crate::importers::escape::printable;
 use crate::limits::TORRC_PROBLEMS_MAX;
 
 /// An option of a torrc or of a file that it includes.
 pub(super) struct TorrcLine {
     /// The option's location as `FILE:LINE`, escaped for printing.
-    pub place: String,
+    pub(crate) place: String,
     /// The name as written: letters, digits and underscores.
-    pub name: String,
+    pub(crate) name: String,
     /// The option's full name. It may differ from `name`, because tor accepts abbreviations.
     /// `None` if `name` is unknown or ambiguous.
-    pub option: Option<&'static str>,
+    pub(crate) option: Option<&'static str>,
     /// The value. It may be a password, and may contain any character.
-    pub value: String,
+    pub(crate) value: String,
     /// Whether the name has the prefix `/`, which removes the option's earlier lines.
-    pub clears: bool,
+    pub(crate) clears: bool,
 }
 
 /// Why a torrc is not imported. `Display` is one line for each problem.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
-pub struct TorrcRefusal(Vec<String>);
+pub(crate) struct TorrcRefusal(Vec<String>);
 
 /// The problems and warnings that an import has found so far. Any problem makes the import fail.
 #[derive(Default)]

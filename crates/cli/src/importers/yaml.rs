@@ -6,18 +6,18 @@
 
 use std::collections::{HashMap, HashSet};
 
+use rustbalance_config::characters::lookalike;
+use rustbalance_config::problem::Problem;
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
-use crate::characters::lookalike;
 use crate::limits::{YAML_COPIED_BYTES_MAX, YAML_DEPTH_MAX};
-use crate::problem::Problem;
 
 /// A value, and the line in which it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct YamlNode {
     /// Line in the file, from 1.
-    pub line: usize,
-    pub value: YamlValue,
+    pub(crate) line: usize,
+    pub(crate) value: YamlValue,
 }
 
 /// A value in a YAML document.
@@ -35,10 +35,10 @@ pub(super) enum YamlValue {
 /// A key of a map with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MapEntry {
-    pub key: String,
+    pub(crate) key: String,
     /// The line of the key.
-    pub line: usize,
-    pub value: YamlNode,
+    pub(crate) line: usize,
+    pub(crate) value: YamlNode,
 }
 
 impl YamlValue {

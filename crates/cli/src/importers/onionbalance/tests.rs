@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::{FullConfig, InstanceCount};
+
 use super::{InProcess, LocalPorts, OnionBalance};
 use crate::limits::{CONFIGURED_SERVICES_MAX, REMOTES_MAX};
-use crate::{FullConfig, InstanceCount};
 
 /// Addresses of services that exist nowhere.
 const FIRST: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";
@@ -66,8 +67,8 @@ fn the_printed_configuration_is_the_one_that_is_run() {
         let printed =
             FullConfig::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
         let run = found.into_config(None, in_process).expect("it is right");
-        let explained = crate::explain::explain(&run);
-        assert_eq!(crate::explain::explain(&printed), explained);
+        let explained = rustbalance_config::explain::explain(&run);
+        assert_eq!(rustbalance_config::explain::explain(&printed), explained);
         assert!(explained.contains("onionbalance_socket = \"/run/onionbalance/control\""));
     }
 }

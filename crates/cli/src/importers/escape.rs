@@ -38,13 +38,13 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// Returns `path` as one line for a comment or a message: escaped, and cut off if it is long.
-pub fn printable_path(path: &Path) -> String {
+pub(crate) fn printable_path(path: &Path) -> String {
     printable(&path.to_string_lossy())
 }
 
 /// Quotes `text` if necessary, so that a shell reads it as one word. It does not escape unprintable
 /// characters, so the caller must have refused or escaped them.
-pub fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) {
         text.to_owned()
     } else {

@@ -1,12 +1,12 @@
 //! Lists the keys of a configuration that the generated programs do not follow.
 
+use rustbalance_config::{ControlConfig, FullConfig};
 use rustbalance_proxy::config::{OverLimit, PortConfig, ProxyProtocol};
 
 use crate::limits::ADDED_SERVICES_DEFAULT;
-use crate::{ControlConfig, FullConfig};
 
 /// Returns the dotted path of each such key that `config` sets.
-pub fn ignored_keys(config: &FullConfig) -> Vec<String> {
+pub(crate) fn ignored_keys(config: &FullConfig) -> Vec<String> {
     let expects_added_services =
         config.added_services_max != ADDED_SERVICES_DEFAULT || config.services.is_empty();
     let process = [

@@ -23,7 +23,7 @@ mod values;
 
 use std::path::Path;
 
-pub use self::report::TorrcRefusal;
+pub(crate) use self::report::TorrcRefusal;
 use self::report::{TorrcLine, TorrcReport};
 use self::service::{DIRECTORY, TorrcService};
 use super::check_result;
@@ -50,7 +50,10 @@ const KEYS_HEAD: &str = "\
 /// # Errors
 /// A file cannot be read, a line is invalid, or an option that protects the services cannot be
 /// converted. The error lists all such lines.
-pub fn import(file: &Path, without: &[String]) -> Result<(String, Vec<String>), TorrcRefusal> {
+pub(crate) fn import(
+    file: &Path,
+    without: &[String],
+) -> Result<(String, Vec<String>), TorrcRefusal> {
     let mut report = TorrcReport::default();
     let lines = include::read(file, &mut report)?;
     convert(file, &lines, without, report)
@@ -161,7 +164,7 @@ fn omission_note(line: &TorrcLine) -> &'static str {
 }
 
 /// Whether `file` is a torrc, judged by option names that only a torrc has.
-pub fn is_torrc(file: &Path) -> bool {
+pub(crate) fn is_torrc(file: &Path) -> bool {
     const PREFIXES: [&str; 5] =
         ["hiddenservice", "%include", "socksport", "controlport", "datadirectory"];
     let is_option = |line: &str| {

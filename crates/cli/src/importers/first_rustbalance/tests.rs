@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use rustbalance_config::FullConfig;
 use rustbalance_proxy::config::PortTarget;
 
 use super::FirstRustBalance;
-use crate::FullConfig;
 
 /// A file as its own example has it, with secrets.
 const FILE: &str = "\

@@ -4,8 +4,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
+use rustbalance_config::address::interface_number;
+
 use super::syntax::SPACE;
-use crate::address::interface_number;
 
 /// Parses a decimal number like strtol(3), which allows leading white space and a sign.
 pub(super) fn integer(text: &str) -> Option<i32> {

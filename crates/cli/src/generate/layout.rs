@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 /// The paths of a generated setup.
 pub(super) struct Layout {
     /// The absolute path of the output directory.
-    pub root: PathBuf,
+    pub(crate) root: PathBuf,
     /// Whether to use the paths of Debian's packages.
-    pub debian: bool,
+    pub(crate) debian: bool,
 }
 
 impl Layout {
     /// The name of daemon `number`, counted from 1. The name has no hyphen or underscore, because
     /// Debian's unit `tor@NAME` allows only letters and digits.
-    pub fn daemon_name(number: usize) -> String {
+    pub(crate) fn daemon_name(number: usize) -> String {
         format!("rustbalance{number}")
     }
 
@@ -28,7 +28,7 @@ impl Layout {
     }
 
     /// Returns where the generator writes the file whose final path is `path`.
-    pub fn output_path(&self, path: &Path) -> PathBuf {
+    pub(crate) fn output_path(&self, path: &Path) -> PathBuf {
         match path.strip_prefix("/") {
             Ok(below) if self.debian && !path.starts_with(&self.root) => self.root.join(below),
             _ => path.to_owned(),
@@ -42,52 +42,52 @@ impl Layout {
     }
 
     /// The file with the operator's next steps.
-    pub fn readme(&self) -> PathBuf {
+    pub(crate) fn readme(&self) -> PathBuf {
         self.root.join("README.md")
     }
 
     /// A daemon's torrc.
-    pub fn torrc(&self, number: usize) -> PathBuf {
+    pub(crate) fn torrc(&self, number: usize) -> PathBuf {
         let name = Layout::daemon_name(number);
         self.choose(format!("torrc.{number}"), format!("/etc/tor/instances/{name}/torrc"))
     }
 
     /// A daemon's `DataDirectory`.
-    pub fn data_dir(&self, number: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, number: usize) -> PathBuf {
         let name = Layout::daemon_name(number);
         self.choose(format!("tor.{number}"), format!("/var/lib/tor-instances/{name}"))
     }
 
     /// A daemon's `HiddenServiceDir` for a service.
-    pub fn service_dir(&self, number: usize, service: &str) -> PathBuf {
+    pub(crate) fn service_dir(&self, number: usize, service: &str) -> PathBuf {
         self.data_dir(number).join(service)
     }
 
     /// The systemd drop-in file for a daemon's unit. Used only on Debian.
-    pub fn drop_in(&self, number: usize) -> PathBuf {
+    pub(crate) fn drop_in(&self, number: usize) -> PathBuf {
         let name = Layout::daemon_name(number);
         PathBuf::from(format!("/etc/systemd/system/tor@{name}.service.d/rustbalance.conf"))
     }
 
     /// The directory of the sockets between the daemons and HAProxy. On Debian it is the runtime
     /// directory of the haproxy package.
-    pub fn socket_dir(&self) -> PathBuf {
+    pub(crate) fn socket_dir(&self) -> PathBuf {
         self.choose("run".to_owned(), "/run/haproxy".to_owned())
     }
 
     /// The socket on which HAProxy accepts a daemon's streams for the port range that begins at
     /// `port`.
-    pub fn socket(&self, number: usize, service: &str, port: u16) -> PathBuf {
+    pub(crate) fn socket(&self, number: usize, service: &str, port: u16) -> PathBuf {
         self.socket_dir().join(format!("tor{number}-{service}-{port}.sock"))
     }
 
     /// HAProxy's configuration.
-    pub fn haproxy(&self) -> PathBuf {
+    pub(crate) fn haproxy(&self) -> PathBuf {
         self.choose("haproxy.cfg".to_owned(), "/etc/haproxy/haproxy.cfg".to_owned())
     }
 
     /// OnionBalance's configuration.
-    pub fn onionbalance(&self) -> PathBuf {
+    pub(crate) fn onionbalance(&self) -> PathBuf {
         let name = "onionbalance/config.yaml";
         self.choose(name.to_owned(), format!("/etc/{name}"))
     }
@@ -98,7 +98,7 @@ impl Layout {
     }
 
     /// A service's master key, beside OnionBalance's configuration.
-    pub fn key(&self, service: &str) -> PathBuf {
+    pub(crate) fn key(&self, service: &str) -> PathBuf {
         self.onionbalance().with_file_name(Layout::key_name(service))
     }
 

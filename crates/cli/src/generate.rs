@@ -26,48 +26,49 @@ use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::{FullConfig, ProxyMissing, ServiceConfig, link_restriction, torrc_lines};
 use rustbalance_ctor::{HiddenService, Torrc, TorrcError, torrc};
 use rustbalance_proxy::config::OverLimit;
 use rustbalance_vault::{KeyError, MasterKey, file};
 
-pub use self::haproxy::HaproxyError;
-pub use self::ignored::ignored_keys;
+pub(crate) use self::haproxy::HaproxyError;
+pub(crate) use self::ignored::ignored_keys;
 use self::layout::Layout;
-use crate::{FullConfig, ProxyMissing, ServiceConfig, limits, link_restriction, torrc_lines};
+use crate::limits;
 
 /// The options of `rustbalance ctor generate`.
 #[derive(Clone, Debug)]
-pub struct GenerateRequest {
+pub(crate) struct GenerateRequest {
     /// The directory to make; it may exist if it is empty.
-    pub directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// The number of tor daemons. `None` means one for each CPU, but at most
     /// [`limits::CTOR_DAEMONS_PROPOSED_MAX`].
-    pub daemons: Option<u16>,
+    pub(crate) daemons: Option<u16>,
     /// The numbers of the CPUs to which the daemons are pinned, in order; at least one.
-    pub cpus: Vec<usize>,
+    pub(crate) cpus: Vec<usize>,
     /// Whether to write the files for Debian's packages, whose daemons are created with
     /// `tor-instance-create` and run as `tor@.service`.
-    pub debian: bool,
+    pub(crate) debian: bool,
     /// Further lines to add to every torrc.
-    pub extra: String,
+    pub(crate) extra: String,
 }
 
 /// The summary of a generated setup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Generated {
+pub(crate) struct Generated {
     /// The services' addresses, with `.onion`.
-    pub onions: Vec<String>,
+    pub(crate) onions: Vec<String>,
     /// The number of tor daemons that serve clients.
-    pub daemons: u16,
+    pub(crate) daemons: u16,
     /// Warnings to show to the operator.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// The file with the next steps for the operator.
-    pub readme: PathBuf,
+    pub(crate) readme: PathBuf,
 }
 
 /// Why the setup was not written, or was written only in part.
 #[derive(Debug, thiserror::Error)]
-pub enum GenerateError {
+pub(crate) enum GenerateError {
     /// HAProxy cannot serve some ports of the configuration. There is one error for each of them.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Config(Vec<HaproxyError>),
@@ -140,7 +141,7 @@ struct ClassicSetup<'a> {
 /// # Errors
 /// After [`GenerateError::Io`] or [`GenerateError::Key`], some files may have been written. After
 /// any other error, none was.
-pub fn generate(
+pub(crate) fn generate(
     config: &FullConfig,
     keys: Vec<Option<MasterKey>>,
     request: &GenerateRequest,

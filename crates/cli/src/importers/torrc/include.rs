@@ -13,7 +13,7 @@ use rustbalance_types::bounded_file;
 use super::names;
 use super::report::{TorrcLine, TorrcRefusal, TorrcReport};
 use super::syntax::{self, TorrcEntry};
-use crate::import::escape::{is_printable_text, printable_path};
+use crate::importers::escape::{is_printable_text, printable_path};
 use crate::limits::{
     TORRC_BYTES_MAX, TORRC_DEPTH_MAX, TORRC_ENTRIES_MAX, TORRC_FILES_MAX, TORRC_OPTIONS_MAX,
     TORRC_PATH_BYTES_MAX,

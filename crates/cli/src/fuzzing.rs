@@ -6,8 +6,9 @@
 
 use std::path::Path;
 
-use crate::FullConfig;
-use crate::import::torrc::import_text;
+use rustbalance_config::FullConfig;
+
+use crate::importers::torrc::import_text;
 
 /// A directory that no user can create. The kernel's path resolution fails here, before it reaches
 /// the input's part of the path, even if that part begins with `..`.

@@ -3,16 +3,16 @@
 //! This is the first step of the torrc import; it does not know which options exist. It reads each
 //! line once. Error messages never quote the file, because it may not be a torrc at all.
 
-use crate::address::quoted::{QuotesError, unquote};
+use rustbalance_config::address::quoted::{QuotesError, unquote};
 
 /// An option's name and value, as written in the file.
 pub(super) struct TorrcEntry {
     /// The number of the line in which the option starts, counted from 1.
-    pub line: usize,
+    pub(crate) line: usize,
     /// The name, including a leading `+`, `/` or `%`.
-    pub name: String,
+    pub(crate) name: String,
     /// The value, without quotes, comments and line ends.
-    pub value: String,
+    pub(crate) value: String,
 }
 
 /// A syntax error in a line.

@@ -8,17 +8,18 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::DASHBOARD_SERVICE;
+use rustbalance_config::tor_pow::queue_rate_and_burst;
+
 use super::ports::TorrcPorts;
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
-use crate::DASHBOARD_SERVICE;
-use crate::import::escape::{is_printable_text, printable, shell_word};
-use crate::import::service_name::may_reveal_address;
-use crate::import::{AUTHORIZED_CLIENTS, client_files};
+use crate::importers::escape::{is_printable_text, printable, shell_word};
+use crate::importers::service_name::may_reveal_address;
+use crate::importers::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::{
     INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
 };
-use crate::tor_pow::queue_rate_and_burst;
 
 /// The option that begins a service.
 pub(super) const DIRECTORY: &str = "HiddenServiceDir";
@@ -69,13 +70,13 @@ struct TorrcSettings<'lines>(BTreeMap<&'static str, (u32, &'lines TorrcLine)>);
 /// A converted service.
 pub(super) struct TorrcService {
     /// The service's name, which also names the directory for its key.
-    pub name: String,
+    pub(crate) name: String,
     /// The absolute path of the `HiddenServiceDir`.
     directory: PathBuf,
     /// The shell command that copies the key and the authorized clients.
-    pub key_import_command: String,
+    pub(crate) key_import_command: String,
     /// The service's TOML tables, with comments.
-    pub text: String,
+    pub(crate) text: String,
 }
 
 impl TorrcService {

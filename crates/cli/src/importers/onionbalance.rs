@@ -1,7 +1,7 @@
 //! Converts the `config.yaml` of OnionBalance 0.2 or GoBalance into a RustBalance configuration.
 //! The file lists *frontends*: the onion services that clients visit. Each frontend has a key, and
 //! a list of instances whose introduction points it publishes. These become remote instances
-//! (`[[service.remote]]`). Called by `rustbalance-cli`.
+//! (`[[service.remote]]`).
 //!
 //! ```yaml
 //! services:
@@ -16,16 +16,16 @@
 
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::FullConfig;
+use rustbalance_config::address::onion_alone;
+use rustbalance_config::load::{self, read_file};
+use rustbalance_config::problem::{ConfigError, Problem};
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_proxy::config::BackendAddress;
 
 use super::resolve_path;
 use super::yaml::{self, MapEntry, YamlNode, YamlValue};
-use crate::address::onion_alone;
-use crate::full::FullConfig;
 use crate::limits::{CONFIGURED_SERVICES_MAX, REMOTES_MAX, SERVICE_NAME_CHARS_MAX};
-use crate::load::{self, read_file};
-use crate::problem::{ConfigError, Problem};
 
 #[cfg(test)]
 mod tests;
@@ -33,30 +33,30 @@ mod text;
 
 /// The contents of `config.yaml`.
 #[derive(Clone, Debug)]
-pub struct OnionBalance {
+pub(crate) struct OnionBalance {
     file: PathBuf,
     /// The services; at least one.
-    pub services: Vec<Frontend>,
+    pub(crate) services: Vec<Frontend>,
     /// The path of the status socket.
-    pub status_socket: Option<PathBuf>,
+    pub(crate) status_socket: Option<PathBuf>,
     /// One sentence for each ignored entry, with its line.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// A service of OnionBalance: the onion address that clients visit, and the instances behind it.
 #[derive(Clone, Debug)]
-pub struct Frontend {
+pub(crate) struct Frontend {
     /// A generated name, because OnionBalance's services have none.
-    pub name: String,
+    pub(crate) name: String,
     /// The absolute path of the key file.
-    pub key: PathBuf,
+    pub(crate) key: PathBuf,
     /// The instances: at least one, each with a different address.
-    pub instances: Vec<RemoteConfig>,
+    pub(crate) instances: Vec<RemoteConfig>,
 }
 
 /// The target of virtual port 80, for the clients of the in-process instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LocalPorts {
+pub(crate) enum LocalPorts {
     /// Backend servers.
     Backends(Vec<BackendAddress>),
     /// RustBalance's built-in test page.
@@ -66,11 +66,11 @@ pub enum LocalPorts {
 /// Instances that RustBalance runs in its own process, in addition to the instances that
 /// `config.yaml` lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InProcess {
+pub(crate) struct InProcess {
     /// The number of instances; `None` means one for each core.
-    pub instances: Option<u16>,
+    pub(crate) instances: Option<u16>,
     /// The target that serves the clients of these instances.
-    pub target: LocalPorts,
+    pub(crate) target: LocalPorts,
 }
 
 /// A map of the YAML document, with the position by which messages name it.
@@ -94,7 +94,7 @@ impl OnionBalance {
     ///
     /// # Errors
     /// The file cannot be read, or has problems; the error lists all of them.
-    pub fn load(file: &Path) -> Result<OnionBalance, ConfigError> {
+    pub(crate) fn load(file: &Path) -> Result<OnionBalance, ConfigError> {
         OnionBalance::from_text(&read_file(file)?, file)
     }
 
@@ -102,7 +102,7 @@ impl OnionBalance {
     ///
     /// # Errors
     /// The error lists all problems of the text.
-    pub fn from_text(text: &str, file: &Path) -> Result<OnionBalance, ConfigError> {
+    pub(crate) fn from_text(text: &str, file: &Path) -> Result<OnionBalance, ConfigError> {
         let document =
             yaml::read(text).map_err(|problem| ConfigError::wrong(file, vec![problem]))?;
         let mut reader = Reader { file, problems: Vec::new(), warnings: Vec::new() };
@@ -128,7 +128,7 @@ impl OnionBalance {
     ///
     /// # Errors
     /// `base` has problems, or conflicts with the imported services.
-    pub fn into_config(
+    pub(crate) fn into_config(
         self,
         base: Option<&Path>,
         in_process: Option<&InProcess>,

@@ -15,6 +15,10 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::address::{onion_alone, parse_backend_argument};
+use rustbalance_config::load::read_file;
+use rustbalance_config::problem::{ConfigError, Problem};
+use rustbalance_config::shown::{quoted, quoted_path};
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_onion::limits::INTRO_POINTS_PER_INSTANCE_DEFAULT;
 use rustbalance_proxy::config::BackendAddress;
@@ -22,11 +26,7 @@ use toml::{Table, Value};
 
 use super::escape::{printable_path, shell_word};
 use super::resolve_path;
-use crate::address::{onion_alone, parse_backend_argument};
 use crate::limits::{BACKEND_CONNECT_SECONDS_MAX, INTRO_POINTS_MAX, REMOTES_MAX};
-use crate::load::read_file;
-use crate::problem::{ConfigError, Problem};
-use crate::shown::{quoted, quoted_path};
 
 mod old_keys;
 #[cfg(test)]
@@ -40,13 +40,13 @@ const PORT_DEFAULT: i64 = 80;
 
 /// The settings of `config.toml` that have an equivalent in RustBalance.
 #[derive(Clone, Debug)]
-pub struct FirstRustBalance {
+pub(crate) struct FirstRustBalance {
     /// The path of the imported file.
-    pub file: PathBuf,
+    pub(crate) file: PathBuf,
     /// The absolute path of the master key's file.
-    pub key: PathBuf,
+    pub(crate) key: PathBuf,
     /// The onion address in the file, which the caller compares with the key's address.
-    pub onion: Option<String>,
+    pub(crate) onion: Option<String>,
     /// The maximum number of introduction points in a descriptor.
     intro_points_max: Option<u8>,
     /// The old `[target]`, which becomes the backend. `None` if the file has remote instances and
@@ -57,7 +57,7 @@ pub struct FirstRustBalance {
     /// The remote instances, from `[[backends]]`.
     remotes: Vec<RemoteConfig>,
     /// One sentence for each setting that looks wrong or has no equivalent.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The old `[target]`, to which clients were proxied.
@@ -82,7 +82,7 @@ impl FirstRustBalance {
     ///
     /// # Errors
     /// The file cannot be read, or has problems; the error lists all of them.
-    pub fn load(path: &Path) -> Result<FirstRustBalance, ConfigError> {
+    pub(crate) fn load(path: &Path) -> Result<FirstRustBalance, ConfigError> {
         let file = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() };
         FirstRustBalance::from_text(&read_file(&file)?, &file)
     }
@@ -91,7 +91,7 @@ impl FirstRustBalance {
     ///
     /// # Errors
     /// The error lists all problems of the text.
-    pub fn from_text(text: &str, file: &Path) -> Result<FirstRustBalance, ConfigError> {
+    pub(crate) fn from_text(text: &str, file: &Path) -> Result<FirstRustBalance, ConfigError> {
         let tables = text.parse::<Table>().map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start));
             let line = before.map(|before| before.matches('\n').count() + 1);
@@ -140,7 +140,7 @@ impl FirstRustBalance {
     /// Returns the closest RustBalance configuration as TOML. If the old key file is not in tor's
     /// format, pass the path for its converted copy as `converted_key`. The output then refers to
     /// that path, and shows the `rustbalance key import` command that creates the copy.
-    pub fn to_toml(&self, converted_key: Option<&Path>) -> String {
+    pub(crate) fn to_toml(&self, converted_key: Option<&Path>) -> String {
         let mut out = HEAD.to_owned();
         self.write(converted_key, &mut out).expect("writing to a String cannot fail");
         out

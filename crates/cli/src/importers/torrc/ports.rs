@@ -5,16 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use rustbalance_config::address::{AddressError, parse_backend};
+use rustbalance_config::shown::quoted;
 use rustbalance_proxy::config::BackendAddress;
 
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
-use crate::address::{AddressError, parse_backend};
-use crate::import::escape::{is_printable_text, printable};
+use crate::importers::escape::{is_printable_text, printable};
 use crate::limits::{
     BACKEND_WEIGHT_MAX, BACKENDS_PER_PORT_MAX, HOST_NAME_CHARS_MAX, PORTS_PER_SERVICE_MAX,
 };
-use crate::shown::quoted;
 
 /// The ports of one service: for each virtual port, its targets in the order of the file.
 #[derive(Default)]

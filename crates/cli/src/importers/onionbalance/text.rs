@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 
+use rustbalance_config::shown::{quoted, quoted_path};
+
 use super::{Frontend, InProcess, LocalPorts, OnionBalance};
-use crate::shown::{quoted, quoted_path};
 
 /// The comment at the top of the output.
 const HEAD: &str = "\
@@ -30,7 +31,7 @@ impl OnionBalance {
     /// Returns the equivalent RustBalance configuration as TOML, with absolute paths.
     /// `in_process` adds instances in RustBalance's own process. Without it, only the instances of
     /// OnionBalance's file serve clients.
-    pub fn to_toml(&self, in_process: Option<&InProcess>) -> String {
+    pub(crate) fn to_toml(&self, in_process: Option<&InProcess>) -> String {
         let mut out = HEAD.to_owned();
         self.write(in_process, &mut out).expect("writing to a String cannot fail");
         out

@@ -8,31 +8,30 @@
 //!
 //! "The first RustBalance" is this program's predecessor, which had another configuration format.
 //!
-//! Called by `rustbalance-cli`. An import reads the given files and the files that they include. It
+//! An import reads the given files and the files that they include. It
 //! never reads a secret key.
 
-pub mod escape;
-pub mod first_rustbalance;
-pub mod onionbalance;
+pub(crate) mod escape;
+pub(crate) mod first_rustbalance;
+pub(crate) mod onionbalance;
 mod service_name;
-pub mod torrc;
+pub(crate) mod torrc;
 mod yaml;
 
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::{ConfigError, FullConfig, Problem};
 use rustbalance_vault::client_keys::{self, ClientFile, ClientFileError};
 
-use crate::{ConfigError, FullConfig, Problem};
-
 /// The subdirectory of a `HiddenServiceDir` that has a file for each authorized client.
-pub const AUTHORIZED_CLIENTS: &str = "authorized_clients";
+pub(crate) const AUTHORIZED_CLIENTS: &str = "authorized_clients";
 
 /// Reads the authorized clients of a `HiddenServiceDir`. If there are none, the service is public.
 ///
 /// # Errors
 /// The clients' files cannot be read. A missing `authorized_clients` is not an error, but a
 /// dangling symbolic link of that name is.
-pub fn client_files(service_directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
+pub(crate) fn client_files(service_directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
     let directory = service_directory.join(AUTHORIZED_CLIENTS);
     match directory.symlink_metadata() {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -48,7 +47,7 @@ pub fn client_files(service_directory: &Path) -> Result<Vec<ClientFile>, ClientF
 ///
 /// # Errors
 /// The remaining problems, each with its key and without a line number.
-pub fn check_result(
+pub(crate) fn check_result(
     text: &str,
     file: &Path,
     is_expected: impl Fn(&Problem) -> bool,

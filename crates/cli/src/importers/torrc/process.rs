@@ -13,7 +13,7 @@ use super::links::{self, SOURCE, SOURCE_OF_LINKS};
 use super::names::{self, SERVICE_PREFIX};
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
-use crate::import::escape::printable;
+use crate::importers::escape::printable;
 
 /// How the import treats an option.
 #[derive(Clone, Copy)]
@@ -215,9 +215,9 @@ pub(super) fn is_critical(option: &str) -> bool {
 /// The TOML text for the process-wide options.
 pub(super) struct TorrcProcess {
     /// The comments on the options, followed by the TOML tables.
-    pub text: String,
+    pub(crate) text: String,
     /// Whether `text` has `[control]`.
-    pub has_control_port: bool,
+    pub(crate) has_control_port: bool,
 }
 
 /// Converts the process-wide options. Records in `report` each option that makes the import fail.

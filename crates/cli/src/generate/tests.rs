@@ -3,10 +3,10 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use rustbalance_config::FullConfig;
 use rustbalance_vault::MasterKey;
 
 use super::{GenerateError, GenerateRequest, Generated};
-use crate::FullConfig;
 
 /// A configuration with this below its service.
 fn config(base: &Path, ports: &str) -> FullConfig {
