@@ -2,8 +2,7 @@
 //! learns them too. `history` turns the records into events.
 //!
 //! Only the member that proposes a selection knows its reason. That member adds a [`ChangeNote`] to
-//! the JSON of its `Command::Name`. Earlier releases ignore the note and write none, so the records
-//! may differ between members, and no decision reads them.
+//! its `Command::Select`. No decision reads the records.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,14 +10,13 @@ use std::sync::Arc;
 use rustbalance_policy::roulette::Selection;
 use rustbalance_status::{SelectionEventKind, SelectionReason};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use crate::command::{Command, Name32, Written};
+use crate::command::Name32;
 use crate::limits::CLUSTER_SELECTION_EVENTS_MAX;
 
 /// The proposer's account of a new selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ChangeNote {
+pub struct ChangeNote {
     /// The proposer's clock, in seconds since the Unix epoch.
     pub(crate) at: u64,
     pub(crate) reason: SelectionReason,
@@ -45,23 +43,6 @@ pub(crate) struct ChangeRecord {
 /// The newest records, oldest first. Shared, because each log entry clones the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChangeRecords(Arc<VecDeque<ChangeRecord>>);
-
-impl ChangeNote {
-    /// Serializes `command`, a [`Command::Name`], with this note.
-    pub(crate) fn attach(self, command: &Command) -> serde_json::Result<Written> {
-        let mut json = serde_json::to_value(command)?;
-        if let Some(Value::Object(fields)) = json.get_mut("name") {
-            fields.insert("note".to_owned(), serde_json::to_value(self)?);
-        }
-        Written::deserialize(Value::String(json.to_string()))
-    }
-
-    /// Returns the note of a log entry, if it has a valid one.
-    fn read(entry: &Written) -> Option<ChangeNote> {
-        let json: Value = entry.to_string().parse().ok()?;
-        ChangeNote::deserialize(json.pointer("/name/note")?).ok()
-    }
-}
 
 impl SelectionChange {
     /// Compares two selections of a cluster of `machines`. Returns `None` if the same machines are
@@ -90,9 +71,8 @@ impl SelectionChange {
 }
 
 impl ChangeRecords {
-    /// Records the `change` that the log's `entry` at `index` has made, if the entry has a note.
-    pub(crate) fn push(&mut self, index: u64, change: SelectionChange, entry: &Written) {
-        let Some(note) = ChangeNote::read(entry) else { return };
+    /// Records the `change` that the log's entry at `index` has made.
+    pub(crate) fn push(&mut self, index: u64, change: SelectionChange, note: ChangeNote) {
         let records = Arc::make_mut(&mut self.0);
         records.push_back(ChangeRecord { index, change, note });
         records.drain(..records.len().saturating_sub(CLUSTER_SELECTION_EVENTS_MAX));

@@ -14,6 +14,8 @@ use rustbalance_policy::roulette::Selection;
 pub use rustbalance_types::name32::{Name32, NotHex32};
 use serde::{Deserialize, Serialize};
 
+use crate::changes::ChangeNote;
+
 /// A member's ID: the log index of its admission. A restarted process is a new member.
 pub type MemberId = u64;
 
@@ -48,14 +50,11 @@ pub enum Command {
         /// The machine's weight in the random choice of the publisher.
         weight: u16,
         /// After a refounding: the machines of the previous cluster. They join without a ticket.
-        #[serde(default)]
         known: Vec<Name32>,
         /// No member may publish until the cluster has this many members.
-        #[serde(default)]
         members_min: u16,
         /// After a refounding: the machines of the previous cluster that have not answered. They
         /// may still be running as a separate cluster.
-        #[serde(default)]
         lost: Vec<NamedMachine>,
     },
     /// A process of a machine joins.
@@ -84,7 +83,8 @@ pub enum Command {
         member: MemberId,
     },
     /// Evicts a machine that currently has no member. The machine needs a new ticket to rejoin.
-    GiveUp {
+    #[serde(rename = "give_up")]
+    EvictMachine {
         /// The machine to evict.
         machine: Name32,
     },
@@ -114,7 +114,8 @@ pub enum Command {
     },
     /// Records descriptors that were published outside this cluster, for example before a
     /// refounding. Later `Publish` commands for the same key need a higher revision counter.
-    Confess {
+    #[serde(rename = "confess")]
+    RecordPublished {
         /// The service's blinded key for the descriptors' time period.
         key: Name32,
         /// The highest revision counter of these descriptors.
@@ -123,12 +124,17 @@ pub enum Command {
         documents: Vec<DocumentName>,
     },
     /// Selects the machines whose introduction points are listed in the descriptors.
-    Name {
+    #[serde(rename = "name")]
+    Select {
         /// The log index of the last selection that the proposer knows. The command is refused if
         /// there is a later selection.
         expect: u64,
         /// The new selection.
-        naming: Selection,
+        #[serde(rename = "naming")]
+        selection: Selection,
+        /// Why other machines are published; `None` if the same ones are.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        note: Option<ChangeNote>,
     },
 }
 
@@ -143,7 +149,6 @@ pub struct UsedTicket {
     pub at: u64,
     /// The last log index when the ticket was made. A machine that was evicted after this index
     /// cannot use the ticket.
-    #[serde(default)]
     pub after: u64,
 }
 

@@ -105,7 +105,8 @@ pub struct StoredMembership {
     pub changed: u64,
     /// The endpoints (key and addresses) of the cluster's machines, including absent machines that
     /// may rejoin. This machine can rejoin through any of them that is a member.
-    pub doors: Vec<PeerEndpoint>,
+    #[serde(rename = "doors")]
+    pub endpoints: Vec<PeerEndpoint>,
     /// The keys of the machines that may rejoin without a ticket, even if they have no endpoint.
     #[serde(default)]
     pub known: Vec<Name32>,
@@ -124,7 +125,7 @@ impl StoredMembership {
     /// Returns the machines that may rejoin without a ticket. Also takes them from the endpoints,
     /// because a file of an earlier version has no field `known`.
     pub fn known(&self) -> BTreeSet<Name32> {
-        self.doors
+        self.endpoints
             .iter()
             .map(|endpoint| endpoint.machine)
             .chain(self.known.iter().copied())
@@ -174,7 +175,7 @@ pub fn sole_membership(machine: Name32, addresses: Vec<String>) -> StoredMembers
     StoredMembership {
         cluster: rand::random(),
         changed: 0,
-        doors: vec![PeerEndpoint { machine, addresses }],
+        endpoints: vec![PeerEndpoint { machine, addresses }],
         known: vec![machine],
         voters: vec![machine],
         names: Vec::new(),
@@ -218,12 +219,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         assert_eq!(StoredMembership::load(directory.path()).expect("there is none"), None);
         let addresses = vec!["192.0.2.1:7000".to_owned()];
-        let doors = vec![PeerEndpoint { machine: Name32([1; 32]), addresses }];
+        let endpoints = vec![PeerEndpoint { machine: Name32([1; 32]), addresses }];
         let voters = vec![Name32([1; 32])];
         let names = vec![NamedMachine { machine: Name32([1; 32]), name: "node-a".to_owned() }];
         let lost = Vec::new();
         let (cluster, changed, known) = ([7; 16], 3, vec![Name32([2; 32])]);
-        let membership = StoredMembership { cluster, changed, doors, known, voters, names, lost };
+        let membership = StoredMembership { cluster, changed, endpoints, known, voters, names, lost };
         assert_eq!(membership.known().len(), 2);
         membership.store(directory.path()).expect("there is room");
         let read = StoredMembership::load(directory.path()).expect("it was just written");

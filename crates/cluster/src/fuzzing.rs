@@ -284,11 +284,12 @@ mod tests {
                 PeerEndpoint { machine: Name32(random.random()), addresses: texts(&mut random) };
             let ticket = Ticket {
                 cluster: random.random(),
+                settings: None,
                 nonce: Name32(random.random()),
                 until: random.random(),
                 grant: [Grant::None, Grant::Credentials, Grant::Master][random.random_range(0..3)],
                 holder: random.random_bool(0.5).then(|| Name32(random.random())),
-                doors: vec![endpoint; random.random_range(0..4)],
+                endpoints: vec![endpoint; random.random_range(0..4)],
                 signer: FOUNDER.public(),
                 after: random.random(),
             };

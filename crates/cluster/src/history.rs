@@ -2,14 +2,12 @@
 //! `node::cluster` polls one [`SelectionHistory`] for the life of the process, logs the new
 //! events, and puts the recent ones into the status.
 //!
-//! Times and reasons come from the state's records (`changes`). A change without a record was
-//! decided by an earlier release. Its reason is unknown, and is never guessed.
+//! Times and reasons come from the state's records (`changes`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
-use rustbalance_policy::roulette::Selection;
-use rustbalance_status::{SelectionEvent, SelectionReason};
+use rustbalance_status::SelectionEvent;
 use rustbalance_types::clock::{rfc3339, unix_seconds};
 
 use crate::changes::{ChangeNote, SelectionChange};
@@ -25,18 +23,11 @@ use crate::state::State;
 pub struct SelectionHistory {
     /// Oldest first.
     events: VecDeque<SelectionEvent>,
-    last: Option<SelectionSample>,
+    /// The cluster at the last poll, and the log index of its selection.
+    last: Option<(ClusterId, u64)>,
     /// The machines' names. The state forgets a name when its machine leaves, which is before that
     /// machine is replaced.
     names: BTreeMap<Name32, String>,
-}
-
-/// The selection at a poll, and the member that has seen it.
-#[derive(Debug)]
-struct SelectionSample {
-    cluster: ClusterId,
-    member: MemberId,
-    selection: Selection,
 }
 
 impl SelectionHistory {
@@ -56,9 +47,8 @@ impl SelectionHistory {
         }
         let selection = state.selection();
         self.names.extend(state.members().values().map(|node| (node.machine, node.name.clone())));
-        let sample = SelectionSample { cluster, member, selection: selection.clone() };
-        let last = self.last.replace(sample).filter(|last| last.cluster == cluster);
-        let seen_index = last.as_ref().map_or(0, |last| last.selection.changed);
+        let last = self.last.replace((cluster, selection.changed));
+        let seen_index = last.filter(|(seen, _)| *seen == cluster).map_or(0, |(_, index)| index);
         let mut new_events = Vec::new();
         for record in state.changes().after(seen_index) {
             let note = ChangeNote { at: record.note.at.min(now), ..record.note };
@@ -67,14 +57,6 @@ impl SelectionHistory {
             if record.index > member {
                 new_events.push(event);
             }
-        }
-        if new_events.is_empty()
-            && let Some(last) = last.filter(|last| last.member == member)
-            && let Some(change) =
-                SelectionChange::between(&last.selection, selection, &state.machines())
-        {
-            let note = ChangeNote { at: now, reason: SelectionReason::Unknown };
-            new_events.push(self.push(&change, note));
         }
         self.names.retain(|id, _| state.is_known(*id) || selection.named.contains(id));
         self.expire(now);

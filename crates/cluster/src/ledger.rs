@@ -7,7 +7,7 @@
 //! The Raft log is lost when all machines restart at once, or when two clusters merge. So each
 //! machine also stores the recent *rounds* in `published.json`. A round is a set of descriptors
 //! that were published together under one blinded key. When the machine next joins a cluster, it
-//! adds the rounds that are missing from that cluster's ledger, with [`Command::Confess`].
+//! adds the rounds that are missing from that cluster's ledger, with [`Command::RecordPublished`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -137,7 +137,7 @@ impl LedgerRound {
         let entry = ledger.of(*key);
         let is_known = |digest| entry.is_some_and(|entry| entry.documents.contains(digest));
         let has_all = documents.iter().all(is_known);
-        (!has_all).then(|| Command::Confess {
+        (!has_all).then(|| Command::RecordPublished {
             key: *key,
             counter: *counter,
             documents: documents.clone(),
@@ -276,8 +276,8 @@ mod tests {
         let rounds = Rounds::load(directory.path());
         let told: Vec<Command> =
             rounds.all().filter_map(|round| round.command_if_missing(&cluster)).collect();
-        let confess = |counter, documents| Command::Confess { key: KEY, counter, documents };
-        assert_eq!(told, [confess(101, vec![3, 4]), confess(200, vec![7])]);
+        let record = |counter, documents| Command::RecordPublished { key: KEY, counter, documents };
+        assert_eq!(told, [record(101, vec![3, 4]), record(200, vec![7])]);
 
         std::fs::write(directory.path().join("published.json"), "{").expect("there is room");
         assert_eq!(Rounds::load(directory.path()), Rounds::default());

@@ -5,7 +5,7 @@
 //!
 //! The members replicate their shared state through a Raft log. The Raft leader chooses the next
 //! publisher at random (`Command::Assign`). It also selects the nodes whose introduction points the
-//! descriptors list (`Command::Name`). The publisher records descriptors in the log
+//! descriptors list (`Command::Select`). The publisher records descriptors in the log
 //! (`Command::Publish`) before it uploads them.
 //!
 //! | question | module |
@@ -53,13 +53,13 @@ pub mod protocol;
 pub mod raft;
 mod reasons;
 pub mod rediscovery;
-#[cfg(test)]
-mod released;
 pub mod rotation;
 pub mod services;
 mod slots;
 #[doc(hidden)]
 pub mod socket;
 pub mod state;
+#[cfg(test)]
+mod stored;
 pub mod ticket;
 pub mod ticks;

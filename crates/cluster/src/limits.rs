@@ -50,8 +50,6 @@ pub const CLUSTER_ROUNDS_KEPT_MAX: usize = 1024;
 
 // Raft.
 
-/// The most members that vote under a leader of release 0.4.0 or earlier.
-pub const CLUSTER_VOTERS_MAX: usize = 5;
 /// The most members that vote. The other members only replicate the log, until a voter's place is
 /// free. More voters would split more elections.
 pub(crate) const VOTERS_MAX: usize = 15;

@@ -16,8 +16,7 @@
 //! another cluster or member.
 //!
 //! Each process has a random *token*, which distinguishes it from other processes with the same
-//! key. On a link between members, the connecting side sends its token as the TLS server name. A
-//! frame has no field for the token, and earlier releases ignore the server name.
+//! key. On a link between members, the connecting side sends its token as the TLS server name.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -9,6 +9,7 @@
 
 pub(crate) mod answers;
 pub mod granted_keys;
+mod old_release;
 mod referrals;
 mod reports;
 mod service_details;
@@ -21,6 +22,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use rustbalance_types::clock;
+use rustbalance_types::repeats::Repeats;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -135,7 +137,7 @@ pub struct Host {
     /// The factor by which all timeouts of the cluster are multiplied.
     pub pace: Pace,
     /// Access to the machine's services and their keys.
-    pub keeper: Arc<dyn HostServices>,
+    pub services: Arc<dyn HostServices>,
     /// Counts the invalid or misaddressed messages received. Each such message closes its
     /// connection.
     pub wrong_frames: Arc<AtomicU64>,
@@ -239,6 +241,9 @@ pub struct Member {
     closing_reports: Arc<Mutex<BTreeMap<MemberId, Arc<ClosingReports>>>>,
     /// The random token by which each other member's process identifies itself on its connections.
     tokens: Arc<Mutex<BTreeMap<MemberId, MemberToken>>>,
+    /// Whether each other member runs a release that is too old.
+    is_old_release: Arc<Mutex<BTreeMap<MemberId, Arc<bool>>>>,
+    old_release_warnings: Arc<Repeats>,
     /// Aborts the task that answers other machines.
     listener_task: Arc<Mutex<Option<AbortHandle>>>,
     /// The number of clients that this member serves.
@@ -260,7 +265,7 @@ impl Member {
             log: RaftLog::start(&asker, host.pace).await?,
             asker,
             pace: host.pace,
-            host_services: Arc::clone(&host.keeper),
+            host_services: Arc::clone(&host.services),
             wrong_frames: Arc::clone(&host.wrong_frames),
             peer_list: Arc::new(Mutex::new((members, None))),
             last_reports: Arc::default(),
@@ -272,12 +277,14 @@ impl Member {
             accepted_points: Arc::default(),
             ports: Arc::default(),
             shared_points: host
-                .keeper
+                .services
                 .vault()
                 .map(|vault| vault.shared_points())
                 .unwrap_or_default(),
             closing_reports: Arc::default(),
             tokens: Arc::default(),
+            is_old_release: Arc::default(),
+            old_release_warnings: Arc::default(),
             listener_task: Arc::default(),
             clients: Arc::default(),
             traffic: Arc::default(),
@@ -491,11 +498,7 @@ impl Member {
     /// # Errors
     /// [`MemberError`]. After [`MemberError::Link`] the command may still have been committed.
     pub async fn propose(&self, command: &Command) -> Result<Committed, MemberError> {
-        self.propose_written(Written::new(command).map_err(LinkError::from)?).await
-    }
-
-    /// As [`Self::propose`], for a command that is serialized already.
-    pub(crate) async fn propose_written(&self, written: Written) -> Result<Committed, MemberError> {
+        let written = Written::new(command).map_err(LinkError::from)?;
         let committed = match self.commit_if_leader(written.clone()).await? {
             Wrote::Committed(index, outcome) => Some((index, outcome)),
             Wrote::Elsewhere(Some((leader, peer))) => {

@@ -146,7 +146,7 @@ impl Membership {
     /// Creates the membership, which does nothing until [`Membership::run`] is polled.
     pub fn new(host: Host, waits: Waits, state_dir: PathBuf) -> Membership {
         let (commands, receiver) = mpsc::channel(1);
-        let file = match host.keeper.vault() {
+        let file = match host.services.vault() {
             Some(vault) => Arc::clone(&vault.membership),
             None => MembershipFile::new(state_dir.clone()),
         };
@@ -322,10 +322,10 @@ impl Membership {
     }
 
     async fn join(&self, ticket: String, listener: &LinkListener) -> Result<Member, MemberError> {
-        let endpoints = Ticket::read(&ticket)?.doors;
+        let endpoints = Ticket::read(&ticket)?.endpoints;
         let mut host = self.host.clone();
         host.arrival.ticket = Some(ticket);
-        host.arrival.services = host.keeper.services();
+        host.arrival.services = host.services.services();
         Member::join(host, &endpoints, Arc::clone(listener)).await
     }
 
@@ -374,7 +374,7 @@ impl Membership {
     /// Returns the stored endpoints of all machines of the cluster, including absent machines.
     fn endpoints(&self) -> Vec<PeerEndpoint> {
         let stored = self.file.get().ok().flatten();
-        stored.map(|stored| stored.doors).unwrap_or_default()
+        stored.map(|stored| stored.endpoints).unwrap_or_default()
     }
 
     /// Whether the state directory names a cluster that this machine rejoins without a ticket.
@@ -386,7 +386,7 @@ impl Membership {
     /// Whether this machine is known to be in no cluster: `false` if `cluster.json` is unreadable.
     #[doc(hidden)]
     pub fn is_in_no_cluster(&self) -> bool {
-        self.file.get().is_ok_and(|stored| stored.is_none_or(|stored| stored.doors.is_empty()))
+        self.file.get().is_ok_and(|stored| stored.is_none_or(|stored| stored.endpoints.is_empty()))
     }
 
     /// Records descriptors that this machine publishes outside a cluster, so that its next cluster
@@ -406,7 +406,7 @@ impl Membership {
             return 0;
         }
         let me = self.identity();
-        let machines = stored.doors.iter().map(|endpoint| endpoint.machine);
+        let machines = stored.endpoints.iter().map(|endpoint| endpoint.machine);
         let ranked =
             if stored.voters.contains(&me) { stored.voters.clone() } else { machines.collect() };
         ranked.iter().filter(|machine| **machine < me).count() as u64
@@ -445,15 +445,6 @@ impl Membership {
         let checked =
             ticket.check(node.member().cluster_id(), &state, self.identity(), clock::wall())?;
         Ok(state.was_used(checked.nonce))
-    }
-
-    /// Asks the node that made `ticket` for the keys of `services`. Call it after the join.
-    pub async fn ask_for_keys(
-        &self,
-        ticket: &str,
-        services: Vec<String>,
-    ) -> Result<Vec<Result<Handed, NotGiven>>, CommandError> {
-        Ok(self.new_node().await?.member().ask_for_keys(ticket, services).await?)
     }
 
     /// Waits briefly for the node to start, and then returns it like [`Self::node`]. Call this

@@ -56,7 +56,7 @@ pub struct Waits {
     /// How long a machine searches for a majority before it founds the cluster anew without one.
     pub refound: Duration,
     /// The rules for selecting the nodes whose introduction points the descriptors list.
-    pub naming: Rules,
+    pub selection: Rules,
 }
 
 impl Default for Waits {
@@ -66,7 +66,7 @@ impl Default for Waits {
             island: Duration::from_secs(CLUSTER_ISLAND_SECONDS_DEFAULT),
             evict: Duration::from_secs(CLUSTER_EVICT_SECONDS_DEFAULT),
             refound: Duration::from_secs(CLUSTER_REFOUND_SECONDS_DEFAULT),
-            naming: Rules::default(),
+            selection: Rules::default(),
         }
     }
 }
@@ -126,13 +126,13 @@ impl Node {
             member,
             waits,
             times,
-            report: watch::Sender::new(Report { hands_in: true, ..Report::default() }),
+            report: watch::Sender::new(Report { is_adding_rounds: true, ..Report::default() }),
             serves: watch::Sender::default(),
             lease: watch::Sender::default(),
             seen_publisher: Mutex::default(),
             permit_held_at: Mutex::new(clock::boot_time()),
             seen_selection: Mutex::default(),
-            scheduler: Mutex::new(Scheduler::new(waits.naming)),
+            scheduler: Mutex::new(Scheduler::new(waits.selection)),
             failure_timers: Mutex::default(),
         }
     }
@@ -213,23 +213,22 @@ impl Node {
     }
 
     /// Report that the log now records all descriptors that this machine published before joining.
-    pub fn note_handed_in(&self) {
-        self.set_report(|report| &mut report.hands_in, false);
+    pub fn note_rounds_added(&self) {
+        self.set_report(|report| &mut report.is_adding_rounds, false);
     }
 
     /// Whether the log records every descriptor of the cluster. If so, any other descriptor was
     /// made with a stolen key. The log is complete if no machine is lost
     /// ([`Self::has_lost_machines`]), and every member answers and has added its earlier
-    /// descriptors ([`Self::note_handed_in`]).
+    /// descriptors ([`Self::note_rounds_added`]).
     pub fn hears_all(&self) -> bool {
         let reports = self.member.live_reports();
         let state = self.member.current();
-        // `hands_in` is set while a member is still adding its earlier descriptors to the log.
         let is_up_to_date = |id: &MemberId| {
             if *id == self.member.id() {
-                !self.report.borrow().hands_in
+                !self.report.borrow().is_adding_rounds
             } else {
-                reports.get(id).is_some_and(|report| !report.hands_in)
+                reports.get(id).is_some_and(|report| !report.is_adding_rounds)
             }
         };
         state.lost().is_empty() && state.members().keys().all(is_up_to_date)

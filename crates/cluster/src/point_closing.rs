@@ -71,7 +71,7 @@ pub(crate) struct PeerPresence {
     pub(crate) is_leaving: bool,
     /// Whether the member answers, and reports that it cannot reach Tor.
     pub(crate) is_offline: bool,
-    /// The member's report; `None` if the member is silent, or runs an earlier release.
+    /// The member's report; `None` if the member is silent, or has sent none yet.
     pub(crate) report: Option<ClosingReport>,
 }
 

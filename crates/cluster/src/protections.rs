@@ -7,7 +7,6 @@
 //!   authorization, then proof of work.
 //! * Descriptors omit the points of nodes below that standard. They never mix anonymous points with
 //!   those of single onion mode.
-//! * A node of an earlier release does not report its protections. Its points are always listed.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,6 @@ pub type ServiceProtections = BTreeMap<String, Protections>;
 
 /// The protections that a node enforces for one onion address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Protections {
     /// Whether the service is anonymous: the node is not in single onion mode.
     pub anonymity: bool,
@@ -217,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_a_release_keeps_its_points_and_leaves_protected_descriptors_to_others() {
+    fn a_node_that_has_not_reported_leaves_protected_descriptors_to_others() {
         let both = compare(&[(Some(POW), PointSupply::WithShare), (None, PointSupply::WithShare)]);
         assert!(!both.is_left_out(None) && both.difference().is_none());
         assert_eq!(both.requires_authorization(), None);

@@ -3,6 +3,8 @@
 //! A machine in *rediscovery* was a member, and searches for the others. The names of fields and
 //! variants appear in the messages, and so must not change.
 
+#[cfg(test)]
+mod frames;
 pub(crate) mod key_request;
 pub(crate) mod shared_points;
 pub mod vault;
@@ -23,28 +25,29 @@ use crate::raft::network::RaftQuestion;
 use crate::services::Configured;
 use crate::state::State;
 
+/// Why a node is refused, and what to do. The text follows the node's name.
+pub(crate) const OLD_RELEASE: &str =
+    "it runs a release before 0.5.0; install this version there, and restart it";
+
 /// The status that a member periodically sends to every other member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Why the member cannot publish; `None` if it can.
     pub cannot_publish: Option<Unable>,
     /// The number of services for which the member can sign current descriptors.
-    #[serde(default)]
     pub signs: u16,
     /// Whether the member's introduction points are flooded.
-    #[serde(default)]
     pub flooded: bool,
     /// A new member has a record of the descriptors that were published before it joined. This flag
     /// is set until the member has added that record to the Raft log.
-    #[serde(default)]
-    pub hands_in: bool,
+    #[serde(rename = "hands_in")]
+    pub is_adding_rounds: bool,
     /// Set only by the leader: why the descriptors still list the points of a flooded member.
-    #[serde(default)]
     pub kept: Option<Kept>,
     /// Set only by the leader: whether Roulette's next draw is postponed, because too few members
     /// are ready. Roulette draws the members whose introduction points the descriptors list.
-    #[serde(default)]
-    pub puts_off: bool,
+    #[serde(rename = "puts_off")]
+    pub is_draw_postponed: bool,
 }
 
 /// Why a member cannot publish.
@@ -84,17 +87,14 @@ pub struct Served {
     pub congestion_control: bool,
     /// The usual number of introductions per second at one instance: the baseline of flood
     /// detection. It is rounded down to a power of two, or to 0 if it is below 1.
-    #[serde(default)]
     pub usual_introductions: u32,
     /// The Raft log index of the *selection* for which HSDirs have accepted descriptors. The
     /// selection is the set of nodes whose points the descriptors list. Only the member that
     /// published last sets this field. It does so once half of the HSDirs that clients ask have
     /// accepted its descriptors.
-    #[serde(default)]
     pub accepted: Option<u64>,
     /// Whether the member is not ready to be selected, because too many of its introduction points
     /// are still being set up.
-    #[serde(default)]
     pub lacks_points: bool,
     /// The proof-of-work effort that the member's load requires, if it is above 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -118,7 +118,8 @@ pub type AcceptedPointNames = BTreeMap<String, Vec<u32>>;
 #[doc(hidden)]
 pub type ServicePorts = BTreeMap<String, Vec<(u16, u16)>>;
 
-/// [`Served`] as it is sent. Earlier releases neither send nor read the additional fields.
+/// [`Served`] as it is sent, with the details that change independently of it. A service that the
+/// sender is just removing has none of them.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ServedOnWire {
     #[serde(flatten)]
@@ -152,7 +153,6 @@ pub(crate) enum Request {
         /// The sender's clock, in milliseconds since the Unix epoch.
         clock_ms: u64,
         /// The number of open circuits of the sender's clients.
-        #[serde(default)]
         clients: u64,
         /// The sender's traffic in bytes per second: `(from clients, to clients)`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -239,9 +239,7 @@ pub struct Arrival {
     pub addresses: Vec<String>,
     /// The machine's weight in the random choice of the next publisher.
     pub weight: u16,
-    /// The machine's services, if it joins with a ticket. Empty from a version that does not send
-    /// them.
-    #[serde(default)]
+    /// The machine's services, if it joins with a ticket.
     pub services: Vec<Configured>,
 }
 

@@ -9,8 +9,6 @@ pub mod engine;
 pub mod log;
 pub mod machine;
 pub mod network;
-#[cfg(test)]
-mod released;
 pub(crate) mod vote_links;
 
 use openraft::impls::{Vote, leader_id_adv};

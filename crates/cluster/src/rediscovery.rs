@@ -136,9 +136,8 @@ pub(crate) async fn rediscover_on(
     let mut logged_refusal = None;
     let moves = MovedAddresses::default();
     let me = host.identity.public();
-    // `doors` has the endpoints of all stored machines, including this one.
     let peers: Vec<&PeerEndpoint> =
-        membership.doors.iter().filter(|endpoint| endpoint.machine != me).collect();
+        membership.endpoints.iter().filter(|endpoint| endpoint.machine != me).collect();
     loop {
         // Answer the other machines' polls only until this machine has decided on its step.
         let step = tokio::select! {
@@ -174,7 +173,7 @@ async fn poll(
     refound_at: Duration,
 ) -> Step {
     let me = host.identity.public();
-    let own_endpoint = membership.doors.iter().find(|endpoint| endpoint.machine == me);
+    let own_endpoint = membership.endpoints.iter().find(|endpoint| endpoint.machine == me);
     let has_moved =
         own_endpoint.is_some_and(|endpoint| endpoint.addresses != host.arrival.addresses);
     let ask_machine = |endpoints: Vec<PeerEndpoint>| async move {
@@ -281,7 +280,7 @@ fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = NamedMa
         lost.iter().filter(|entry| !machines.contains(&entry.machine)).cloned().collect::<Vec<_>>();
     let known = machines.into_iter().map(|machine| {
         let stored = names.iter().find(|entry| entry.machine == machine);
-        // Earlier versions stored no names.
+        // A stored membership may lack the names.
         stored.cloned().unwrap_or_else(|| NamedMachine { machine, name: String::from(machine) })
     });
     known.chain(lost_earlier)
@@ -327,7 +326,7 @@ async fn answer_peers(
     listener: LinkListener,
 ) -> Infallible {
     let known: BTreeSet<Name32> =
-        membership.doors.iter().map(|endpoint| endpoint.machine).collect();
+        membership.endpoints.iter().map(|endpoint| endpoint.machine).collect();
     let known = Arc::new(known);
     let own_answer = MeetAnswer::Waits { cluster: membership.cluster, changed: membership.changed };
     let serve = |stream, slot| {
@@ -357,7 +356,7 @@ async fn answer_link(
     if !known.contains(&link.peer()) {
         return Err(LinkError::Astray);
     }
-    let bytes_max = frame_bytes_max(&*host.keeper, link.peer(), false);
+    let bytes_max = frame_bytes_max(&*host.services, link.peer(), false);
     let mut timeout = POLL * 4;
     loop {
         let read = tokio::time::timeout(timeout, link.read_up_to(bytes_max)).await;
@@ -373,7 +372,7 @@ async fn answer_link(
                 return link.write(reply_route, &()).await;
             }
             Request::Vault(call) => {
-                answer_vault(&*host.keeper, call, &mut link, reply_route).await?;
+                answer_vault(&*host.services, call, &mut link, reply_route).await?;
             }
             // Only a member can answer any other request.
             _ => return Err(LinkError::not_connected()),

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use rustbalance_policy::roulette::Selection;
 use serde::{Deserialize, Serialize};
 
-use crate::changes::{ChangeRecords, SelectionChange};
+use crate::changes::{ChangeNote, ChangeRecords, SelectionChange};
 use crate::command::{
     Command, FencingToken, MemberId, Name32, NamedMachine, Outcome, Rejection, UsedTicket, Written,
 };
@@ -41,7 +41,6 @@ pub struct State {
     /// The log index of the last change of members.
     changed: u64,
     /// The log index of the last change of voters.
-    #[serde(default)]
     votes_since: u64,
     members: BTreeMap<MemberId, MemberRecord>,
     /// The machines that may join without a ticket: they are or were members, and were not evicted.
@@ -49,13 +48,11 @@ pub struct State {
     known: VecDeque<Name32>,
     /// The evicted machines, each with the log index of its eviction. A ticket that was made before
     /// that index does not admit the machine.
-    #[serde(default)]
     evicted: VecDeque<(Name32, u64)>,
     /// No member may publish until the cluster has this many members. Set at the founding, and
     /// reset to 0 when the permit is first assigned.
     members_min: u16,
     /// The machines of the previous cluster that have been silent since the refounding.
-    #[serde(default)]
     lost: Vec<NamedMachine>,
     /// The lease of the member that may publish.
     publisher: Option<Lease>,
@@ -67,7 +64,7 @@ pub struct State {
     /// The ledger of published descriptors.
     published: Ledger,
     /// The selection: the machines whose introduction points are published.
-    #[serde(default, rename = "naming")]
+    #[serde(rename = "naming")]
     selection: Selection,
     /// The recent changes of the selection, with their reasons.
     #[serde(default, skip_serializing_if = "ChangeRecords::is_empty")]
@@ -109,19 +106,14 @@ pub(crate) fn check_lengths(name: &str, addresses: &[String]) -> Result<(), Reje
 impl State {
     /// Apply the log entry with this index.
     pub fn apply(&mut self, index: u64, entry: &Written) -> Outcome {
-        use Command::{Admit, Evict, Found, GiveUp, Remove};
+        use Command::{Admit, Evict, Found, EvictMachine, Remove};
         self.last = index;
         let Some(command) = entry.read() else { return Outcome::Unknown };
         let changes_members = matches!(
             command,
-            Found { .. } | Admit { .. } | Remove { .. } | Evict { .. } | GiveUp { .. }
+            Found { .. } | Admit { .. } | Remove { .. } | Evict { .. } | EvictMachine { .. }
         );
-        let before = matches!(command, Command::Name { .. }).then(|| self.selection.clone());
         let result = self.execute(index, command);
-        let compare = |before| SelectionChange::between(&before, &self.selection, &self.machines());
-        if let Some(change) = before.and_then(compare) {
-            self.changes.push(index, change, entry);
-        }
         if changes_members && result.is_ok() {
             self.changed = index;
         }
@@ -285,7 +277,7 @@ impl State {
                 Ok(Outcome::Done)
             }
             // Evicts a machine that is not a member now: it is lost, or merely absent.
-            Command::GiveUp { machine } => {
+            Command::EvictMachine { machine } => {
                 let is_lost = self.lost.iter().any(|lost| lost.machine == machine);
                 let is_away = self.is_known(machine) && !self.has_machine(machine);
                 if !is_lost && !is_away {
@@ -309,11 +301,11 @@ impl State {
                 self.published.publish(index, key, counter, documents).map(|()| Outcome::Done)
             }
             // Records descriptors that a member has published outside this cluster.
-            Command::Confess { key, counter, documents } => {
+            Command::RecordPublished { key, counter, documents } => {
                 let counter = counter.min(self.counter_max(key));
                 self.published.note(key, counter, documents).map(|()| Outcome::Done)
             }
-            Command::Name { expect, naming } => self.select(index, expect, naming),
+            Command::Select { expect, selection, note } => self.select(index, expect, selection, note),
         }
     }
 
@@ -445,11 +437,7 @@ impl State {
     }
 
     /// Replace the selection with `new`, unless it has changed after log index `expect`.
-    fn select(&mut self, index: u64, expect: u64, new: Selection) -> Result<Outcome, Rejection> {
-        // Compare with `<`, not `!=`, because this member may have missed the last change. Earlier
-        // versions ignore this command, and this member may have got its state from a member that
-        // runs such a version. Missing a change does no harm, because each command carries the
-        // whole selection.
+    fn select(&mut self, index: u64, expect: u64, new: Selection, note: Option<ChangeNote>) -> Result<Outcome, Rejection> {
         if expect < self.selection.changed {
             return Err(Rejection::Changed);
         }
@@ -459,6 +447,11 @@ impl State {
         // `named` lists the selected machines; `named_since` is when that list last changed.
         let is_same = new.named == self.selection.named;
         let named_since = if is_same { self.selection.named_since } else { index };
+        if let Some(note) = note
+            && let Some(change) = SelectionChange::between(&self.selection, &new, &self.machines())
+        {
+            self.changes.push(index, change, note);
+        }
         self.selection = Selection { changed: index, named_since, ..new };
         Ok(Outcome::Done)
     }

@@ -6,7 +6,7 @@
 //! 3. The new machine connects to any member that the ticket lists, and that member checks it.
 //!
 //! A ticket lists the members' public keys and addresses. It contains no secret that opens the
-//! vault, where the services' keys are kept. It may carry [`settings`] for the new machine.
+//! vault, where the services' keys are kept. It may carry settings for the new machine.
 
 use std::time::{Duration, SystemTime};
 
@@ -62,22 +62,17 @@ pub struct Ticket {
     /// must name a machine.
     pub holder: Option<Name32>,
     /// The endpoints of the members to which the new machine can present the ticket.
-    pub doors: Vec<PeerEndpoint>,
+    #[serde(rename = "doors")]
+    pub endpoints: Vec<PeerEndpoint>,
     /// The machine that has signed the ticket.
     pub signer: Name32,
     /// The last index of the Raft log when the ticket was made. A machine that was evicted after
     /// this index cannot use the ticket.
     #[serde(default)]
     pub after: u64,
-}
-
-/// All that a ticket's signature covers. Earlier releases read it as a [`Ticket`].
-#[derive(Serialize, Deserialize)]
-struct TicketContents {
-    #[serde(flatten)]
-    ticket: Ticket,
     /// The settings for the new machine, which this crate does not interpret.
-    settings: Option<serde_json::Value>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<serde_json::Value>,
 }
 
 /// Why a ticket is refused.
@@ -139,9 +134,10 @@ impl Ticket {
             until: unix_seconds(now + lifetime),
             grant,
             holder,
-            doors: endpoints,
+            endpoints,
             signer,
             after: last_log_index,
+            settings: None,
         })
     }
 
@@ -173,7 +169,20 @@ impl Ticket {
     /// # Errors
     /// [`TicketError::NoTicket`], [`TicketError::Altered`].
     pub fn read(text: &str) -> Result<Ticket, TicketError> {
-        read_contents(text).map(|contents| contents.ticket)
+    let text = Ticket::unwrapped(text);
+    let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
+    let (contents, signature) =
+        parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
+    let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
+    let contents = decode(contents)?;
+    let signature = decode(signature)?;
+    let ticket: Ticket =
+        serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
+    if is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
+        Ok(ticket)
+    } else {
+        Err(TicketError::Altered)
+    }
     }
 
     /// Checks, on a member, the ticket that `machine` presents. Whether the ticket was used before
@@ -224,39 +233,12 @@ pub fn add_settings(
     if ticket.signer != identity.public() {
         return Err(std::io::Error::other("node.key has changed since the start"));
     }
-    let contents = TicketContents { ticket, settings: Some(serde_json::to_value(settings)?) };
-    let text = Ticket::signed_text(&serde_json::to_vec(&contents)?, identity)?;
+    let text = Ticket { settings: Some(serde_json::to_value(settings)?), ..ticket }.sign(identity)?;
     if text.len() > CLUSTER_TICKET_BYTES_MAX {
         let reason = format!("the settings do not fit into {CLUSTER_TICKET_BYTES_MAX} bytes");
         return Err(std::io::Error::other(reason));
     }
     Ok(text)
-}
-
-/// Returns the settings that the ticket `text` carries, if any.
-///
-/// # Errors
-/// As [`Ticket::read`].
-pub fn settings(text: &str) -> Result<Option<serde_json::Value>, TicketError> {
-    read_contents(text).map(|contents| contents.settings)
-}
-
-/// Parses a ticket's text, and verifies its signature.
-fn read_contents(text: &str) -> Result<TicketContents, TicketError> {
-    let text = Ticket::unwrapped(text);
-    let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
-    let (contents, signature) =
-        parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
-    let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
-    let contents = decode(contents)?;
-    let signature = decode(signature)?;
-    let parsed: TicketContents =
-        serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
-    if is_signed(parsed.ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
-        Ok(parsed)
-    } else {
-        Err(TicketError::Altered)
-    }
 }
 
 #[cfg(test)]
@@ -265,7 +247,7 @@ mod tests {
 
     use rustbalance_types::clock;
 
-    use super::{Grant, PeerEndpoint, Ticket, TicketError, add_settings, settings};
+    use super::{Grant, PeerEndpoint, Ticket, TicketError, add_settings};
     use crate::command::{Command, Name32};
     use crate::link::tests::identity;
     use crate::state::State;
@@ -320,6 +302,7 @@ mod tests {
         let now = clock::wall();
         let ticket = Ticket::new(whose, MINUTES, (Grant::None, None), (Vec::new(), 0), now);
         let text = ticket.expect("it grants nothing").sign(&signer).expect("it can sign");
+        let settings = |text: &str| Ticket::read(text).map(|ticket| ticket.settings);
         assert_eq!(settings(&text), Ok(None));
         add_settings(&text, &"x".repeat(16 << 10), &signer).expect_err("it would be too long");
         let text = add_settings(&text, &"backends", &signer).expect("it is short");

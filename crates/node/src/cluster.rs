@@ -139,7 +139,7 @@ impl Cluster {
             island: config.island_after,
             evict: config.evict_after,
             refound: config.refound_after,
-            naming: selection::rules(config),
+            selection: selection::rules(config),
         };
         let keys = Arc::new(KeyTransfer::new(registry, change_lock, listeners, vault, receiving));
 
@@ -154,7 +154,7 @@ impl Cluster {
         let vault = Arc::new(vault);
         keys.connect_vaults(&vault);
         let host =
-            Host { identity, arrival, pace, keeper: keys.clone(), wrong_frames: Arc::default() };
+            Host { identity, arrival, pace, services: keys.clone(), wrong_frames: Arc::default() };
         let membership = Membership::new(host, waits, state_dir.to_owned());
         Ok(Cluster(Some(Arc::new(LocalNode {
             membership,
@@ -170,9 +170,9 @@ impl Cluster {
             follows_process: AtomicBool::new(false),
             listen_error: watch::Sender::default(),
             has_warned_alone: AtomicBool::new(false),
-            configured_level: waits.naming.level,
+            configured_level: waits.selection.level,
             hydra_mode: config.hydra.mode,
-            grace: Grace::new(waits.naming, config.roulette.reuse_points, config.roulette.grace),
+            grace: Grace::new(waits.selection, config.roulette.reuse_points, config.roulette.grace),
         }))))
     }
 

@@ -434,7 +434,6 @@ impl ServiceWatch {
             keeps_points: local.keeps_points(),
             flooded: detector.is_flooded(),
             is_published_by_another: publisher.by_another,
-            announced_at: service.peer_state.announced_at(),
             updated_hsdirs: if publisher.by_another {
                 reported_hsdirs_without(service, local)
             } else {
@@ -518,13 +517,8 @@ impl ServiceWatch {
 fn reported_hsdirs_without(service: &ServiceShared, local: &LocalInstance) -> UpdatedHsDirs {
     if service.peer_state.have_hsdirs_dropped_node() || service.service.have_hsdirs_dropped(local) {
         UpdatedHsDirs::Half
-    } else if service.peer_state.all_report_points() {
-        // Every node reports its accepted descriptors, and no report omits this instance.
-        UpdatedHsDirs::Zero
     } else {
-        // The publisher runs an earlier release. It learns of changed points at once, but does not
-        // report which descriptors the HSDirs have accepted.
-        UpdatedHsDirs::Unknown
+        UpdatedHsDirs::Zero
     }
 }
 

@@ -27,7 +27,8 @@ pub struct MasterSigned<T> {
     /// The onion address, with the suffix `.onion`.
     pub onion: String,
     /// The statement that is signed.
-    pub says: T,
+    #[serde(rename = "says")]
+    pub statement: T,
     /// The signature, in Base64.
     signature: String,
 }
@@ -79,9 +80,9 @@ impl Statement for Unlocked {
 
 impl<T: Statement> MasterSigned<T> {
     /// Sign a statement.
-    pub fn new(master: &MasterKey, says: T) -> MasterSigned<T> {
-        let signature = STANDARD.encode(master.sign(&says.message()));
-        MasterSigned { onion: master.onion_address().to_string(), says, signature }
+    pub fn new(master: &MasterKey, statement: T) -> MasterSigned<T> {
+        let signature = STANDARD.encode(master.sign(&statement.message()));
+        MasterSigned { onion: master.onion_address().to_string(), statement, signature }
     }
 
     /// Whether the signature was made by the master key of the address `onion`.
@@ -90,7 +91,7 @@ impl<T: Statement> MasterSigned<T> {
             let address: OnionAddress = self.onion.parse().ok()?;
             let key = ed25519::PublicKey::from_bytes(address.public_key()).ok()?;
             let signature: [u8; 64] = STANDARD.decode(&self.signature).ok()?.try_into().ok()?;
-            key.verify(&self.says.message(), &signature.into()).ok()
+            key.verify(&self.statement.message(), &signature.into()).ok()
         };
         verify().is_some()
     }
@@ -115,15 +116,15 @@ mod tests {
     fn no_part_of_a_grant_can_be_changed() {
         let (master, address) = (MasterKey::generate(), ([192, 0, 2, 1], 7400).into());
         let kind = KeysKind::Credentials;
-        let says = NodeGrant { machine: [1; 32], kind, address, is_strict: true, at_ms: 5 };
-        let grant = MasterSigned::new(&master, says);
+        let statement = NodeGrant { machine: [1; 32], kind, address, is_strict: true, at_ms: 5 };
+        let grant = MasterSigned::new(&master, statement);
         assert!(grant.is_authentic());
         let changes: [fn(&mut MasterSigned<NodeGrant>); 6] = [
-            |one| one.says.machine[31] = 2,
-            |one| one.says.kind = KeysKind::Master,
-            |one| one.says.address.set_port(7401),
-            |one| one.says.is_strict = false,
-            |one| one.says.at_ms += 1,
+            |one| one.statement.machine[31] = 2,
+            |one| one.statement.kind = KeysKind::Master,
+            |one| one.statement.address.set_port(7401),
+            |one| one.statement.is_strict = false,
+            |one| one.statement.at_ms += 1,
             |one| one.onion = MasterKey::generate().onion_address().to_string(),
         ];
         for change in changes {

@@ -56,7 +56,7 @@ impl Process {
             state_dir: dir.path().to_owned(),
         };
         let vault = TestVault::new(own, master, is_open);
-        host.keeper = vault.keys.clone();
+        host.services = vault.keys.clone();
         (Process { key, host, vault, state_dir: dir, member: None }, listener)
     }
 
@@ -71,8 +71,8 @@ impl Process {
     }
 
     /// Have the vault count these machines as its cluster.
-    fn remember(&self, doors: Vec<PeerEndpoint>) {
-        membership(doors).store(self.state_dir.path()).expect("the directory is writable");
+    fn remember(&self, endpoints: Vec<PeerEndpoint>) {
+        membership(endpoints).store(self.state_dir.path()).expect("the directory is writable");
         self.vault.poll();
     }
 
@@ -140,12 +140,12 @@ fn endpoint(host: &Host) -> PeerEndpoint {
     PeerEndpoint { machine: host.identity.public(), addresses: host.arrival.addresses.clone() }
 }
 
-fn membership(doors: Vec<PeerEndpoint>) -> StoredMembership {
-    let voters = doors.iter().map(|endpoint| endpoint.machine).collect();
+fn membership(endpoints: Vec<PeerEndpoint>) -> StoredMembership {
+    let voters = endpoints.iter().map(|endpoint| endpoint.machine).collect();
     StoredMembership {
         cluster: [7; 16],
         changed: 0,
-        doors,
+        endpoints,
         known: Vec::new(),
         voters,
         names: Vec::new(),

@@ -48,27 +48,28 @@ impl ObservedCluster {
             history: SelectionHistory::default(),
             now: 1_800_000_000,
         };
-        (1..=4).for_each(|machine| cluster.commit(&admit(machine), None));
+        (1..=4).for_each(|machine| cluster.commit(&admit(machine)));
         assert_eq!(cluster.poll(), []);
         cluster
     }
 
-    fn commit(&mut self, command: &Command, reason: Option<Reason>) {
+    fn commit(&mut self, command: &Command) {
         let index = self.state.last() + 1;
-        let Some(reason) = reason else {
-            apply(&mut self.state, index, command);
-            return;
-        };
-        let entry = ChangeNote { at: self.now, reason }.attach(command).expect("it is JSON");
-        assert_eq!(entry.read().as_ref(), Some(command), "the released parser skips the note");
-        assert_eq!(self.state.apply(index, &entry), Outcome::Done);
+        apply(&mut self.state, index, command);
+    }
+
+    fn select(&mut self, selection: Selection, reason: Option<Reason>) {
+        let note = reason.map(|reason| ChangeNote { at: self.now, reason });
+        let last = self.state.last();
+        let command = Command::Select { expect: last, selection, note };
+        assert_eq!(apply(&mut self.state, last + 1, &command), Outcome::Done);
     }
 
     /// Commits a draw of one machine, without the scheduler.
-    fn draw(&mut self, machine: u8, reason: Option<Reason>) {
+    fn draw(&mut self, machine: u8, reason: Reason) {
         let epoch = self.state.selection().epoch + 1;
-        let naming = Selection { epoch, named: vec![Name32([machine; 32])], ..Default::default() };
-        self.commit(&Command::Name { expect: self.state.last(), naming }, reason);
+        let named = vec![Name32([machine; 32])];
+        self.select(Selection { epoch, named, ..Selection::default() }, Some(reason));
     }
 
     fn poll(&mut self) -> Vec<SelectionEvent> {
@@ -83,10 +84,10 @@ impl ObservedCluster {
             let sets = MachineSets::new(&self.state, &self.reports, &self.services);
             let now = Duration::from_secs(self.now);
             let ObservedCluster { rules, state, services, scheduler, .. } = self;
-            if let Some(naming) = scheduler.decide(now, state.selection(), sets.pool(), &mut rng) {
+            if let Some(selection) = scheduler.decide(now, state.selection(), sets.pool(), &mut rng) {
                 let why =
-                    DecisionInputs { rules, state, pool: sets.pool(), services }.reason(&naming);
-                self.commit(&Command::Name { expect: self.state.last(), naming }, why);
+                    DecisionInputs { rules, state, pool: sets.pool(), services }.reason(&selection);
+                self.select(selection, why);
             }
             if let Some(event) = self.poll().pop() {
                 assert_eq!((event.kind, event.reason), (kind, reason), "{event}");
@@ -120,7 +121,7 @@ fn a_swap_and_each_kind_of_failure_have_their_own_reason() {
         cluster.services.extend(offered.map(|served| (id, Arc::new(vec![served]))));
         cluster.reports.insert(id, Report { flooded: reason == Flood, ..Report::default() });
         if reason == Left {
-            cluster.commit(&Command::Evict { member: id }, None);
+            cluster.commit(&Command::Evict { member: id });
             assert_eq!(cluster.poll(), []);
         }
         let kind = if reason == Flood { Kind::Swap } else { Kind::Replacement };
@@ -139,27 +140,18 @@ fn draws_have_their_reasons_until_the_cluster_is_too_small() {
     assert_eq!(second.removed, first.added);
     let is_standby = |id: &MemberId| second.removed.contains(&format!("node-{id}"));
     let member = (2..=4).find(is_standby).expect("two are standbys");
-    cluster.commit(&Command::Remove { member }, None);
+    cluster.commit(&Command::Remove { member });
     cluster.expect(Kind::Resize, Reason::TooFewNodes);
-}
-
-#[test]
-fn a_change_by_an_earlier_release_is_an_event_without_a_reason() {
-    let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
-    cluster.draw(2, None);
-    let [event] = &cluster.poll()[..] else { panic!("one change is one event") };
-    assert_eq!((event.kind, event.reason), (Kind::Draw, Reason::Unknown));
-    assert_eq!(cluster.poll(), []);
 }
 
 #[test]
 fn a_new_member_learns_the_events_from_a_snapshot_and_does_not_log_them_again() {
     let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
-    cluster.draw(2, Some(Reason::FirstDraw));
-    cluster.draw(3, Some(Reason::EpochEnded));
+    cluster.draw(2, Reason::FirstDraw);
+    cluster.draw(3, Reason::EpochEnded);
     let events = cluster.poll();
     assert_eq!(events.len(), 2, "two changes between two polls");
-    cluster.commit(&admit(5), None);
+    cluster.commit(&admit(5));
     let snapshot = serde_json::to_vec(&cluster.state).expect("it is JSON");
     let state: State = serde_json::from_slice(&snapshot).expect("it was just written");
     // A new process, and a process that has joined again.
@@ -174,7 +166,7 @@ fn a_new_member_learns_the_events_from_a_snapshot_and_does_not_log_them_again() 
 fn the_history_is_bounded_in_number_and_in_age() {
     let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
     for _ in 0..2 * CLUSTER_SELECTION_EVENTS_MAX {
-        cluster.draw(2, Some(Reason::EpochEnded));
+        cluster.draw(2, Reason::EpochEnded);
         assert_eq!(cluster.poll().len(), 1);
     }
     assert_eq!(cluster.state.changes().after(0).count(), CLUSTER_SELECTION_EVENTS_MAX);
@@ -188,7 +180,7 @@ fn the_history_is_bounded_in_number_and_in_age() {
 fn a_peers_clock_and_name_cannot_spoil_an_event() {
     let mut cluster = ObservedCluster::new(RouletteLevel::Calm);
     let now = std::mem::replace(&mut cluster.now, u64::MAX);
-    cluster.draw(2, Some(Reason::EpochEnded));
+    cluster.draw(2, Reason::EpochEnded);
     cluster.now = now;
     let mut event = cluster.poll().remove(0);
     assert_eq!(event.at, "2027-01-15T08:00:00Z");

@@ -24,6 +24,7 @@ use crate::keys::vault::ClusterVault;
 use crate::keys::{Handed, NotGiven};
 use crate::limits::SERVICES_MAX;
 use crate::link::ClusterId;
+use crate::protocol::OLD_RELEASE;
 use crate::protocol::key_request::KeyRequest;
 use crate::protocol::vault::GrantTerms;
 use crate::services::Configured;
@@ -69,6 +70,8 @@ pub(crate) enum HandOutError {
     NoGrant,
     #[error("more than {SERVICES_MAX} services are asked for")]
     TooMany,
+    #[error("the joining node is refused: {OLD_RELEASE}")]
+    OldRelease,
 }
 
 /// The keys of one service, sealed to the machine that has asked.
@@ -175,6 +178,9 @@ pub(crate) fn hand_out(
     if request.services.len() > SERVICES_MAX {
         return Err(HandOutError::TooMany);
     }
+    if !request.obeys_memory_only {
+        return Err(HandOutError::OldRelease);
+    }
     let seal_keys = |service: &String| {
         let keys = host.give(service, ticket.grant)?;
         let purpose = purpose(&cluster, &me, &machine, service, &request.nonce);
@@ -238,8 +244,11 @@ pub(crate) mod tests {
         let ticket = Ticket::new(issuer, lifetime, (grant, holder), (Vec::new(), 0), now)?;
         let text = ticket.sign(&identity(signer)).expect("the key can sign");
         let services = vec!["shop".to_owned(), "blog".to_owned()];
-        let (pending, request) = PendingKeyRequest::new(cluster, machine, &text, &ticket, services);
+        let (pending, mut request) = PendingKeyRequest::new(cluster, machine, &text, &ticket, services);
         let at = now + Duration::from_secs(later);
+        request.obeys_memory_only = false;
+        assert!(hand_out(&Shop, cluster, me, machine, &state, &request, at).is_err());
+        request.obeys_memory_only = true;
         let mut answer = hand_out(&Shop, cluster, me, machine, &state, &request, at)?;
         assert!(answer.pop().expect("there are two").is_err_and(|why| why.0.contains("blog")));
         let shop = answer.pop().expect("there are two").expect("the shop has keys");

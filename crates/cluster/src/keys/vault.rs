@@ -379,8 +379,8 @@ impl ClusterVault {
             }
             Err(error) => tracing::warn!("{error}"),
         }
-        // Locks and wipes from before a node's join do not apply to the node. Earlier releases did
-        // not store the join time: assume 0, so that every lock and wipe applies.
+        // Locks and wipes from before a node's join do not apply to the node. A stored record may
+        // lack the join time: assume 0, so that every lock and wipe applies.
         if self.membership.get().is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
         }
@@ -429,8 +429,8 @@ impl ClusterVault {
                 record.known.clear();
                 record.strict.clear();
                 record.commands = Default::default();
-                // Keep only this machine's grants. `says` is the statement that was signed.
-                record.grants.retain(|grant| grant.says.machine == me.0);
+                // Keep only this machine's grants.
+                record.grants.retain(|grant| grant.statement.machine == me.0);
                 record.protections.clear();
             }
             // `Membership` reads the same file, and reports the error.
@@ -538,8 +538,7 @@ impl VaultPeer {
     /// Copies the machine's address from the stored membership. Copies its name too, unless the
     /// machine has reported one.
     fn update(&mut self, machine: Name32, membership: &StoredMembership) {
-        // `doors` are the machines' endpoints.
-        let endpoint = membership.doors.iter().find(|endpoint| endpoint.machine == machine);
+        let endpoint = membership.endpoints.iter().find(|endpoint| endpoint.machine == machine);
         let address = endpoint.and_then(|endpoint| endpoint.addresses.first()?.parse().ok());
         if std::mem::replace(&mut self.address, address) != address {
             self.call_now.notify_one();

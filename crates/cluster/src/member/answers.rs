@@ -44,9 +44,9 @@ use crate::ticket::Ticket;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
 
 /// How long the leader waits for a new member to have the log.
-const TAKE_IN_MS: u64 = 5_000;
+const ADD_MEMBER_MS: u64 = 5_000;
 
-/// How long another member waits for the leader to take a new member in. That also takes a new
+/// How long another member waits for the leader to add a new member. That also takes a new
 /// link, and two commits for the member's vote.
 const PASSED_READY_MS: u64 = 8_000;
 
@@ -250,11 +250,12 @@ impl Member {
     }
 
     /// Records the services that member `id` has announced, with their introduction points.
-    fn note_served(&self, id: MemberId, mut services: Vec<ServedOnWire>) -> Result<(), LinkError> {
+    fn note_served(&self, id: MemberId, services: Vec<ServedOnWire>) -> Result<(), LinkError> {
         let bytes: usize = services.iter().map(|service| service.served.len_bytes()).sum();
         if bytes > CLUSTER_SERVES_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(bytes).unwrap_or(u32::MAX)));
         }
+        let mut services = self.unless_old_release(id, services);
         let mut protections = BTreeMap::new();
         let mut accepted = BTreeMap::new();
         let mut ports = BTreeMap::new();
@@ -430,7 +431,7 @@ impl Member {
     async fn answer_ready(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
         let Some(leader) = self.log.leader().await else { return false };
         if leader == self.id() {
-            self.log.take_in(id, peer, self.pace.ms(TAKE_IN_MS)).await
+            self.log.add_member(id, peer, self.pace.ms(ADD_MEMBER_MS)).await
         } else if !passed_on && let Some(mut client) = self.client_for_member(leader) {
             let ready = Request::Ready { id, peer, passed_on: true };
             client.ask(&ready, self.pace.ms(PASSED_READY_MS)).await.unwrap_or(false)

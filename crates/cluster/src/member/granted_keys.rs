@@ -3,8 +3,6 @@
 //! A ticket can entitle its machine to the keys of services. The machine's member requests them
 //! from the *signer*, the node that made the ticket. The operator's `cluster join` starts this.
 
-use std::net::SocketAddr;
-
 use rustbalance_types::clock;
 
 use super::{Member, MemberError, REQUEST_TIMEOUT, RETRY_PAUSE, peer};
@@ -20,7 +18,7 @@ pub type Granted = Result<(Handed, GrantTerms), NotGiven>;
 
 impl Member {
     /// Asks the node that made the ticket for the keys of these services. The result has an entry
-    /// for each service: its keys (`Handed`), or the reason for the refusal (`NotGiven`).
+    /// for each service. The caller must follow the terms that come with the keys.
     ///
     /// # Errors
     /// [`MemberError::NoKeys`] or [`MemberError::Link`] if the whole request fails.
@@ -28,32 +26,6 @@ impl Member {
         &self,
         ticket_text: &str,
         services: Vec<String>,
-    ) -> Result<Vec<Result<Handed, NotGiven>>, MemberError> {
-        let granted = self.request_keys(ticket_text, services, None).await?;
-        Ok(granted.into_iter().map(|result| result.map(|(handed, _)| handed)).collect())
-    }
-
-    /// Like [`Self::ask_for_keys`], but also returns the terms for storing the keys, which the
-    /// caller must follow. Only this method obtains keys that the signer stores encrypted.
-    pub async fn ask_for_grants(
-        &self,
-        ticket_text: &str,
-        services: Vec<String>,
-    ) -> Result<Vec<Granted>, MemberError> {
-        let grant_details = self.host_services.vault().map(|vault| vault.grant_details());
-        self.request_keys(ticket_text, services, grant_details).await
-    }
-
-    /// Sends the key request to the signer, and decrypts the answer.
-    ///
-    /// The signer can also issue a *grant*: a signed statement that this node may have the keys.
-    /// `grant_details` goes into that grant: this node's address, and whether this node has
-    /// `[vault] rejoin = "approve"`.
-    async fn request_keys(
-        &self,
-        ticket_text: &str,
-        services: Vec<String>,
-        grant_details: Option<(SocketAddr, bool)>,
     ) -> Result<Vec<Granted>, MemberError> {
         let ticket = Ticket::read(ticket_text)?;
         let mut state = self.state();
@@ -70,7 +42,7 @@ impl Member {
         let cluster = self.cluster_id();
         let (pending, mut request) =
             PendingKeyRequest::new(cluster, self.machine(), ticket_text, &ticket, services);
-        request.grant_details = grant_details;
+        request.grant_details = self.host_services.vault().map(|vault| vault.grant_details());
         let request = Request::Keys(request);
         let mut client = self.client_for(id, peer);
         let begun = clock::boot_time();

@@ -22,7 +22,7 @@ use crate::limits::{
 };
 use crate::link::LinkError;
 use crate::pace::Pace;
-use crate::protocol::{Report, ReportAnswer, Request, Served, ServedOnWire};
+use crate::protocol::{OLD_RELEASE, Report, ReportAnswer, Request, Served, ServedOnWire};
 
 impl Member {
     /// Sends this member's report and its list of services to member `id`, at once and on each
@@ -173,10 +173,12 @@ impl Member {
         }
     }
 
-    /// Returns a sentence for the operator if the round trip to member `id` is near the longest
-    /// with which the cluster works.
-    #[doc(hidden)]
-    pub fn round_trip_warning(&self, id: MemberId) -> Option<String> {
+    /// Returns a sentence for the operator if member `id` runs a release that is too old, or if the
+    /// round trip to it is near the longest with which the cluster works.
+    pub fn warning(&self, id: MemberId) -> Option<String> {
+        if self.has_old_release(id) {
+            return Some(OLD_RELEASE.to_owned());
+        }
         let round_trip = *self.round_trips.lock().get(&id)?.iter().min()?;
         let advice = if self.pace == Pace::LAN {
             "write profile = \"wan\" in [cluster] on all nodes"

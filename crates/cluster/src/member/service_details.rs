@@ -1,5 +1,4 @@
-//! Keeps the details that each member reports beside its list of services. Earlier releases do not
-//! report all of them.
+//! Keeps the details that each member reports beside its list of services.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +23,7 @@ impl Member {
     }
 
     /// Returns the introduction points that HSDirs have accepted from member `id`, which may be
-    /// this member. The result is empty for a member of an earlier release.
+    /// this member.
     #[doc(hidden)]
     pub fn accepted_points(&self, id: MemberId) -> Arc<AcceptedPointNames> {
         self.accepted_points.lock().get(&id).cloned().unwrap_or_default()
@@ -35,8 +34,7 @@ impl Member {
         self.set_member_entry(&self.accepted_points, id, names)
     }
 
-    /// Returns the ports of the configured services of member `id`, which may be this member. The
-    /// result is empty for a member of an earlier release.
+    /// Returns the ports of the configured services of member `id`, which may be this member.
     #[doc(hidden)]
     pub fn ports(&self, id: MemberId) -> Arc<ServicePorts> {
         self.ports.lock().get(&id).cloned().unwrap_or_default()

@@ -29,14 +29,14 @@ pub(crate) async fn machine(number: u8) -> (Host, TcpListener) {
     let name = format!("node-{number}");
     let addresses = vec![address];
     let arrival = Arrival { ticket: None, name, addresses, weight: 1, services: Vec::new() };
-    let keeper = Arc::new(Shop);
+    let services = Arc::new(Shop);
     (
         Host {
             identity: identity(number),
             arrival,
             pace: Pace::LAN,
             wrong_frames: Arc::default(),
-            keeper,
+            services,
         },
         listener,
     )
@@ -65,9 +65,9 @@ pub fn ticket(member: &Member, signer: u8) -> String {
 /// A machine joins with this ticket.
 pub(crate) async fn join(number: u8, ticket: &str) -> Result<Member, MemberError> {
     let (mut host, listener) = machine(number).await;
-    let doors = Ticket::read(ticket).expect("it is one").doors;
+    let endpoints = Ticket::read(ticket).expect("it is one").endpoints;
     host.arrival.ticket = Some(ticket.to_owned());
-    Member::join(host, &doors, Arc::new(listener)).await
+    Member::join(host, &endpoints, Arc::new(listener)).await
 }
 
 /// Have a command committed, as soon as a member leads.
@@ -140,10 +140,10 @@ fn a_machine_that_cannot_be_reached_does_not_stop_the_one_that_lets_it_in() {
         let address = closed.local_addr().expect("it is bound");
         host.arrival.addresses = vec![address.to_string()];
         host.arrival.ticket = Some(text.clone());
-        let doors = Ticket::read(&text).expect("it is one").doors;
+        let endpoints = Ticket::read(&text).expect("it is one").endpoints;
         let mut joins =
             tokio::spawn(
-                async move { Member::join(host, &doors, Arc::new(listener)).await.is_ok() },
+                async move { Member::join(host, &endpoints, Arc::new(listener)).await.is_ok() },
             );
         let mut state = founder.state();
         state.wait_for(|now| now.members().len() == 2).await.expect("it is let in");

@@ -4,7 +4,7 @@
 //! Each process has a random token, and presents it on every link that it opens to a member. The
 //! receiver confirms the token: it connects to the sender's recorded address, and asks the process
 //! there for its token. From then on, a link counts as that member's only if it presents the
-//! confirmed token. A process of an earlier release presents no token and is never asked.
+//! confirmed token.
 
 use super::{Member, REQUEST_TIMEOUT};
 use crate::access::Caller;
@@ -28,8 +28,12 @@ impl Member {
         let peer_key = link.peer();
         let is_for_us = route.cluster == self.cluster_id() && route.to == self.id();
         let has_member_key = self.has_member(|id, machine| (id, machine) == (route.from, peer_key));
-        if is_for_us && has_member_key && self.accepts_token(route.from, link.token()) {
-            return Caller::Member;
+        if is_for_us && has_member_key {
+            match link.token() {
+                Some(token) if self.accepts_token(route.from, token) => return Caller::Member,
+                Some(_) => {}
+                None => self.warn_of_old_release(route.from),
+            }
         }
         let is_known = self.log.current().is_known(peer_key)
             || self.has_member(|_, machine| machine == peer_key);
@@ -37,23 +41,23 @@ impl Member {
     }
 
     /// Whether a link with the token `presented` may belong to member `id`. Until the member's
-    /// token is confirmed, every link is accepted. The first link that presents a token marks the
-    /// member as [`MemberToken::Unconfirmed`], so that [`Self::confirm_token`] asks the member.
-    fn accepts_token(&self, id: MemberId, presented: Option<&str>) -> bool {
+    /// token is confirmed, every token is accepted. The first one marks the member as
+    /// [`MemberToken::Unconfirmed`], so that [`Self::confirm_token`] asks the member.
+    fn accepts_token(&self, id: MemberId, presented: &str) -> bool {
         if id == self.id() {
-            return presented == Some(self.asker.identity.token());
+            return presented == self.asker.identity.token();
         }
         let mut tokens = self.tokens.lock();
-        match (tokens.get(&id), presented) {
-            (Some(MemberToken::Confirmed(token)), _) => return presented == Some(token),
-            (None, Some(_)) => {
+        match tokens.get(&id) {
+            Some(MemberToken::Confirmed(token)) => presented == token,
+            Some(MemberToken::Unconfirmed) => true,
+            None => {
                 let state = self.log.current();
                 tokens.retain(|id, _| !state.has_removed(*id));
                 tokens.insert(id, MemberToken::Unconfirmed);
+                true
             }
-            (Some(MemberToken::Unconfirmed), _) | (None, None) => {}
         }
-        true
     }
 
     /// Asks member `id` for its token, if it is marked for confirmation. `client` must connect to

@@ -60,9 +60,8 @@ impl Membership {
         match (&by_name[..], by_number, &absent[..]) {
             ([id], _, []) => Ok(of_member(*id)),
             ([], Some(id), []) => Ok(of_member(id)),
-            // `GiveUp` evicts a machine that is not a member.
             ([], _, &[machine]) => {
-                Ok(NodeEviction { machine, command: Command::GiveUp { machine } })
+                Ok(NodeEviction { machine, command: Command::EvictMachine { machine } })
             }
             ([], None, []) => Err(CommandError::NoNode(name.to_owned())),
             _ => Err(CommandError::SeveralNodes(name.to_owned())),
@@ -85,7 +84,7 @@ impl Membership {
         // The vault hands keys to other nodes, so notify it at once. Otherwise it could miss the
         // eviction: any member could readmit the machine before the vault next reads the
         // membership.
-        if let Some(vault) = self.host.keeper.vault() {
+        if let Some(vault) = self.host.services.vault() {
             vault.note_evicted(eviction.machine);
         }
         Ok(())

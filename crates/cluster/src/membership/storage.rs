@@ -30,7 +30,7 @@ fn current_membership(member: &Member) -> StoredMembership {
         cluster: member.cluster_id(),
         // The Raft log index of the last change of members or voters.
         changed: state.changed().max(state.votes_since()),
-        doors: member.endpoints(),
+        endpoints: member.endpoints(),
         known: state.known().collect(),
         voters: member.voters(),
         names: state.members().values().map(name).collect(),
@@ -42,8 +42,8 @@ fn current_membership(member: &Member) -> StoredMembership {
 fn with_away_machines(mut membership: StoredMembership, file: &MembershipFile) -> StoredMembership {
     let before = file.get().ok().flatten();
     let (old_endpoints, old_names) =
-        before.map(|stored| (stored.doors, stored.names)).unwrap_or_default();
-    let endpoints = &mut membership.doors;
+        before.map(|stored| (stored.endpoints, stored.names)).unwrap_or_default();
+    let endpoints = &mut membership.endpoints;
     let mut names = Vec::new();
     // `known` lists the machines that may join without a ticket, including the members.
     for &machine in &membership.known {
@@ -152,7 +152,7 @@ pub(super) async fn sync_rounds(node: &Node, rounds: &watch::Sender<Rounds>) {
         }
     }
     // Report to the other members that the log now has all rounds of this machine.
-    node.note_handed_in();
+    node.note_rounds_added();
     loop {
         let current = Arc::clone(&state.borrow_and_update());
         rounds.send_if_modified(|rounds| rounds.add_new(before.published(), current.published()));

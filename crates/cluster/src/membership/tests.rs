@@ -48,7 +48,7 @@ fn host(number: u8, listener: &TcpListener) -> Host {
         arrival,
         pace: Pace::LAN,
         wrong_frames: Arc::default(),
-        keeper: Arc::new(Shop),
+        services: Arc::new(Shop),
     }
 }
 
@@ -170,7 +170,7 @@ fn machines_that_are_all_started_anew_are_one_cluster_again() {
         let mut machines = cluster(3).await;
         // Published by the cluster, and by a machine that was alone.
         let (together, alone) = (Name32([7; 32]), Name32([8; 32]));
-        let tell = |key| Command::Confess { key, counter: 5, documents: vec![9] };
+        let tell = |key| Command::RecordPublished { key, counter: 5, documents: vec![9] };
         let node = machines[0].membership().node().expect("it is a member");
         let mut again = tokio::time::interval(Duration::from_millis(100));
         // They may be choosing a leader.

@@ -33,8 +33,8 @@ impl Node {
     }
 
     /// Remove from `candidates` each member whose descriptors might lack a protection that another
-    /// member has, and return the removed members. A member of an earlier release reports no
-    /// protections, and so counts as lacking them. Removes none if no candidate would remain.
+    /// member has, and return the removed members. A member that has not reported its
+    /// protections yet counts as lacking them. Removes none if no candidate would remain.
     pub(super) fn extract_lacking_protections(
         &self,
         candidates: &mut BTreeSet<MemberId>,

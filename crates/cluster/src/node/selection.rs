@@ -20,9 +20,8 @@ use rustbalance_types::clock;
 use super::{Node, POLL};
 use crate::candidates::MachineSets;
 use crate::changes::ChangeNote;
-use crate::command::{Command, MemberId, Name32, Rejection, Written};
+use crate::command::{Command, MemberId, Name32, Rejection};
 use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
-use crate::link::LinkError;
 use crate::member::{MemberError, Serves};
 use crate::protocol::{Served, Unable};
 use crate::reasons::DecisionInputs;
@@ -181,14 +180,14 @@ impl Node {
     /// Whether the leader has postponed the next epoch until enough members can be drawn.
     pub fn is_put_off(&self) -> bool {
         let state = self.member.current();
-        state.members().keys().any(|id| self.report(*id).puts_off)
+        state.members().keys().any(|id| self.report(*id).is_draw_postponed)
     }
 
     /// As the leader, report why a flooded member stays published (`why_kept`), and whether the
     /// next epoch is postponed.
     pub(super) fn report_selection_delays(&self, why_kept: Option<Kept>, is_postponed: bool) {
         self.set_report(|report| &mut report.kept, why_kept);
-        self.set_report(|report| &mut report.puts_off, is_postponed);
+        self.set_report(|report| &mut report.is_draw_postponed, is_postponed);
     }
 
     /// As the leader, commit a new selection if one is due.
@@ -204,7 +203,7 @@ impl Node {
                 scheduler.decide(clock::boot_time(), state.selection(), pool, &mut rand::rng());
             (why_kept_before, decided, scheduler.kept(), scheduler.is_put_off())
         };
-        if is_postponed && !self.report(self.member.id()).puts_off {
+        if is_postponed && !self.report(self.member.id()).is_draw_postponed {
             let lacking = state.members().values().filter(|node| !ready.contains(&node.machine));
             tracing::warn!(
                 lacking = ?lacking.map(|node| &node.name).collect::<Vec<_>>(),
@@ -230,7 +229,7 @@ impl Node {
             return;
         }
         let services = &self.services_by_member();
-        let inputs = DecisionInputs { rules: &self.waits.naming, state, pool, services };
+        let inputs = DecisionInputs { rules: &self.waits.selection, state, pool, services };
         let reason = inputs.reason(&selection);
         match self.commit_selection(state, selection, reason).await {
             Ok(_) => tracing::debug!("descriptors name other nodes"),
@@ -249,21 +248,15 @@ impl Node {
         // Drop from the selection's list of replaced machines each one that is no longer a member,
         // or that is published again.
         let selection = selection.among(&state.machines());
-        let command = Command::Name { expect, naming: selection };
-        let written = match reason {
-            Some(reason) => {
-                ChangeNote { at: clock::unix_time().as_secs(), reason }.attach(&command)
-            }
-            None => Written::new(&command),
-        };
-        let (index, _) = self.member.propose_written(written.map_err(LinkError::from)?).await?;
+        let note = reason.map(|reason| ChangeNote { at: clock::unix_time().as_secs(), reason });
+        let (index, _) = self.member.propose(&Command::Select { expect, selection, note }).await?;
         Ok(index)
     }
 
     /// Returns the total number of members that Roulette needs, or `None` if there are enough.
     pub fn members_needed(&self) -> Option<usize> {
         let members = self.member.current().members().len();
-        let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw_among(members));
+        let needed = MEMBERS_MIN.max(2 * self.waits.selection.draw_among(members));
         (members < needed).then_some(needed)
     }
 
@@ -273,7 +266,7 @@ impl Node {
     /// [`MemberError`]; nothing has changed then.
     pub async fn set_level(&self, level: RouletteLevel) -> Result<(), MemberError> {
         let state = self.member.current();
-        let selection = state.selection().at(level, self.waits.naming.level);
+        let selection = state.selection().at(level, self.waits.selection.level);
         self.commit_selection(&state, selection, None).await.map(drop)
     }
 
@@ -336,7 +329,7 @@ impl Node {
     /// Roulette's current level, and the time by which the next draw is due, if one is scheduled.
     pub fn level(&self) -> (RouletteLevel, Option<SystemTime>) {
         let state = self.member.current();
-        let (level, length) = self.waits.naming.level(state.selection());
+        let (level, length) = self.waits.selection.level(state.selection());
         let epoch = self.observe_selection(&state).epoch;
         let length = length.filter(|_| !state.selection().named.is_empty() && !self.is_put_off());
         // The scheduler lengthens each epoch by a random part, of at most a tenth.

@@ -263,12 +263,12 @@ fn silent_strangers_keep_no_member_out() {
     run(async {
         let workers = cluster(3).await;
         let first = settled_publisher(&workers).await;
-        let doors = workers[first].node.member().endpoints();
+        let endpoints = workers[first].node.member().endpoints();
         let mut silent = Vec::new();
         for turn in 0..900_usize {
             // The bound for one address is no help against so many.
             let from = [127, 0, 9, u8::try_from(turn % 250).expect("it is small")];
-            let to = doors[turn % doors.len()].addresses[0].parse().expect("it is on loopback");
+            let to = endpoints[turn % endpoints.len()].addresses[0].parse().expect("it is on loopback");
             let socket = TcpSocket::new_v4().expect("there is room");
             socket.bind((from, 0).into()).expect("loopback has it");
             silent.push(socket.connect(to).await.expect("it listens"));
@@ -283,8 +283,8 @@ fn silent_strangers_keep_no_member_out() {
 #[test]
 fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not() {
     run(async {
-        let naming = Rules { standby: 1, replaces: true, swaps_per_hour: 12, ..Rules::default() };
-        let workers = cluster_with(3, Waits { naming, ..Waits::default() }).await;
+        let selection = Rules { standby: 1, replaces: true, swaps_per_hour: 12, ..Rules::default() };
+        let workers = cluster_with(3, Waits { selection, ..Waits::default() }).await;
         let served = Served {
             onion: "example.onion".to_owned(),
             instances: 1,
@@ -305,15 +305,15 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
             let state = one.node.member().current();
             state.members()[&one.node.member().id()].machine
         };
-        let naming = |one: &Worker| one.node.member().current().selection().clone();
-        until("one stands by", || workers.iter().all(|one| naming(one).named.len() == 2)).await;
-        let named = |one: &&Worker| naming(one).names(machine(one));
+        let selection = |one: &Worker| one.node.member().current().selection().clone();
+        until("one stands by", || workers.iter().all(|one| selection(one).named.len() == 2)).await;
+        let named = |one: &&Worker| selection(one).names(machine(one));
         let [flooded, second] = Vec::from_iter(workers.iter().filter(named))[..] else {
             panic!("two are named")
         };
         flooded.node.note_flooded(true);
         until("it is replaced", || !named(&flooded)).await;
-        let has_seen = |one: &Worker| one.node.last_swap().is_some() && naming(one).swaps == 1;
+        let has_seen = |one: &Worker| one.node.last_swap().is_some() && selection(one).swaps == 1;
         until("all see it", || workers.iter().all(has_seen)).await;
         assert!(workers.iter().all(|one| one.node.kept().is_none()));
         flooded.node.note_flooded(false);
@@ -323,9 +323,9 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
         until("all have heard that", || !workers.iter().any(is_accepted)).await;
         let begun = clock::now();
         workers[0].node.set_level(RouletteLevel::Off).await.expect("all live");
-        until("all see it", || workers.iter().all(|one| naming(one).level.is_some())).await;
+        until("all see it", || workers.iter().all(|one| selection(one).level.is_some())).await;
         second.node.note_flooded(true);
-        until("it is replaced", || naming(flooded).swaps == 2).await;
+        until("it is replaced", || selection(flooded).swaps == 2).await;
         assert!(
             clock::since(begun).as_secs() >= HYDRA_UPLOADS_SECONDS_MAX,
             "{:?}",

@@ -20,10 +20,10 @@ pub(crate) struct KeyRequest {
     pub(crate) services: Vec<String>,
     /// The joining machine's address, and whether it has `[vault] rejoin = "approve"`. The
     /// answering node writes both into the machine's grant, the signed statement that it may have
-    /// the keys. `None` if the machine runs a version that ignores the answer's `GrantTerms`.
+    /// the keys. `None` from a machine without a vault.
     #[serde(default, rename = "asker", skip_serializing_if = "Option::is_none")]
     pub(crate) grant_details: Option<(SocketAddr, bool)>,
-    /// Whether the node stores no keys that are marked `is_memory_only`. An earlier release would.
+    /// Whether the node stores no keys that are marked `is_memory_only`. Any other is refused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) obeys_memory_only: bool,
 }

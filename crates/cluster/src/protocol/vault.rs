@@ -39,8 +39,7 @@ pub(crate) struct VaultReport {
     pub(crate) is_locked: bool,
     /// Whether the node stores the keys of a service unencrypted, so that they cannot be locked.
     pub(crate) has_plain_keys: bool,
-    /// Whether the node's last `vault lock` or `vault wipe` has still to remove a file, or
-    /// another write has failed. Only earlier releases need this besides `disk`.
+    /// Whether `disk` has a failed write. Release 0.5.0 requires this field.
     pub(crate) has_files_left: bool,
     /// The latest time of any grant, eviction or command that the node has recorded.
     pub(crate) latest_ms: u64,
@@ -54,21 +53,18 @@ pub(crate) struct VaultReport {
     /// The node's latest transfers of keys to other nodes, each as its time and its receiver.
     pub(crate) hand_overs: Vec<(u64, String)>,
     /// The authorized clients of each onion address that has any.
-    #[serde(default)]
     pub(crate) clients: BTreeMap<String, ClientEntries>,
     /// The node's request for the keys that it lacks, if any.
     pub(crate) request: Option<VaultKeyRequest>,
     /// Why the sender of this report refuses the receiver's key request.
     pub(crate) refusal: Option<KeysRefusal>,
-    /// The keys that the node can hand on, by onion address. `None` from an earlier release.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) held: Option<BTreeMap<String, HeldKeys>>,
-    /// The machines that the node counts as its cluster. Empty from an earlier release.
+    /// The keys that the node can hand on, by onion address.
+    pub(crate) held: BTreeMap<String, HeldKeys>,
+    /// The machines that the node counts as its cluster.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) known: BTreeSet<Name32>,
-    /// The state of the node's disk. `None` from an earlier release.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) disk: Option<DiskReport>,
+    /// The state of the node's disk.
+    pub(crate) disk: DiskReport,
 }
 
 /// The state of a node's disk.
@@ -110,22 +106,9 @@ impl WriteState {
 }
 
 impl VaultReport {
-    /// Returns whether the node has stored what it reports. An earlier release does not say so.
-    pub(crate) fn write_state(&self) -> WriteState {
-        self.disk.map_or(WriteState::Stored, |disk| disk.write)
-    }
-
-    /// Returns the keys of an onion address that the node can hand on. A node of an earlier release
-    /// hands keys on only while its master key is open.
+    /// Returns the keys of an onion address that the node can hand on.
     pub(crate) fn held_keys(&self, onion: &str) -> HeldKeys {
-        let is_master_grant = |grant: &MasterSigned<NodeGrant>| {
-            grant.onion == onion && grant.says.kind == KeysKind::Master
-        };
-        match &self.held {
-            Some(held) => held.get(onion).copied().unwrap_or(HeldKeys::Nothing),
-            None if !self.is_locked && self.grants.iter().any(is_master_grant) => HeldKeys::Master,
-            None => HeldKeys::Nothing,
-        }
+        self.held.get(onion).copied().unwrap_or(HeldKeys::Nothing)
     }
 }
 
@@ -161,11 +144,10 @@ pub(crate) struct VaultKeyRequest {
     /// The kind of keys that the node wants, by onion address.
     pub(crate) wanted: BTreeMap<String, KeysKind>,
     /// The onion addresses for which the node also takes [`SealedCredentials`], if they end later
-    /// than its own. Empty from an earlier release.
+    /// than its own.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) takes_credentials: BTreeSet<String>,
-    /// Whether the node stores no keys that are marked `is_memory_only`. An earlier release would.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Always `true`. Without it, release 0.5.0 sends no keys that are marked `is_memory_only`.
     pub(crate) obeys_memory_only: bool,
 }
 
@@ -208,9 +190,6 @@ pub(crate) enum KeysRefusal {
     /// The unlocked ("open") node, which would give the keys, may have missed an eviction.
     #[error("the open node has not heard all other nodes since it started or was paused")]
     Uninformed,
-    /// The keys come from a program's memory, and the node's release could store credentials.
-    #[error("the node's release cannot keep keys in memory only; upgrade it")]
-    EarlierRelease,
     /// A reason that only a later version knows.
     #[serde(other)]
     #[error("the open node refuses; its log says why")]

@@ -210,7 +210,7 @@ impl RaftLog {
     ///
     /// A member that does not receive the log within `timeout` gets no vote, because an unreachable
     /// voter could cost the cluster its majority.
-    pub async fn take_in(&self, id: MemberId, peer: Peer, timeout: Duration) -> bool {
+    pub async fn add_member(&self, id: MemberId, peer: Peer, timeout: Duration) -> bool {
         let replicate = async {
             let added = self.raft.add_learner(id, peer, false).await.ok()?;
             let has_log = |metrics: &RaftMetrics<Types>| {

@@ -90,13 +90,13 @@ fn only_who_has_the_permit_publishes_and_counters_rise() {
     assert_eq!(next(&Command::Renew { token: 4 }), Outcome::Refused(Rejection::OldToken));
     assert_eq!(next(&publish(8, 7, 11)), Outcome::Done);
     // One that was alone has published meanwhile.
-    let confess = Command::Confess { key: name(7), counter: 20, documents: vec![9] };
-    assert_eq!(next(&confess), Outcome::Done);
+    let record = Command::RecordPublished { key: name(7), counter: 20, documents: vec![9] };
+    assert_eq!(next(&record), Outcome::Done);
     assert_eq!(next(&publish(8, 7, 20)), Outcome::Refused(Rejection::OldCounter));
     assert_eq!(next(&publish(8, 7, 21)), Outcome::Done);
     // One alone cannot leave no counter for the others.
-    let confess = Command::Confess { key: name(7), counter: u64::MAX, documents: vec![10] };
-    assert_eq!(next(&confess), Outcome::Done);
+    let record = Command::RecordPublished { key: name(7), counter: u64::MAX, documents: vec![10] };
+    assert_eq!(next(&record), Outcome::Done);
     assert_eq!(next(&publish(8, 7, u64::MAX / 2)), Outcome::Done);
     let known = &state.published().of(name(7)).expect("it was published").documents;
     assert!(known.contains(&9) && known.contains(&7));
@@ -130,7 +130,7 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
     assert_eq!(apply(&mut state, 6, &assign(Some(4), 0)), Outcome::Assigned(6));
     // One that was lost has come back, the other one is given up.
     assert_eq!(state.lost().iter().map(|one| one.machine).collect::<Vec<_>>(), [name(3)]);
-    let give_up = |machine| Command::GiveUp { machine };
+    let give_up = |machine| Command::EvictMachine { machine };
     for other in [name(1), name(9)] {
         assert_eq!(apply(&mut state, 7, &give_up(other)), Outcome::Refused(Rejection::NoMember));
     }
@@ -249,10 +249,10 @@ fn any(random: &mut SmallRng, state: &State) -> Command {
         8 if random.random_bool(0.1) => {
             let (changed, named) = (state.selection().changed, vec![name(machine); key.into()]);
             let expect = if random.random_bool(0.8) { changed } else { random.random() };
-            Command::Name { expect, naming: Selection { named, ..Selection::default() } }
+            Command::Select { expect, selection: Selection { named, ..Selection::default() }, note: None }
         }
         8 if random.random_bool(0.1) => {
-            Command::Confess { key: name(key), counter: random.random(), documents: Vec::new() }
+            Command::RecordPublished { key: name(key), counter: random.random(), documents: Vec::new() }
         }
         _ => publish(token(random).unwrap_or_default(), key, random.random_range(0..100_000)),
     }
@@ -281,7 +281,7 @@ fn whatever_is_proposed_tokens_and_counters_rise_and_all_agree() {
                     let before = counters.insert(key.0[0], *counter);
                     assert!(before.is_none_or(|before| before < *counter), "seed {seed}");
                 }
-                (Command::Confess { key, counter, .. }, Outcome::Done) => {
+                (Command::RecordPublished { key, counter, .. }, Outcome::Done) => {
                     let known = counters.entry(key.0[0]).or_default();
                     *known = (*known).max(*counter);
                 }

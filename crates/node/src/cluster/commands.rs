@@ -175,7 +175,7 @@ impl LocalNode {
         // while the node waits for the keys, the node refuses the keys.
         let locked_ms = self.vault.locked_ms();
         let granted =
-            self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
+            self.membership.new_node().await?.member().ask_for_keys(ticket, services).await?;
         let keys = Arc::clone(&self.keys);
         let vault = Arc::clone(&self.vault);
         let task = rustbalance_cluster::blocking::run(move || {

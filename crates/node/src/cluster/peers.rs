@@ -37,24 +37,20 @@ pub(super) struct PeerNode {
     last_report: Serves,
 }
 
-/// Pass the other nodes' *accepted points* to the service, and record whether every node has
-/// reported them. A node's accepted points are those in the descriptors that HSDirs have accepted
-/// from that node.
+/// Pass the other nodes' *accepted points* to the service. A node's accepted points are those in
+/// the descriptors that HSDirs have accepted from that node.
 fn follow_accepted_points(
     service: &ServiceShared,
     node: Option<&Node>,
     peers: &BTreeMap<MemberId, Serves>,
 ) {
-    let has_service = |list: &Serves| list.iter().any(|served| served.onion == service.onion);
     let reported = |id: &MemberId| node?.member().accepted_points(*id).get(&service.onion).cloned();
-    let lists: Vec<_> =
-        peers.iter().filter(|(_, list)| has_service(list)).map(|(id, _)| reported(id)).collect();
     let leaves = |id: &MemberId| {
         node.is_some_and(|node| node.report(*id).cannot_publish == Some(Unable::Leaves))
     };
     service.service.set_peer_stopping(peers.keys().any(leaves));
-    service.peer_state.note_all_report_points(lists.iter().all(Option::is_some));
-    service.service.set_accepted_points_of_peers(lists.into_iter().flatten().flatten().collect());
+    let accepted = peers.keys().filter_map(reported).flatten();
+    service.service.set_accepted_points_of_peers(accepted.collect());
 }
 
 /// Passes the other nodes' efforts of proof of work to the service, and returns the highest. A
@@ -90,16 +86,6 @@ impl LocalNode {
         service.service.set_selected_here(node.is_none_or(is_selected));
         let peers = node.map(Node::live_peers).unwrap_or_default();
         let state = node.map(|node| node.member().current());
-        let blinded_keys = service.publisher.borrow().live_keys.clone();
-        if let Some((node, state)) = node.zip(state.as_ref())
-            && node.member().is_in(state)
-            && !blinded_keys.is_empty()
-        {
-            // The publishing node announces descriptors in the Raft log before it uploads them.
-            // Record the log index of the service's last announcement (`round`).
-            let round = state.published().last_round(&blinded_keys);
-            service.peer_state.note_round(round, clock::now());
-        }
         self.warn_if_alone(service, peers.values());
         let has_points =
             |served: &&Served| served.onion == service.onion && !served.points.is_empty();

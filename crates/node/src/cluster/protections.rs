@@ -18,10 +18,6 @@ use super::local_node::LocalNode;
 use super::report::{offered_points, own_protections};
 use crate::registry::ServiceShared;
 
-/// The status text for a node that runs an earlier release, and so reports no protections. Shown
-/// only if another node requires proof of work or client authorization.
-const UNREPORTED: &str = "does not report its protections; check them there, or upgrade it";
-
 /// The protections that a member has reported for a service.
 pub(super) fn of_member(node: &Node, id: MemberId, service: &ServiceShared) -> Option<Protections> {
     node.member().protections(id).get(&service.onion).copied()
@@ -34,9 +30,7 @@ pub(super) fn descriptor_terms(
     comparison: &Comparison,
     effort: u32,
 ) -> ClusterTerms {
-    // A node of an earlier release does not report that it uses proof of work, but an effort above
-    // 0 shows that it does.
-    let needs_puzzle = service.pow.is_none() && (comparison.requires_pow() || effort > 0);
+    let needs_puzzle = service.pow.is_none() && comparison.requires_pow();
     ClusterTerms {
         is_left_out: comparison.is_left_out(Some(own_protections(service))),
         pow_effort: needs_puzzle.then_some(effort),
@@ -111,8 +105,8 @@ impl LocalNode {
         self.compare_protections(service, node.as_deref(), &peers).difference()
     }
 
-    /// Returns a status sentence for each member that lacks, or may lack, a protection which
-    /// another node has for some service.
+    /// Returns a status sentence for each member that lacks a protection which another node has
+    /// for some service.
     pub(super) fn missing_protections(&self, node: &Node) -> BTreeMap<MemberId, String> {
         let mut peers = node.live_peers();
         let mut sentences = BTreeMap::new();
@@ -123,16 +117,12 @@ impl LocalNode {
             .collect();
         peers.insert(node.member().id(), node.serves());
         for (service, comparison) in compared {
-            let is_protected =
-                comparison.requires_pow() || comparison.requires_authorization() == Some(true);
             let has_service =
                 |list: &Serves| list.iter().any(|served| served.onion == service.onion);
             for (id, _) in peers.iter().filter(|(_, list)| has_service(list)) {
-                let clause = match of_member(node, *id, service) {
-                    Some(protections) => comparison.shortfall(protections),
-                    None => is_protected.then(|| UNREPORTED.to_owned()),
-                };
-                if let Some(clause) = clause {
+                if let Some(protections) = of_member(node, *id, service)
+                    && let Some(clause) = comparison.shortfall(protections)
+                {
                     sentences
                         .entry(*id)
                         .or_insert(format!("for service {:?} it {clause}", service.name()));

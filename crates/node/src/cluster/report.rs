@@ -123,7 +123,7 @@ fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
         onion: service.onion.clone(),
         instances: status::reported_instances(service, offered.instances),
         // A node with weaker protections than the others is left out of the descriptors. It reports
-        // 0 %, so that even nodes of earlier releases neither select it nor send it clients.
+        // 0 %, so that the other nodes neither select it nor send it clients.
         percent: if service.service.cluster_terms().is_left_out { 0 } else { offered.percent },
         congestion_control: offered.congestion_control,
         usual_introductions: hydra.rounded_baseline(service),

@@ -224,7 +224,7 @@ impl LocalNode {
                 (_, Some(Unable::NoKeys | Unable::NoCredentials)) => Some(KeysState::Missing),
                 (is_locked, _) => is_locked.map(|_| KeysState::Open),
             };
-            status.reason = reason.map(str::to_owned).or_else(|| member.round_trip_warning(*id));
+            status.reason = reason.map(str::to_owned).or_else(|| member.warning(*id));
             status.bytes_in_per_second = traffic.map(|(from_clients, _)| from_clients);
             status.bytes_out_per_second = traffic.map(|(_, to_clients)| to_clients);
             if let Some(disk) = self.vault.disk_of(record.machine) {

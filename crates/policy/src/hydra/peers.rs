@@ -2,8 +2,7 @@
 //! other nodes that serve the same onion address. `node::cluster` records the facts, and
 //! `node::hydra` reads them.
 //!
-//! The cluster's *selection* is the set of nodes whose introduction points are published. The
-//! publishing node announces each round in the cluster's Raft log.
+//! The cluster's *selection* is the set of nodes whose introduction points are published.
 
 use std::time::{Duration, Instant};
 
@@ -71,16 +70,11 @@ struct PeerFacts {
     /// The highest usual rate (*baseline*) that a peer has reported, and when it was recorded. The
     /// unit is introductions per second for one instance.
     baseline: Option<(u32, Instant)>,
-    /// The Raft log index at which the last round was announced, and the time of that announcement.
-    /// The time is `None` unless this process saw the announcement happen.
-    last_round: Option<(u64, Option<Instant>)>,
     /// Whether HSDirs have descriptors without this node, and the node was not selected since.
     have_hsdirs_dropped_node: bool,
     /// Set if this node has uploaded descriptors, and HSDirs have accepted them. Identifies the
     /// selection that those descriptors list, by its Raft log index.
     accepted_selection: Option<u64>,
-    /// Whether every peer reports which points are in the descriptors that it has uploaded.
-    all_report_points: bool,
     /// Whether nodes that this one does not reach may publish without it.
     is_cut_off: bool,
     /// The cluster's decision for this node.
@@ -101,17 +95,6 @@ impl PeerState {
         };
         if !facts.baseline.as_ref().is_some_and(is_still_highest) {
             facts.baseline = Some((baseline.min(HYDRA_RATE_FLOOR_MAX), now));
-        }
-    }
-
-    /// Record the log index of the service's last round of descriptors.
-    pub fn note_round(&self, index: u64, now: Instant) {
-        let mut facts = self.0.lock();
-        match facts.last_round {
-            Some((last, _)) if last == index => {}
-            Some((last, _)) if last < index => facts.last_round = Some((index, Some(now))),
-            // This is the first call, or the log has restarted: the time of the round is unknown.
-            _ => facts.last_round = Some((index, None)),
         }
     }
 
@@ -161,17 +144,6 @@ impl PeerState {
         self.0.lock().have_hsdirs_dropped_node
     }
 
-    /// Records whether every peer reports which points are in the descriptors that it has uploaded.
-    /// Earlier releases do not report that.
-    pub fn note_all_report_points(&self, all_report: bool) {
-        self.0.lock().all_report_points = all_report;
-    }
-
-    /// Whether every peer reports which points are in the descriptors that it has uploaded.
-    pub fn all_report_points(&self) -> bool {
-        self.0.lock().all_report_points
-    }
-
     /// Records whether nodes that this one does not reach may publish without it.
     pub fn note_cut_off(&self, is_cut_off: bool) {
         self.0.lock().is_cut_off = is_cut_off;
@@ -180,11 +152,6 @@ impl PeerState {
     /// Whether nodes that this one does not reach may publish without it.
     pub fn is_cut_off(&self) -> bool {
         self.0.lock().is_cut_off
-    }
-
-    /// When the last round of descriptors was announced.
-    pub fn announced_at(&self) -> Option<Instant> {
-        self.0.lock().last_round.and_then(|(_, at)| at)
     }
 }
 
@@ -224,24 +191,6 @@ mod tests {
             let now = begun + Duration::from_secs(second);
             peer_state.note_standing(standing, now);
             assert_eq!(peer_state.is_just_replaced(now), is_out, "{second}");
-        }
-    }
-
-    #[test]
-    fn a_round_counts_from_the_moment_at_which_it_was_new() {
-        let (peer_state, begun) = (PeerState::default(), clock::now());
-        let at = |seconds| begun + Duration::from_secs(seconds);
-        // Round 7 was announced before this process started.
-        for (second, index, announced) in [
-            (1, 7, None),
-            (2, 7, None),
-            (3, 9, Some(3)),
-            (4, 9, Some(3)),
-            (5, 2, None),
-            (6, 3, Some(6)),
-        ] {
-            peer_state.note_round(index, at(second));
-            assert_eq!(peer_state.announced_at(), announced.map(at));
         }
     }
 }

@@ -32,8 +32,6 @@ pub struct LocalSnapshot {
     pub updated_hsdirs: UpdatedHsDirs,
     /// Whether another machine publishes the descriptors.
     pub is_published_by_another: bool,
-    /// When the publishing machine last announced new descriptors to the cluster.
-    pub announced_at: Option<Instant>,
 }
 
 /// How many of the HSDirs that clients ask have a descriptor that omits a given instance. Each time
@@ -42,9 +40,6 @@ pub struct LocalSnapshot {
 pub enum UpdatedHsDirs {
     /// In at least one time period, no HSDir is updated.
     Zero,
-    /// The number is unknown: another machine publishes, and may run an earlier release that does
-    /// not report its uploads.
-    Unknown,
     /// One or more.
     Some,
     /// At least half of the HSDirs.
@@ -56,20 +51,19 @@ pub enum UpdatedHsDirs {
 impl UpdatedHsDirs {
     /// Returns how many HSDirs must have new descriptors before a replaced instance closes its
     /// points. The requirement falls as the time since the swap, `waited_seconds`, grows: from
-    /// `All` to `Half`, `Some` and finally `Unknown`, which only `Zero` fails to meet.
+    /// `All` to `Half`, and finally to `Some`.
     ///
     /// Only with `waits_for_all` does the requirement start at `All`, so that no HSDir sends
     /// clients to closed points. Otherwise it starts at `Half`.
     fn required(waited_seconds: u64, waits_for_all: bool) -> UpdatedHsDirs {
         let all_until = if waits_for_all { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
         let half_until = all_until + limits::HYDRA_UPLOADS_SECONDS_MAX;
-        match waited_seconds {
-            waited if waited < all_until => UpdatedHsDirs::All,
-            waited if waited < half_until => UpdatedHsDirs::Half,
-            waited if waited < half_until + limits::PUBLISH_ROUND_INTERVAL_SECONDS => {
-                UpdatedHsDirs::Some
-            }
-            _ => UpdatedHsDirs::Unknown,
+        if waited_seconds < all_until {
+            UpdatedHsDirs::All
+        } else if waited_seconds < half_until {
+            UpdatedHsDirs::Half
+        } else {
+            UpdatedHsDirs::Some
         }
     }
 }
@@ -306,27 +300,13 @@ impl Swaps {
                 .successor
                 .is_none_or(|successor| find(successor).is_some_and(|local| local.points > 0));
             let is_node_back = withdrawn.with_node && standing.may_be_published();
-            let updated = match local.updated_hsdirs {
-                // Another node has replaced this one, but the instance is not flooded. So there is
-                // time to wait until the publishing machine reports its uploads.
-                UpdatedHsDirs::Unknown if standing.is_replaced() && !local.flooded => {
-                    UpdatedHsDirs::Zero
-                }
-                // The publishing machine has announced new descriptors since the withdrawal. That
-                // machine learns of a withdrawal within a second, so assume that those descriptors
-                // omit the instance.
-                UpdatedHsDirs::Unknown if local.announced_at > Some(withdrawn.since) => {
-                    UpdatedHsDirs::Some
-                }
-                updated => updated,
-            };
             match local.role {
                 // Undo the swap: the successor has no points, or the node is published again.
                 Role::Replaced if !has_successor || is_node_back => {
                     self.was_published |= is_node_back;
                     changes.push((withdrawn.number, Role::Named));
                 }
-                Role::Replaced if updated >= required => {
+                Role::Replaced if local.updated_hsdirs >= required => {
                     changes.push((withdrawn.number, Role::Closed));
                 }
                 Role::Closed if !local.keeps_points => {

@@ -12,7 +12,7 @@ use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{FullStatus, KeysState};
 use rustbalance_admin::{ClusterCommand, SecretText};
 use rustbalance_cluster::files::{self, StoredMembership};
-use rustbalance_cluster::ticket::{self, Grant, Ticket, TicketError};
+use rustbalance_cluster::ticket::{Grant, Ticket, TicketError};
 use rustbalance_config::node_settings::NodeSettings;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_node::preflight::{self, Lasts};
@@ -35,7 +35,7 @@ const PACKAGE_SERVICES: &str = "[{ name = 'main', port = [{ virtual = 80, hello 
 pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Result<FullStatus> {
     let ticket = Ticket::read(text)?;
     let mut installation = Installation::find(target)?;
-    let tables = read_settings(text, &ticket)?.tables_for(&installation.config)?;
+    let tables = read_settings(&ticket)?.tables_for(&installation.config)?;
     ensure!(tables.contains_key("service"), "the ticket has no service");
     let before: toml::Table = installation.file.original().parse()?;
     let has_services = before.get("service") == tables.get("service");
@@ -92,14 +92,14 @@ pub(crate) fn run(text: &str, args: &JoinArgs, target: &Target) -> anyhow::Resul
     })
 }
 
-fn read_settings(text: &str, ticket: &Ticket) -> anyhow::Result<NodeSettings> {
+fn read_settings(ticket: &Ticket) -> anyhow::Result<NodeSettings> {
     ensure!(
         ticket.grant != Grant::None,
         "--listen needs a ticket that grants keys; make one with --grant and --for"
     );
-    let settings = ticket::settings(text)?.context(
-        "the ticket has no settings: its node runs an earlier release, or they are too long; \
-         configure this node by hand, and join without --listen",
+    let settings = ticket.settings.clone().context(
+        "the ticket has no settings: its node runs a release before 0.5.0, or they are too \
+         long; configure this node by hand, and join without --listen",
     )?;
     // The parser's message would quote the ticket.
     serde_json::from_value(settings)

@@ -33,7 +33,7 @@ fn points_go_only_to_an_open_holder_of_a_grant_at_its_address() {
         assert!(!gets_points(&member, None), "the member is locked");
         assert!(!gets_points(&keyless, Some(1)) && !gets_points(&evicted, Some(1)));
 
-        let vault = owner.host.keeper.vault().expect("the owner has a vault");
+        let vault = owner.host.services.vault().expect("the owner has a vault");
         let machine = member.host.identity.public();
         let elsewhere = copy.host.arrival.addresses[0].parse().expect("it is an address");
         assert!(vault.granted_onions(machine, elsewhere).is_empty());

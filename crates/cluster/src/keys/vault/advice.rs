@@ -20,7 +20,7 @@ impl ClusterVault {
     /// Whether a machine has a valid grant for the keys of some service.
     pub fn holds_any_grant(&self, machine: Name32) -> bool {
         let record = &self.state().record;
-        let mut grants = record.grants.iter().map(|grant| &grant.says);
+        let mut grants = record.grants.iter().map(|grant| &grant.statement);
         grants.any(|grant| grant.machine == machine.0 && !record.is_void(grant))
     }
 

@@ -250,11 +250,7 @@ impl ClusterVault {
         for outcome in self.outcomes(has_obeyed).await {
             let list = match outcome.report {
                 Some(report) if report.has_plain_keys => &mut results.unsealed,
-                Some(report)
-                    if report.has_files_left || report.write_state() != WriteState::Stored =>
-                {
-                    &mut results.files_left
-                }
+                Some(report) if report.disk.write != WriteState::Stored => &mut results.files_left,
                 Some(_) => &mut results.obeyed,
                 None => &mut results.unreached,
             };

@@ -5,8 +5,7 @@
 //! address under which the cluster has admitted the machine. A report is trusted only if it answers
 //! such a call, because an incoming call may come from a copy of the machine's disk.
 //!
-//! The field `says` of a signed grant is its statement. A node with the master key sends a new
-//! grant with every hand-over of keys.
+//! A node with the master key sends a new grant with every hand-over of keys.
 //!
 //! A *strict* node has `[vault] rejoin = "approve"`. An *informed* node knows of all evictions of
 //! machines from the cluster. If any node is strict, or if the sender of keys is not informed, the
@@ -20,6 +19,7 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustbalance_types::clock::{self, rfc3339};
+use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::KeysKind;
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::seal;
@@ -33,9 +33,9 @@ use crate::limits::{
     VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS, VAULT_REPORT_SECONDS,
 };
 use crate::link::LinkError;
-use crate::protocol::Request;
+use crate::protocol::{OLD_RELEASE, Request};
 use crate::protocol::vault::{
-    DiskReport, GrantTerms, HandOver, KeysRefusal, SealedKeys, VaultCall, VaultKeyRequest,
+    DiskReport, GrantTerms, HandOver, KeysRefusal, SealedKeys, StoredKeys, VaultCall, VaultKeyRequest,
     VaultReport, WriteState,
 };
 use crate::raft::Peer;
@@ -45,8 +45,8 @@ use crate::ticket::Grant;
 const CALL_TIMEOUT: Duration = Duration::from_secs(VAULT_CALL_SECONDS_MAX);
 /// The pause between calls after a failed call, or while this node waits for keys.
 const SHORT_PAUSE: Duration = Duration::from_millis(VAULT_POLL_MS);
-/// The pause between calls to a node that keeps closing the connection, as releases without this
-/// protocol do. This node also waits that long before it sends keys again for the same request.
+/// The pause between calls to a node that keeps closing the connection, as it does for a stranger.
+/// This node also waits that long before it sends keys again for the same request.
 const LONG_PAUSE: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
 
 /// Whether a timestamp from another node is plausible: not too far ahead of our clock.
@@ -64,9 +64,9 @@ impl ClusterVault {
         let write = state.write_state().and(self.membership.write_state());
         let record = &state.record;
         let now = clock::wall();
-        let own_grants = record.grants.iter().filter(|grant| grant.says.machine == me.0);
+        let own_grants = record.grants.iter().filter(|grant| grant.statement.machine == me.0);
         let held = |service: &LocalService| (service.onion.clone(), state.held_keys(service));
-        let report = VaultReport {
+        let mut report = VaultReport {
             name: self.host.name.clone(),
             address: self.host.address,
             is_strict,
@@ -74,7 +74,7 @@ impl ClusterVault {
                 .iter()
                 .any(|service| service.is_locked() && !service.keys.has_borrowed_credentials(now)),
             has_plain_keys: services.iter().any(|service| !service.is_sealed),
-            has_files_left: write == WriteState::Failed,
+            has_files_left: false,
             latest_ms: record.latest_ms(),
             grants: own_grants.cloned().collect(),
             evicted: record.evicted.clone(),
@@ -87,18 +87,16 @@ impl ClusterVault {
                 .collect(),
             request: state.request.as_ref().map(|(request, _)| request.clone()),
             refusal: state.peers.get(&machine).and_then(|peer| peer.refusal),
-            held: Some(services.iter().map(held).collect()),
+            held: services.iter().map(held).collect(),
             known: record.known.clone(),
-            disk: None,
+            disk: DiskReport { keys: StoredKeys::None, write },
         };
         drop(state);
         // Ask last, so that the answer covers every command that the report shows.
         let disk = self.keys.disk();
-        VaultReport {
-            has_files_left: report.has_files_left || disk.write == WriteState::Failed,
-            disk: Some(DiskReport { write: write.and(disk.write), ..disk }),
-            ..report
-        }
+        report.disk = DiskReport { write: write.and(disk.write), ..disk };
+        report.has_files_left = report.disk.write == WriteState::Failed;
+        report
     }
 
     /// Whether `machine` is one of the cluster's other machines.
@@ -139,6 +137,7 @@ impl ClusterVault {
         let mut client = None;
         // The number of calls in a row in which the peer has closed the connection.
         let mut hang_ups = 0;
+        let unreadable = Repeats::new();
         loop {
             let call_now = self.state().peers.get(&machine).map(|peer| Arc::clone(&peer.call_now));
             let call_now = call_now.unwrap_or_default();
@@ -148,6 +147,16 @@ impl ClusterVault {
             hang_ups = if has_hung_up { hang_ups + 1_u64 } else { 0 };
             let pause = {
                 let mut state = self.state();
+                if let Err(error @ LinkError::Text(_)) = &result
+                    && let Some(peer) = state.peers.get(&machine)
+                    && let Some(more) = unreadable.say()
+                {
+                    let name = &peer.name;
+                    tracing::warn!(
+                        "node {name:?} gets no keys, because it sends {error}; probably \
+                         {OLD_RELEASE}{more}"
+                    );
+                }
                 state.peers.entry(machine).and_modify(|peer| peer.is_unreachable = result.is_err());
                 match hang_ups {
                     // Reconnect at once: the peer may have restarted, or rejoined the cluster.
@@ -286,7 +295,7 @@ impl ClusterVault {
             return None;
         }
         let mut state = self.state();
-        let has_master = keys.iter().any(|sealed| sealed.grant.says.kind == KeysKind::Master);
+        let has_master = keys.iter().any(|sealed| sealed.grant.statement.kind == KeysKind::Master);
         let kind = if has_master { KeysKind::Master } else { KeysKind::Credentials };
         state.note_hand_over(machine, kind);
         let record = &state.record;
@@ -349,11 +358,11 @@ impl ClusterVault {
         let services = self.keys.local_services();
         for SealedKeys { grant, is_from_sealed, is_memory_only, sealed } in &sent.keys {
             let onion = &grant.onion;
-            let kind = grant.says.kind;
+            let kind = grant.statement.kind;
             let previous_ms = self.state().record.grant(me, onion).map(|previous| previous.at_ms);
             // An old grant could be a replay. Only a newer one shows that the sender has the master
             // key.
-            let is_new = previous_ms < Some(grant.says.at_ms) && grant.says.machine == me.0;
+            let is_new = previous_ms < Some(grant.statement.at_ms) && grant.statement.machine == me.0;
             let is_requested = request.wanted.get(onion) == Some(&kind);
             let decrypt = || {
                 let service = services.iter().find(|service| service.onion == *onion)?.name.clone();
@@ -418,7 +427,7 @@ impl VaultState {
     ) {
         let is_served = |onion: &str| services.iter().any(|service| service.onion == onion);
         for grant in grants.filter(|grant| is_served(&grant.onion)) {
-            if self.record.known.contains(&Name32(grant.says.machine)) {
+            if self.record.known.contains(&Name32(grant.statement.machine)) {
                 self.record.note_grant(grant);
             }
         }
@@ -529,10 +538,6 @@ impl VaultState {
         let is_approved = peer.approved_code.as_ref() == Some(&code);
         let mut refused = None;
         services.retain(|service| {
-            if service.is_memory_only && !request.obeys_memory_only {
-                refused = Some(KeysRefusal::EarlierRelease);
-                return false;
-            }
             let onion = &service.onion;
             let has_master = service.master().is_some();
             let kind = if has_master { request.wanted[onion] } else { KeysKind::Credentials };

@@ -12,10 +12,10 @@ impl ClusterVault {
     pub(crate) fn granted_onions(&self, machine: Name32, address: SocketAddr) -> BTreeSet<String> {
         let record = &self.state().record;
         let valid = record.grants.iter().filter(|grant| {
-            grant.says.machine == machine.0
-                && grant.says.address == address
+            grant.statement.machine == machine.0
+                && grant.statement.address == address
                 && record.known.contains(&machine)
-                && !record.is_void(&grant.says)
+                && !record.is_void(&grant.statement)
         });
         valid.map(|grant| grant.onion.clone()).collect()
     }

@@ -10,7 +10,7 @@ use super::ClusterVault;
 use crate::command::Name32;
 use crate::keys::{Handed, NotGiven};
 use crate::protocol::key_request::KeyRequest;
-use crate::protocol::vault::{GrantTerms, KeysRefusal};
+use crate::protocol::vault::GrantTerms;
 
 impl ClusterVault {
     /// Returns the data that accompanies keys for a joining `machine`: its grant, and how it must
@@ -36,15 +36,6 @@ impl ClusterVault {
         }
         let details = request.grant_details;
         let is_memory_only = service.is_memory_only;
-        if is_memory_only && !request.obeys_memory_only {
-            return Err(NotGiven(format!("service {name:?}: {}", KeysRefusal::EarlierRelease)));
-        }
-        if service.is_sealed && details.is_none() {
-            return Err(NotGiven(format!(
-                "service {name:?} has a sealed key, which this version of RustBalance would store \
-                 unsealed; upgrade this node"
-            )));
-        }
         let has_file = service.is_sealed && !is_memory_only && kind == KeysKind::Master;
         let sealed_file = has_file.then(|| self.keys.sealed_file(name)).transpose()?;
         self.reload_membership();

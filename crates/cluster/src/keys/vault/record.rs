@@ -2,7 +2,7 @@
 //! keys. The file contains no secret.
 //!
 //! * A *grant* is a statement, signed by a service's master key, that a machine at an address may
-//!   have that service's keys. The field `says` of a signed grant is that statement.
+//!   have that service's keys.
 //! * A *strict* node has `[vault] rejoin = "approve"`. If any node is strict, the operator has to
 //!   approve each request for keys.
 //! * A *command* is the operator's `vault lock`, `vault wipe` or `vault unlock`.
@@ -101,8 +101,8 @@ impl VaultRecord {
     pub(super) fn latest_ms(&self) -> u64 {
         let Commands { lock, lock_all, wipe, unlocks } = &self.commands;
         let events = [self.joined_ms, self.locked_ms, self.forgotten_ms, *lock, *lock_all, *wipe];
-        let signed = self.grants.iter().map(|grant| grant.says.at_ms);
-        let signed = signed.chain(unlocks.iter().map(|unlock| unlock.says.at_ms));
+        let signed = self.grants.iter().map(|grant| grant.statement.at_ms);
+        let signed = signed.chain(unlocks.iter().map(|unlock| unlock.statement.at_ms));
         let times =
             events.into_iter().flatten().chain(signed).chain(self.evicted.values().copied());
         times.max().unwrap_or(0)
@@ -111,8 +111,8 @@ impl VaultRecord {
     /// Returns the newest grant of a machine for an onion address.
     pub(super) fn grant(&self, machine: Name32, onion: &str) -> Option<&NodeGrant> {
         let mut grants = self.grants.iter();
-        let found = grants.find(|grant| grant.says.machine == machine.0 && grant.onion == onion);
-        found.map(|grant| &grant.says)
+        let found = grants.find(|grant| grant.statement.machine == machine.0 && grant.onion == onion);
+        found.map(|grant| &grant.statement)
     }
 
     /// Whether an eviction has voided a grant.
@@ -123,21 +123,21 @@ impl VaultRecord {
 
     /// Whether a machine was evicted, and has got no grant since.
     pub(super) fn is_evicted(&self, machine: Name32) -> bool {
-        let mut grants = self.grants.iter().filter(|grant| grant.says.machine == machine.0);
-        self.evicted.contains_key(&machine) && grants.all(|grant| self.is_void(&grant.says))
+        let mut grants = self.grants.iter().filter(|grant| grant.statement.machine == machine.0);
+        self.evicted.contains_key(&machine) && grants.all(|grant| self.is_void(&grant.statement))
     }
 
     /// Stores a grant, if it is authentic and newer than the stored grant.
     pub(super) fn note_grant(&mut self, grant: &MasterSigned<NodeGrant>) {
-        let before = self.grant(Name32(grant.says.machine), &grant.onion);
-        if before.is_none_or(|before| before.at_ms < grant.says.at_ms) && grant.is_authentic() {
+        let before = self.grant(Name32(grant.statement.machine), &grant.onion);
+        if before.is_none_or(|before| before.at_ms < grant.statement.at_ms) && grant.is_authentic() {
             let is_same = |stored: &MasterSigned<NodeGrant>| {
-                (stored.says.machine, &stored.onion) == (grant.says.machine, &grant.onion)
+                (stored.statement.machine, &stored.onion) == (grant.statement.machine, &grant.onion)
             };
             self.grants.retain(|stored| !is_same(stored));
             self.grants.push(grant.clone());
-            if !grant.says.is_strict {
-                self.strict.remove(&Name32(grant.says.machine));
+            if !grant.statement.is_strict {
+                self.strict.remove(&Name32(grant.statement.machine));
             }
         }
     }
@@ -145,12 +145,12 @@ impl VaultRecord {
     /// Returns when the operator last unlocked the key of an onion address.
     pub(super) fn unlocked_ms(&self, onion: &str) -> Option<u64> {
         let found = self.commands.unlocks.iter().find(|unlock| unlock.onion == onion);
-        found.map(|unlock| unlock.says.at_ms)
+        found.map(|unlock| unlock.statement.at_ms)
     }
 
     /// Stores an unlock, if it is authentic and newer than the stored unlock.
     pub(super) fn note_unlock(&mut self, unlock: &MasterSigned<Unlocked>) {
-        if self.unlocked_ms(&unlock.onion) < Some(unlock.says.at_ms) && unlock.is_authentic() {
+        if self.unlocked_ms(&unlock.onion) < Some(unlock.statement.at_ms) && unlock.is_authentic() {
             self.commands.unlocks.retain(|stored| stored.onion != unlock.onion);
             self.commands.unlocks.push(unlock.clone());
         }
@@ -178,7 +178,7 @@ impl VaultRecord {
     pub(super) fn note_strict(&mut self, machine: Name32, is_strict: bool) {
         if is_strict {
             self.strict.insert(machine);
-        } else if self.grants.iter().all(|grant| grant.says.machine != machine.0) {
+        } else if self.grants.iter().all(|grant| grant.statement.machine != machine.0) {
             self.strict.remove(&machine);
         }
     }
@@ -188,12 +188,12 @@ impl VaultRecord {
     /// recorded time is kept.
     pub(super) fn set_known(&mut self, known: BTreeSet<Name32>, at_ms: u64) {
         for removed in std::mem::replace(&mut self.known, known.clone()).difference(&known) {
-            let mut grants = self.grants.iter().filter(|grant| grant.says.machine == removed.0);
-            if !self.evicted.contains_key(removed) || grants.any(|grant| !self.is_void(&grant.says))
+            let mut grants = self.grants.iter().filter(|grant| grant.statement.machine == removed.0);
+            if !self.evicted.contains_key(removed) || grants.any(|grant| !self.is_void(&grant.statement))
             {
                 self.evict(*removed, at_ms);
             }
-            self.grants.retain(|grant| grant.says.machine != removed.0);
+            self.grants.retain(|grant| grant.statement.machine != removed.0);
             self.strict.remove(removed);
             self.logged.remove(removed);
         }
@@ -227,7 +227,7 @@ impl VaultRecord {
         self.check_grant(applicant)?;
         // Grants also state whether their machine is strict. A thief with that machine's disk can
         // send a false report, but cannot sign a grant.
-        let has_strict_grant = self.grants.iter().any(|grant| grant.says.is_strict);
+        let has_strict_grant = self.grants.iter().any(|grant| grant.statement.is_strict);
         if is_strict || has_strict_grant || !self.strict.is_empty() {
             Err(KeysRefusal::Strict)
         } else if !self.is_informed {

@@ -15,7 +15,7 @@ use super::ClusterVault;
 use super::record::VaultRecord;
 use crate::command::Name32;
 use crate::limits::{VAULT_LEAVE_SECONDS_MAX, VAULT_POLL_MS, VAULT_REPORT_SECONDS};
-use crate::protocol::vault::{DiskReport, StoredKeys, VaultReport, WriteState};
+use crate::protocol::vault::{DiskReport, VaultReport, WriteState};
 
 /// A failed call or write is repeated within this time, so an older failure no longer shows.
 const RETRY_TIME: Duration = Duration::from_millis(2 * VAULT_POLL_MS);
@@ -37,7 +37,7 @@ pub(super) struct NodeOutcome {
 
 impl NodeOutcome {
     fn write_state(&self) -> Option<WriteState> {
-        self.report.as_ref().map(VaultReport::write_state)
+        self.report.as_ref().map(|report| report.disk.write)
     }
 }
 
@@ -76,16 +76,12 @@ impl ClusterVault {
         }
     }
 
-    /// Returns the state of a machine's disk, as it has last reported it. A node of an earlier
-    /// release reports only whether it has plain keys.
+    /// Returns the state of a machine's disk, as it has last reported it.
     pub fn disk_of(&self, machine: Name32) -> Option<DiskReport> {
         if machine == self.me() {
-            return self.report(machine).disk;
+            return Some(self.report(machine).disk);
         }
-        let state = self.state();
-        let report = state.peers.get(&machine)?.report.as_ref()?;
-        let plain = DiskReport { keys: StoredKeys::Plain, write: report.write_state() };
-        report.disk.or(report.has_plain_keys.then_some(plain))
+        Some(self.state().peers.get(&machine)?.report.as_ref()?.disk)
     }
 
     /// Waits until the remaining nodes have stored the eviction of `machine`.

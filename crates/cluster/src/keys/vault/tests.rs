@@ -161,7 +161,7 @@ impl TestNode {
         let membership = StoredMembership {
             cluster: [7; 16],
             changed: 0,
-            doors: (1..=3).map(endpoint).collect(),
+            endpoints: (1..=3).map(endpoint).collect(),
             known: Vec::new(),
             voters: Vec::new(),
             names: Vec::new(),
@@ -410,25 +410,13 @@ fn a_start_waits_for_the_best_keys_that_can_come_and_never_for_ever() {
 }
 
 #[test]
-fn a_node_of_an_earlier_release_is_understood_and_gets_no_credentials_without_a_new_grant() {
-    let as_released = |report: VaultReport| -> VaultReport {
-        let mut json = serde_json::to_value(report).expect("a report is JSON");
-        for field in ["held", "known", "disk"] {
-            json.as_object_mut().expect("a report is an object").remove(field);
-        }
-        if let Some(request) = json["request"].as_object_mut() {
-            request.remove("takes_credentials");
-        }
-        serde_json::from_value(json).expect("the new fields are optional")
-    };
-    let [mut first, second, _] = cluster(&MasterKey::generate());
-    let onion = first.onion();
-    let held = |node: &TestNode| as_released(node.vault.report(node.me())).held_keys(&onion);
-    assert_eq!([held(&first), held(&second)], [HeldKeys::Master, HeldKeys::Nothing]);
-    first.restart();
-    assert_eq!(held(&first), HeldKeys::Nothing);
-    second.answer(&first, &as_released(first.vault.report(second.me())));
-    assert!(!first.has_credentials());
+fn the_report_of_a_node_that_could_store_a_programs_keys_is_not_read() {
+    let [sender, mut receiver, _] = cluster(&MasterKey::generate());
+    receiver.restart();
+    let mut report = serde_json::json!(receiver.vault.report(sender.me()));
+    serde_json::from_value::<VaultReport>(report.clone()).expect("the report is whole");
+    report["request"].as_object_mut().expect("the node asks").remove("obeys_memory_only");
+    serde_json::from_value::<VaultReport>(report.clone()).expect_err("a field is missing");
 }
 
 #[tokio::test]
@@ -458,7 +446,7 @@ fn a_record_that_cannot_be_written_is_warned_of_once() {
 }
 
 #[test]
-fn a_programs_keys_reach_a_restarted_node_only_if_its_release_stores_none() {
+fn a_programs_keys_reach_a_restarted_node_with_their_terms() {
     for sender_has_master in [true, false] {
         let master = MasterKey::generate();
         let sent =
@@ -469,30 +457,21 @@ fn a_programs_keys_reach_a_restarted_node_only_if_its_release_stores_none() {
         let [sender, receiver, _] = &nodes;
         sender.keys.set(sent);
         *sender.keys.is_memory_only.lock() = true;
-        let mut earlier = serde_json::json!(receiver.vault.report(sender.me()));
-        earlier["request"].as_object_mut().expect("the node asks").remove("obeys_memory_only");
-        sender.answer(receiver, &serde_json::from_value(earlier).expect("the field is optional"));
-        assert_eq!(sender.vault.report(receiver.me()).refusal, Some(KeysRefusal::EarlierRelease));
-        assert!(sender.vault.state().hand_overs.is_empty());
-
         sender.call(receiver);
         assert!(*receiver.keys.is_memory_only.lock(), "the keys have come with their terms");
     }
 }
 
 #[test]
-fn a_programs_key_reaches_a_joining_node_only_if_its_release_stores_none() {
+fn a_programs_key_reaches_a_joining_node_with_its_terms() {
     let [sender, joiner, _] = cluster(&MasterKey::generate());
     *sender.keys.is_memory_only.lock() = true;
     let handed = sender.keys.keys_for("shop", Grant::Master).expect("the key is open");
-    let earlier = serde_json::json!({
+    let request = serde_json::json!({
         "ticket": "", "to": joiner.me(), "nonce": joiner.me(), "services": ["shop"],
-        "asker": joiner.vault.grant_details(),
+        "asker": joiner.vault.grant_details(), "obeys_memory_only": true,
     });
-    let mut request = serde_json::from_value(earlier).expect("release 1d08e5ac sends this");
-    let refused = sender.vault.grant_terms(&handed, joiner.me(), &request);
-    assert!(refused.is_err_and(|why| why.0.contains("upgrade")));
-    request.obeys_memory_only = true;
+    let request = serde_json::from_value(request).expect("the fields are a request's");
     let terms = sender.vault.grant_terms(&handed, joiner.me(), &request).expect("the node obeys");
     assert!(terms.is_memory_only && terms.sealed_file.is_none());
 }

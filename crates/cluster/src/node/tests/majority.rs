@@ -24,7 +24,7 @@ async fn distant_cluster(pace: Pace, round_trip: Duration) -> Vec<Worker> {
             None => Member::found(host, Founding::default(), Arc::new(listener)).await,
             Some(founder) => {
                 let ticket = host.arrival.ticket.insert(ticket(founder.node.member(), 1));
-                let endpoints = Ticket::read(ticket).expect("it is a ticket").doors;
+                let endpoints = Ticket::read(ticket).expect("it is a ticket").endpoints;
                 Member::join(host, &endpoints, Arc::new(listener)).await
             }
         };
@@ -44,7 +44,7 @@ fn distant_survivors_elect_a_leader_and_publish(pace: Pace, round_trip_ms: u64, 
     run(async {
         let mut workers = distant_cluster(pace, Duration::from_millis(round_trip_ms)).await;
         wait_for_voters(&workers, 3).await;
-        let warning = || workers[1].node.member().round_trip_warning(workers[2].node.member().id());
+        let warning = || workers[1].node.member().warning(workers[2].node.member().id());
         until("it warns", || warning().is_some_and(|text| text.contains(advice))).await;
         let leader = || workers.iter().position(|worker| worker.node.leads());
         until("a member leads", || leader().is_some()).await;

@@ -39,7 +39,6 @@ fn standby(number: usize) -> LocalSnapshot {
         flooded: false,
         updated_hsdirs,
         is_published_by_another: false,
-        announced_at: None,
     }
 }
 
@@ -231,10 +230,10 @@ fn a_flood_that_stays_on_an_earlier_draw_is_reported_and_ends_at_a_swap() {
 fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_left_it() {
     let mut world = World::new(2, 0);
     world.rules.mode = HydraMode::Manual;
-    for unreported in [UpdatedHsDirs::Unknown, UpdatedHsDirs::Zero] {
+    for _ in ["first swap", "second swap"] {
         world.turn = NodeStanding::Selected;
         world.pass();
-        (world.turn, world.hsdirs) = (NodeStanding::Replaced { is_auto: false }, unreported);
+        (world.turn, world.hsdirs) = (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Zero);
         world.pass_all(600);
         assert_eq!(world.with(Role::Replaced), [0, 1], "clients may know no other points");
         world.hsdirs = UpdatedHsDirs::Half;
@@ -254,7 +253,7 @@ fn a_replaced_node_keeps_its_points_where_the_published_nodes_die_in_the_swap() 
     let mut world = World::new(2, 0);
     world.pass();
     (world.turn, world.hsdirs) =
-        (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Unknown);
+        (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Zero);
     world.pass_all(100);
     world.turn = NodeStanding::Independent;
     world.pass();
@@ -324,30 +323,6 @@ fn an_attacker_who_follows_gets_no_more_swaps_than_there_may_be() {
         assert!(pair[1] - pair[0] >= limits::HYDRA_SWAP_SECONDS - 5, "{begun:?}");
     }
     assert_eq!(swaps_of_a_follower(1).len(), 2);
-}
-
-#[test]
-fn where_another_machine_publishes_points_close_after_it_has_announced_descriptors() {
-    for (announces, closes) in [(true, 10..=11), (false, 70..=71)] {
-        let mut world = World::new(3, 1);
-        world.pass_all(5);
-        world.hsdirs = UpdatedHsDirs::Unknown;
-        world.seen.iter_mut().for_each(|one| one.is_published_by_another = true);
-        let gone = world.seen.iter().find(|one| one.role == Role::Named).expect("two are").number;
-        // Before the swap.
-        world.seen.iter_mut().for_each(|one| one.announced_at = Some(world.now));
-        world.now += Duration::from_secs(1);
-        let swapped = world.swaps.swap(gone, &world.seen, &world.rules, world.now);
-        world.apply(swapped.expect("one stands by"));
-        let is_closed = |world: &mut World| {
-            world.pass();
-            let announced = Some(world.now).filter(|_| announces);
-            world.seen.iter_mut().for_each(|one| one.announced_at = announced.or(one.announced_at));
-            world.seen.iter().any(|one| one.number == gone && one.role == Role::Closed)
-        };
-        let after = (1..100).find(|_| is_closed(&mut world)).expect("they close");
-        assert!(closes.contains(&after), "{after}");
-    }
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn the_descriptor_is_private_before_the_clients_are_known_and_public_once_all_no
     let entry = ClientEntry { at_ms: 1, disconnects: false, key: Some(generate().0) };
     let _ = world.processes[&0].service.merge_clients(&[("alice".to_owned(), entry)].into());
     world.set_terms(ClusterTerms::default());
-    assert!(world.read_publicly().is_none(), "a node of an earlier release may have named them");
+    assert!(world.read_publicly().is_none(), "a node that has not reported may have named them");
     world.set_terms(ClusterTerms { is_private: Some(false), ..ClusterTerms::default() });
     assert!(world.read_publicly().is_some());
 }

@@ -207,7 +207,6 @@ impl SimulatedNode {
             flooded: self.detector.is_flooded(),
             updated_hsdirs: listed.map_or(UpdatedHsDirs::Half, |_| UpdatedHsDirs::Zero),
             is_published_by_another: true,
-            announced_at: None,
         };
         for (_, role) in self.swaps.poll(&[local], self.standing, &rules, now).0 {
             self.role = role;

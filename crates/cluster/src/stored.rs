@@ -1,6 +1,6 @@
 //! Tests that this version still reads the state files and a ticket that released versions have
 //! written. The fixtures are in `tests/no_network/released/stored`, in a directory for each commit.
-//! `raft::released` does the same for the messages between nodes.
+//! `protocol::frames` has the messages between nodes.
 
 use std::path::{Path, PathBuf};
 
@@ -44,7 +44,7 @@ fn the_members_that_a_release_has_stored_are_read_and_written_alike() {
     assert_eq!((stored.changed, &stored.voters[..]), (10, &machines()[..]));
     let names: Vec<_> = stored.names.iter().map(|node| (node.machine, &*node.name)).collect();
     assert_eq!(names, [(machines()[0], "node-a"), (machines()[1], "node-b")]);
-    assert_eq!(stored.doors[0].addresses, ["127.0.0.1:47821"]);
+    assert_eq!(stored.endpoints[0].addresses, ["127.0.0.1:47821"]);
     let directory = tempfile::tempdir().expect("a temporary directory");
     stored.store(directory.path()).expect("the directory is writable");
     assert_eq!(text(&directory.path().join("cluster.json")), text(&fixture("state/cluster.json")));
@@ -53,9 +53,9 @@ fn the_members_that_a_release_has_stored_are_read_and_written_alike() {
 #[test]
 fn the_rounds_that_a_release_has_stored_are_read_and_written_alike() {
     let rounds = Rounds::load(&fixture("state"));
-    // For a round of uploads that the ledger lacks, a member proposes `Confess` to record it.
+    // For a round of uploads that the ledger lacks, a member proposes a command to record it.
     let reported = rounds.all().map(|round| match round.command_if_missing(&Ledger::default()) {
-        Some(Command::Confess { counter, documents, .. }) => (counter, documents),
+        Some(Command::RecordPublished { counter, documents, .. }) => (counter, documents),
         other => panic!("{other:?}"),
     });
     let expected = [
@@ -105,7 +105,7 @@ fn a_ticket_of_a_release_has_its_settings() {
     let text = text(&fixture("../../a7d1c0d3/node/ticket"));
     let ticket = Ticket::read(&text).expect("the signature is valid");
     assert_eq!((ticket.grant, ticket.holder), (Grant::Master, Some(machines()[1])));
-    let settings = crate::ticket::settings(&text).expect("it was read").expect("it has some");
+    let settings = ticket.settings.expect("it has some");
     assert!(settings.to_string().contains("\"hello\":true"), "{settings}");
 }
 
