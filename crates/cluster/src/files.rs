@@ -224,7 +224,8 @@ mod tests {
         let names = vec![NamedMachine { machine: Name32([1; 32]), name: "node-a".to_owned() }];
         let lost = Vec::new();
         let (cluster, changed, known) = ([7; 16], 3, vec![Name32([2; 32])]);
-        let membership = StoredMembership { cluster, changed, endpoints, known, voters, names, lost };
+        let membership =
+            StoredMembership { cluster, changed, endpoints, known, voters, names, lost };
         assert_eq!(membership.known().len(), 2);
         membership.store(directory.path()).expect("there is room");
         let read = StoredMembership::load(directory.path()).expect("it was just written");

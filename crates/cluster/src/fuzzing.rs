@@ -22,9 +22,8 @@ use crate::link::{Identity, LinkError, Route, frame, pkcs8, read_frame};
 use crate::member::NON_MEMBER_BYTES_MAX;
 use crate::protocol::vault::VaultReport;
 use crate::protocol::{Committed, JoinAnswer, MeetAnswer, ReportAnswer, Request};
-use crate::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderResponse, Types, VoteResponse,
-};
+use crate::raft::Types;
+use crate::raft::wire::{AppendAnswer, SnapshotResponse, TransferLeaderResponse, VoteResponse};
 use crate::state::State;
 use crate::ticket::{Grant, Ticket};
 
@@ -119,7 +118,7 @@ pub fn cluster_frame(data: &[u8]) -> bool {
         round_trip::<Option<Committed>>(&framed).is_some(),
         round_trip::<Option<VaultReport>>(&framed).is_some(),
         round_trip::<Result<Vec<Result<Sealed, NotGiven>>, NotGiven>>(&framed).is_some(),
-        round_trip::<AppendEntriesResponse<Types>>(&framed).is_some(),
+        round_trip::<AppendAnswer>(&framed).is_some(),
         round_trip::<VoteResponse<Types>>(&framed).is_some(),
         round_trip::<SnapshotResponse<Types>>(&framed).is_some(),
         round_trip::<TransferLeaderResponse<Types>>(&framed).is_some(),
@@ -135,9 +134,7 @@ pub fn ticket(data: &[u8]) -> bool {
     assert_eq!(Ticket::read(&pasted), Ticket::read(&Ticket::unwrapped(&pasted)));
 
     let text = Ticket::signed_text(data, &FOUNDER).expect("the key can sign");
-    // serde skips an unknown field without checking its text, which need not be JSON then.
-    let is_json = serde_json::from_slice::<serde_json::Value>(data).is_ok();
-    let expected = serde_json::from_slice::<Ticket>(data).ok().filter(|_| is_json);
+    let expected = serde_json::from_slice::<Ticket>(data).ok();
     let expected = expected.filter(|ticket| {
         ticket.signer == FOUNDER.public() && text.len() <= CLUSTER_TICKET_BYTES_MAX
     });

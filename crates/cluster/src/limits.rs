@@ -61,7 +61,7 @@ pub const CLUSTER_VOTER_SILENCE_SECONDS: u64 = 10;
 pub const CLUSTER_COMMAND_BYTES_MAX: usize = 64 << 10;
 /// The most log entries in one request to another member.
 pub const CLUSTER_ENTRIES_MAX: u64 = 64;
-/// The interval of the leader's heartbeats. `openraft` wakes up five times in each interval.
+/// The interval of the leader's heartbeats.
 pub const CLUSTER_HEARTBEAT_MS: u64 = 300;
 /// The shortest election timeout. After the last heartbeat, a member first waits for
 /// `CLUSTER_ELECTION_MS_MAX`. Only then does its election timeout start to run.

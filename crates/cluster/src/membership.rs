@@ -27,7 +27,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::storage::{away_machines, store_at_end, store_membership, store_on_change, sync_rounds};
 use crate::command::{DocumentName, Name32, Rejection};
 use crate::files::{FileError, MembershipFile};
-use crate::keys::{Handed, NotGiven};
 use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY_PAUSE};

@@ -21,7 +21,7 @@ use crate::command::{MemberId, Name32, Outcome, Written};
 use crate::link::ClusterId;
 use crate::protections::Protections;
 use crate::raft::Peer;
-use crate::raft::network::RaftQuestion;
+use crate::raft::wire::RaftRequest;
 use crate::services::Configured;
 use crate::state::State;
 
@@ -142,7 +142,7 @@ pub(crate) struct ServedOnWire {
 /// request.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
-    Raft(RaftQuestion),
+    Raft(RaftRequest),
     /// Commit this command; answered with [`Committed`], or with `None` if it was not committed.
     Propose(Written),
     /// The sender's status; answered with a [`ReportAnswer`].

@@ -10,14 +10,8 @@ pub mod log;
 pub mod machine;
 pub mod network;
 pub(crate) mod vote_links;
+pub(crate) mod wire;
 
-use openraft::impls::{Vote, leader_id_adv};
-#[cfg(any(test, fuzzing))]
-pub(crate) use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderResponse, VoteResponse,
-};
-use openraft::vote::RaftLeaderId;
-use openraft::{Entry, EntryPayload, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Name32, Outcome, Written};
@@ -29,7 +23,6 @@ openraft::declare_raft_types!(
         R = Outcome,
         NodeId = u64,
         Node = Peer,
-        AsyncRuntime = openraft_rt_tokio::TokioRuntime,
 );
 
 /// The identity and addresses of a member's machine.
@@ -45,40 +38,4 @@ impl std::fmt::Display for Peer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(&self.addresses.join(", "))
     }
-}
-
-type Leader = leader_id_adv::LeaderId<u64, u64>;
-
-/// The contents of a log entry.
-type Payload = EntryPayload<Written, u64, Peer>;
-
-/// A type configuration that equals [`Types`] except for its async runtime.
-pub trait RaftTypes:
-    RaftTypeConfig<
-        D = Written,
-        R = Outcome,
-        NodeId = u64,
-        Node = Peer,
-        Term = u64,
-        LeaderId = Leader,
-        Vote = Vote<Leader>,
-        Payload = Payload,
-        Entry = Entry<<Leader as RaftLeaderId>::Committed, Payload>,
-    >
-{
-}
-
-impl<C> RaftTypes for C where
-    C: RaftTypeConfig<
-            D = Written,
-            R = Outcome,
-            NodeId = u64,
-            Node = Peer,
-            Term = u64,
-            LeaderId = Leader,
-            Vote = Vote<Leader>,
-            Payload = Payload,
-            Entry = Entry<<Leader as RaftLeaderId>::Committed, Payload>,
-        >
-{
 }

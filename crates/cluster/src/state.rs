@@ -106,7 +106,7 @@ pub(crate) fn check_lengths(name: &str, addresses: &[String]) -> Result<(), Reje
 impl State {
     /// Apply the log entry with this index.
     pub fn apply(&mut self, index: u64, entry: &Written) -> Outcome {
-        use Command::{Admit, Evict, Found, EvictMachine, Remove};
+        use Command::{Admit, Evict, EvictMachine, Found, Remove};
         self.last = index;
         let Some(command) = entry.read() else { return Outcome::Unknown };
         let changes_members = matches!(
@@ -305,7 +305,9 @@ impl State {
                 let counter = counter.min(self.counter_max(key));
                 self.published.note(key, counter, documents).map(|()| Outcome::Done)
             }
-            Command::Select { expect, selection, note } => self.select(index, expect, selection, note),
+            Command::Select { expect, selection, note } => {
+                self.select(index, expect, selection, note)
+            }
         }
     }
 
@@ -437,7 +439,13 @@ impl State {
     }
 
     /// Replace the selection with `new`, unless it has changed after log index `expect`.
-    fn select(&mut self, index: u64, expect: u64, new: Selection, note: Option<ChangeNote>) -> Result<Outcome, Rejection> {
+    fn select(
+        &mut self,
+        index: u64,
+        expect: u64,
+        new: Selection,
+        note: Option<ChangeNote>,
+    ) -> Result<Outcome, Rejection> {
         if expect < self.selection.changed {
             return Err(Rejection::Changed);
         }

@@ -169,20 +169,19 @@ impl Ticket {
     /// # Errors
     /// [`TicketError::NoTicket`], [`TicketError::Altered`].
     pub fn read(text: &str) -> Result<Ticket, TicketError> {
-    let text = Ticket::unwrapped(text);
-    let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
-    let (contents, signature) =
-        parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
-    let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
-    let contents = decode(contents)?;
-    let signature = decode(signature)?;
-    let ticket: Ticket =
-        serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
-    if is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
-        Ok(ticket)
-    } else {
-        Err(TicketError::Altered)
-    }
+        let text = Ticket::unwrapped(text);
+        let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
+        let (contents, signature) =
+            parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
+        let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
+        let contents = decode(contents)?;
+        let signature = decode(signature)?;
+        let ticket: Ticket = serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
+        if is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
+            Ok(ticket)
+        } else {
+            Err(TicketError::Altered)
+        }
     }
 
     /// Checks, on a member, the ticket that `machine` presents. Whether the ticket was used before
@@ -233,7 +232,8 @@ pub fn add_settings(
     if ticket.signer != identity.public() {
         return Err(std::io::Error::other("node.key has changed since the start"));
     }
-    let text = Ticket { settings: Some(serde_json::to_value(settings)?), ..ticket }.sign(identity)?;
+    let text =
+        Ticket { settings: Some(serde_json::to_value(settings)?), ..ticket }.sign(identity)?;
     if text.len() > CLUSTER_TICKET_BYTES_MAX {
         let reason = format!("the settings do not fit into {CLUSTER_TICKET_BYTES_MAX} bytes");
         return Err(std::io::Error::other(reason));

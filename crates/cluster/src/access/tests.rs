@@ -21,7 +21,8 @@ use crate::keys::vault::testing::TestVault;
 use crate::member::tests::{founder, machine, propose, run, ticket};
 use crate::member::{Founding, Host, Member};
 use crate::protocol::{Report, Request};
-use crate::raft::network::{Asker, MemberClient, RaftQuestion};
+use crate::raft::network::{Asker, MemberClient};
+use crate::raft::wire::RaftRequest;
 use crate::raft::{Peer, Types};
 use crate::rediscovery::rediscover;
 use crate::ticket::PeerEndpoint;
@@ -97,7 +98,7 @@ impl Process {
             "Clients" => Request::Clients { onion: String::new(), clients: Vec::new() },
             "Raft" => {
                 let vote = VoteOf::<Types>::new(0, id);
-                Request::Raft(RaftQuestion::PreVote(VoteRequest::new(vote, None)))
+                Request::Raft(RaftRequest::PreVote(VoteRequest::<Types>::new(vote, None).into()))
             }
             "Propose" => Request::Propose(
                 Written::new(&Command::Renew { token: 0 }).expect("a command is JSON"),

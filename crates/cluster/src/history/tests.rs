@@ -84,7 +84,8 @@ impl ObservedCluster {
             let sets = MachineSets::new(&self.state, &self.reports, &self.services);
             let now = Duration::from_secs(self.now);
             let ObservedCluster { rules, state, services, scheduler, .. } = self;
-            if let Some(selection) = scheduler.decide(now, state.selection(), sets.pool(), &mut rng) {
+            if let Some(selection) = scheduler.decide(now, state.selection(), sets.pool(), &mut rng)
+            {
                 let why =
                     DecisionInputs { rules, state, pool: sets.pool(), services }.reason(&selection);
                 self.select(selection, why);

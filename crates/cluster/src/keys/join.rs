@@ -244,7 +244,8 @@ pub(crate) mod tests {
         let ticket = Ticket::new(issuer, lifetime, (grant, holder), (Vec::new(), 0), now)?;
         let text = ticket.sign(&identity(signer)).expect("the key can sign");
         let services = vec!["shop".to_owned(), "blog".to_owned()];
-        let (pending, mut request) = PendingKeyRequest::new(cluster, machine, &text, &ticket, services);
+        let (pending, mut request) =
+            PendingKeyRequest::new(cluster, machine, &text, &ticket, services);
         let at = now + Duration::from_secs(later);
         request.obeys_memory_only = false;
         assert!(hand_out(&Shop, cluster, me, machine, &state, &request, at).is_err());

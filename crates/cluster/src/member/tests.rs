@@ -141,10 +141,9 @@ fn a_machine_that_cannot_be_reached_does_not_stop_the_one_that_lets_it_in() {
         host.arrival.addresses = vec![address.to_string()];
         host.arrival.ticket = Some(text.clone());
         let endpoints = Ticket::read(&text).expect("it is one").endpoints;
-        let mut joins =
-            tokio::spawn(
-                async move { Member::join(host, &endpoints, Arc::new(listener)).await.is_ok() },
-            );
+        let mut joins = tokio::spawn(async move {
+            Member::join(host, &endpoints, Arc::new(listener)).await.is_ok()
+        });
         let mut state = founder.state();
         state.wait_for(|now| now.members().len() == 2).await.expect("it is let in");
         let joined = tokio::time::timeout(Duration::from_secs(3), &mut joins).await;

@@ -268,7 +268,8 @@ fn silent_strangers_keep_no_member_out() {
         for turn in 0..900_usize {
             // The bound for one address is no help against so many.
             let from = [127, 0, 9, u8::try_from(turn % 250).expect("it is small")];
-            let to = endpoints[turn % endpoints.len()].addresses[0].parse().expect("it is on loopback");
+            let to =
+                endpoints[turn % endpoints.len()].addresses[0].parse().expect("it is on loopback");
             let socket = TcpSocket::new_v4().expect("there is room");
             socket.bind((from, 0).into()).expect("loopback has it");
             silent.push(socket.connect(to).await.expect("it listens"));
@@ -283,7 +284,8 @@ fn silent_strangers_keep_no_member_out() {
 #[test]
 fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not() {
     run(async {
-        let selection = Rules { standby: 1, replaces: true, swaps_per_hour: 12, ..Rules::default() };
+        let selection =
+            Rules { standby: 1, replaces: true, swaps_per_hour: 12, ..Rules::default() };
         let workers = cluster_with(3, Waits { selection, ..Waits::default() }).await;
         let served = Served {
             onion: "example.onion".to_owned(),

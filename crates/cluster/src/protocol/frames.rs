@@ -13,8 +13,8 @@ use futures::FutureExt as _;
 use futures::io::Cursor;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use openraft::vote::RaftLeaderId as _;
@@ -24,8 +24,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json};
 
-use crate::raft::network::RaftQuestion;
-use crate::raft::{Peer, Types};
 use crate::command::{Command, Name32, NamedMachine, Outcome, Rejection, UsedTicket, Written};
 use crate::keys::NotGiven;
 use crate::keys::join::Sealed;
@@ -35,6 +33,8 @@ use crate::protocol::{
     Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, ReportAnswer, Request, Served,
     ServedOnWire, Unable, Welcome,
 };
+use crate::raft::wire::{AppendAnswer, RaftRequest};
+use crate::raft::{Peer, Types};
 use crate::services::Configured;
 use crate::state::State;
 
@@ -194,27 +194,26 @@ fn entries_of_the_log_are_those_of_the_release() {
         let prev_log_id = Some(log_id(0));
         let leader_commit = Some(log_id(1));
         let request = AppendEntriesRequest { vote: vote(), prev_log_id, entries, leader_commit };
-        Request::Raft(RaftQuestion::Append(request))
+        Request::Raft(RaftRequest::Append(request))
     };
     stored.check("log/heartbeat", &append(Vec::new()));
     let payloads = commands().into_iter().map(|command| EntryPayload::Normal(written(&command)));
     let payloads = payloads.chain([EntryPayload::Blank, EntryPayload::Membership(membership())]);
     let entries = payloads.zip(1..).map(|(payload, at)| Entry { log_id: log_id(at), payload });
-    let Request::Raft(RaftQuestion::Append(read)) =
+    let Request::Raft(RaftRequest::Append(read)) =
         stored.check("log/entries", &append(entries.collect()))
     else {
         panic!("it is another request")
     };
     let command = |entry: Entry<_, _>| match entry.payload {
-        EntryPayload::<Written, u64, Peer>::Normal(written) => written.read(),
+        EntryPayload::<Written, Membership<u64, Peer>>::Normal(written) => written.read(),
         _ => None,
     };
     assert_eq!(read.entries.into_iter().filter_map(command).collect::<Vec<_>>(), commands());
     for (name, answer) in [
-        ("log/success", AppendEntriesResponse::<Types>::Success),
-        ("log/partial", AppendEntriesResponse::PartialSuccess(Some(log_id(2)))),
-        ("log/conflict", AppendEntriesResponse::Conflict),
-        ("log/higher-vote", AppendEntriesResponse::HigherVote(vote())),
+        ("log/success", AppendAnswer::Success),
+        ("log/conflict", AppendAnswer::Conflict),
+        ("log/higher-vote", AppendAnswer::HigherVote(vote())),
     ] {
         stored.check(name, &answer);
     }
@@ -236,8 +235,8 @@ fn a_snapshot_is_that_of_the_release() {
         last_membership: StoredMembershipOf::<Types>::new(Some(log_id(15)), membership()),
     };
     let bytes = serde_json::to_vec(&state).expect("the state serializes");
-    let request = Request::Raft(RaftQuestion::Snapshot(vote(), meta, bytes));
-    let Request::Raft(RaftQuestion::Snapshot(_, _, read)) =
+    let request = Request::Raft(RaftRequest::Snapshot(vote(), meta, bytes));
+    let Request::Raft(RaftRequest::Snapshot(_, _, read)) =
         stored.check("snapshot/request", &request)
     else {
         panic!("it is another request")
@@ -252,12 +251,19 @@ fn elections_are_those_of_the_release() {
     let mut stored = StoredFrames::load("election/");
     let candidate = VoteOf::<Types>::new(6, 2);
     let last = Some(log_id(15));
-    let transferred =
-        VoteRequest { leadership_transfer: true, ..VoteRequest::new(candidate, last) };
+    let plain = VoteRequest::<Types>::new(candidate, last);
+    let transferred = VoteRequest { leadership_transfer_from: Some(vote()), ..plain };
+    let sent = Request::Raft(RaftRequest::Vote(transferred.clone().into()));
+    let Request::Raft(RaftRequest::Vote(read)) = stored.check("election/vote", &sent) else {
+        panic!("it is another request")
+    };
+    assert_eq!(read.into_request(vote()), transferred);
     for (name, question) in [
-        ("election/vote", RaftQuestion::Vote(transferred)),
-        ("election/pre-vote", RaftQuestion::PreVote(VoteRequest::new(candidate, None))),
-        ("election/transfer", RaftQuestion::Transfer(TransferLeaderRequest::new(vote(), 2, last))),
+        (
+            "election/pre-vote",
+            RaftRequest::PreVote(VoteRequest::<Types>::new(candidate, None).into()),
+        ),
+        ("election/transfer", RaftRequest::Transfer(TransferLeaderRequest::new(vote(), 2, last))),
     ] {
         stored.check(name, &Request::Raft(question));
     }
@@ -326,7 +332,8 @@ fn requests_are_those_of_the_release() {
         let cannot_publish = Some(unable);
         let kept = kept.get(at).copied();
         let (flooded, is_adding_rounds, is_draw_postponed) = (at == 0, at == 1, at == 2);
-        let report = Report { cannot_publish, signs: 2, flooded, is_adding_rounds, kept, is_draw_postponed };
+        let report =
+            Report { cannot_publish, signs: 2, flooded, is_adding_rounds, kept, is_draw_postponed };
         let request =
             Request::Report { report, last: 13, clock_ms: 14, clients: 15, traffic: None };
         stored.check(&format!("request/report-{at}"), &request);

@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
-use openraft::raft::AppendEntriesResponse;
+use openraft::type_config::alias::SnapshotOf;
 use openraft::{ChangeMembers, Config, Instant as _, Raft, RaftMetrics, SnapshotPolicy};
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
+use serde::Serialize;
 use tokio::sync::watch;
 
 use super::log::MemoryLog;
 use super::machine::StateMachine;
-use super::network::{Asker, MemberClients, RaftQuestion, reply};
+use super::network::{Asker, MemberClients};
 use super::vote_links::{VoteLinks, VotingClients};
+use super::wire::{AppendAnswer, RaftRequest};
 use super::{Peer, Types};
 use crate::command::{MemberId, Outcome, Written};
 use crate::limits::{
@@ -71,7 +73,7 @@ pub enum Wrote {
 /// A handle to a member's Raft instance, and to the state that Raft replicates.
 #[derive(Clone)]
 pub struct RaftLog {
-    raft: Raft<Types, StateMachine<Types>>,
+    raft: Raft<Types, StateMachine>,
     state: watch::Receiver<Arc<State>>,
     pub(crate) vote_links: VoteLinks,
     /// When this member last accepted a leader's request to append.
@@ -156,21 +158,37 @@ impl RaftLog {
     /// Answers another member's Raft request, on the link on which the request arrived.
     ///
     /// # Errors
-    /// [`LinkError`].
-    pub async fn answer(
+    /// [`LinkError`]. If Raft has stopped, no answer is sent, and the caller should close the link.
+    pub(crate) async fn answer(
         &self,
-        question: RaftQuestion,
+        request: RaftRequest,
         link: &mut Link,
         route: Route,
     ) -> Result<(), LinkError> {
-        let RaftQuestion::Append(request) = question else {
-            return question.answer(&self.raft, link, route).await;
-        };
-        let answer = self.raft.append_entries(request).await;
-        if !matches!(answer, Ok(AppendEntriesResponse::HigherVote(_)) | Err(_)) {
-            *self.appended_at.lock() = Some(clock::boot_time());
+        let raft = &self.raft;
+        let own_vote = raft.metrics().borrow_watched().vote;
+        match request {
+            RaftRequest::Append(request) => {
+                let answer = raft.append_entries(request).await.map(AppendAnswer::from);
+                if matches!(answer, Ok(AppendAnswer::Success | AppendAnswer::Conflict)) {
+                    *self.appended_at.lock() = Some(clock::boot_time());
+                }
+                reply(link, route, answer).await
+            }
+            RaftRequest::Vote(vote) => {
+                reply(link, route, raft.vote(vote.into_request(own_vote)).await).await
+            }
+            RaftRequest::PreVote(vote) => {
+                reply(link, route, raft.pre_vote(vote.into_request(own_vote)).await).await
+            }
+            RaftRequest::Transfer(request) => {
+                reply(link, route, raft.handle_transfer_leader(request).await).await
+            }
+            RaftRequest::Snapshot(vote, meta, snapshot) => {
+                let snapshot = SnapshotOf::<Types, Vec<u8>> { meta, snapshot };
+                reply(link, route, raft.install_full_snapshot(vote, snapshot).await).await
+            }
         }
-        reply(link, route, answer).await
     }
 
     /// Whether this member leads.
@@ -295,6 +313,15 @@ impl RaftLog {
     }
 }
 
+/// Writes Raft's answer. An `Err` in `answer` means that Raft has stopped.
+async fn reply<T: Serialize, E>(
+    link: &mut Link,
+    route: Route,
+    answer: Result<T, E>,
+) -> Result<(), LinkError> {
+    link.write(route, &answer.map_err(|_| LinkError::not_connected())?).await
+}
+
 /// Returns the `voters` without the `silent` ones and with the `candidates`, within the bounds.
 pub(crate) fn next_voters(
     mut voters: BTreeSet<MemberId>,
@@ -335,7 +362,9 @@ mod tests {
         run(async {
             let first = founder().await;
             let second = join(2, &ticket(&first, 1)).await.expect("it has a ticket");
-            let (log, both) = (first.log(), BTreeSet::from([first.id(), second.id()]));
+            let third = join(3, &ticket(&first, 1)).await.expect("it has a ticket");
+            let (log, all) = (first.log(), BTreeSet::from([first.id(), second.id(), third.id()]));
+            // A change of a single voter would need no joint consensus.
             let alone = ChangeMembers::ReplaceAllVoters(BTreeSet::from([first.id()]));
             assert!(log.raft.change_membership(alone, true).now_or_never().is_none());
             let mut again = tokio::time::interval(Duration::from_millis(10));
@@ -343,8 +372,8 @@ mod tests {
                 while !log.is_joint() {
                     again.tick().await;
                 }
-                assert_eq!(log.voters(), both, "the union shows nothing to change");
-                while !log.settle_voters(&both, &BTreeSet::new()).await || log.is_joint() {
+                assert_eq!(log.voters(), all, "the union shows nothing to change");
+                while !log.settle_voters(&all, &BTreeSet::new()).await || log.is_joint() {
                     again.tick().await;
                 }
             };

@@ -11,60 +11,56 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use rustbalance_types::sync::Mutex;
 
-use super::RaftTypes;
+use super::Types;
 
 /// Raft's log storage. All clones share the same contents.
-// rustdoc 1.95 panics when it derives the auto traits of this type.
-#[doc(hidden)]
 #[derive(Clone, Default)]
-pub struct MemoryLog<C: RaftTypes>(Arc<Mutex<Contents<C>>>);
+pub struct MemoryLog(Arc<Mutex<Contents>>);
 
-// Hidden for the same reason as `MemoryLog`.
-#[doc(hidden)]
 #[derive(Default)]
-struct Contents<C: RaftTypes> {
-    vote: Option<VoteOf<C>>,
+struct Contents {
+    vote: Option<VoteOf<Types>>,
     /// The ID of the last entry that was purged from the start of the log.
-    last_purged: Option<LogIdOf<C>>,
+    last_purged: Option<LogIdOf<Types>>,
     /// The entries, by log index.
-    entries: BTreeMap<u64, EntryOf<C>>,
+    entries: BTreeMap<u64, EntryOf<Types>>,
 }
 
-impl<C: RaftTypes> RaftLogReader<C> for MemoryLog<C> {
+impl RaftLogReader<Types> for MemoryLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> io::Result<Vec<EntryOf<C>>> {
+    ) -> io::Result<Vec<EntryOf<Types>>> {
         Ok(self.0.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 
-    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<C>>> {
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
         Ok(self.0.lock().vote)
     }
 }
 
-impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
-    type LogReader = MemoryLog<C>;
+impl RaftLogStorage<Types> for MemoryLog {
+    type LogReader = MemoryLog;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let contents = self.0.lock();
         let last = contents.entries.last_key_value().map(|(_, entry)| entry.log_id);
         let last_purged_log_id = contents.last_purged;
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
 
-    async fn get_log_reader(&mut self) -> MemoryLog<C> {
+    async fn get_log_reader(&mut self) -> MemoryLog {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &VoteOf<C>) -> io::Result<()> {
+    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         self.0.lock().vote = Some(*vote);
         Ok(())
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = C::Entry> + OptionalSend,
+        I: IntoIterator<Item = EntryOf<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries = entries.into_iter().map(|entry| (entry.log_id.index(), entry));
@@ -73,13 +69,13 @@ impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
         Ok(())
     }
 
-    async fn truncate_after(&mut self, last: Option<LogIdOf<C>>) -> io::Result<()> {
+    async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
         let first_removed = last.map_or(0, |last| last.index() + 1);
         drop(self.0.lock().entries.split_off(&first_removed));
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogIdOf<C>) -> io::Result<()> {
+    async fn purge(&mut self, upto: LogIdOf<Types>) -> io::Result<()> {
         let mut contents = self.0.lock();
         contents.entries = contents.entries.split_off(&(upto.index() + 1));
         contents.last_purged = Some(upto);
@@ -99,10 +95,8 @@ mod tests {
     /// Makes an empty log and an empty state.
     struct Empty;
 
-    impl StoreBuilder<Types, MemoryLog<Types>, StateMachine<Types>> for Empty {
-        async fn build(
-            &self,
-        ) -> Result<((), MemoryLog<Types>, StateMachine<Types>), StorageError<Types>> {
+    impl StoreBuilder<Types, MemoryLog, StateMachine> for Empty {
+        async fn build(&self) -> Result<((), MemoryLog, StateMachine), StorageError<Types>> {
             Ok(((), MemoryLog::default(), StateMachine::new().0))
         }
     }

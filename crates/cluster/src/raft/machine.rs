@@ -11,67 +11,65 @@ use openraft::{EntryPayload, OptionalSend};
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
-use super::RaftTypes;
+use super::Types;
 use crate::command::Outcome;
 use crate::state::State;
 
 /// Raft's state machine, around a [`State`].
-// rustdoc 1.95 panics when it derives the auto traits of this type.
-#[doc(hidden)]
-pub struct StateMachine<C: RaftTypes> {
+pub struct StateMachine {
     /// The state, as the rest of the process sees it.
     state: watch::Sender<Arc<State>>,
     /// The ID of the last log entry that was applied to `state`.
-    applied: Option<LogIdOf<C>>,
+    applied: Option<LogIdOf<Types>>,
     /// Raft's own record of the voters and learners.
-    membership: StoredMembershipOf<C>,
+    membership: StoredMembershipOf<Types>,
     /// The last snapshot, which this member has either built or received from the leader.
-    snapshot: LastSnapshot<C>,
+    snapshot: LastSnapshot,
 }
 
-impl<C: RaftTypes> StateMachine<C> {
+impl StateMachine {
     /// Returns a state machine with an empty state, and a receiver of that state.
-    pub fn new() -> (StateMachine<C>, watch::Receiver<Arc<State>>) {
+    pub fn new() -> (StateMachine, watch::Receiver<Arc<State>>) {
         let (state, reader) = watch::channel(Arc::default());
-        let membership = StoredMembershipOf::<C>::default();
+        let membership = StoredMembershipOf::<Types>::default();
         (StateMachine { state, applied: None, membership, snapshot: Arc::default() }, reader)
     }
 }
 
-type LastSnapshot<C> = Arc<Mutex<Option<SnapshotOf<C, Vec<u8>>>>>;
+type LastSnapshot = Arc<Mutex<Option<SnapshotOf<Types, Vec<u8>>>>>;
 
 /// Builds a snapshot of the state as it was when this builder was created.
-// rustdoc 1.95 panics when it derives the auto traits of this type.
-#[doc(hidden)]
-pub struct Writer<C: RaftTypes> {
+pub struct SnapshotBuilder {
     /// Shared with the [`StateMachine`]; receives the finished snapshot.
-    last_snapshot: LastSnapshot<C>,
+    last_snapshot: LastSnapshot,
     state: Arc<State>,
-    meta: SnapshotMetaOf<C>,
+    meta: SnapshotMetaOf<Types>,
 }
 
-impl<C: RaftTypes> RaftSnapshotBuilder<C> for Writer<C> {
+impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
     type SnapshotData = Vec<u8>;
 
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, Vec<u8>>> {
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Vec<u8>>> {
         let snapshot = serde_json::to_vec(&*self.state)?;
-        let snapshot = SnapshotOf::<C, Vec<u8>> { meta: self.meta.clone(), snapshot };
+        let snapshot = SnapshotOf::<Types, Vec<u8>> { meta: self.meta.clone(), snapshot };
         *self.last_snapshot.lock() = Some(snapshot.clone());
         Ok(snapshot)
     }
 }
 
-impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
+impl RaftStateMachine<Types> for StateMachine {
     type SnapshotData = Vec<u8>;
-    type SnapshotBuilder = Writer<C>;
+    type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<C>>, StoredMembershipOf<C>)> {
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
         Ok((self.applied, self.membership.clone()))
     }
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
     where
-        Strm: Stream<Item = io::Result<EntryResponder<C>>> + Unpin + OptionalSend,
+        Strm: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         // Work on a copy, so that readers see the new state only after all entries are applied.
         let mut state = Arc::clone(&self.state.borrow());
@@ -83,7 +81,8 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
                 }
                 EntryPayload::Membership(membership) => {
                     Arc::make_mut(&mut state).note_votes(entry.log_id.index());
-                    self.membership = StoredMembershipOf::<C>::new(Some(entry.log_id), membership);
+                    self.membership =
+                        StoredMembershipOf::<Types>::new(Some(entry.log_id), membership);
                     Outcome::Done
                 }
             };
@@ -96,12 +95,12 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Writer<C> {
-        let meta = SnapshotMetaOf::<C> {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        let meta = SnapshotMetaOf::<Types> {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
         };
-        Writer {
+        SnapshotBuilder {
             last_snapshot: Arc::clone(&self.snapshot),
             state: Arc::clone(&self.state.borrow()),
             meta,
@@ -110,18 +109,18 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
 
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMetaOf<C>,
+        meta: &SnapshotMetaOf<Types>,
         snapshot: Vec<u8>,
     ) -> io::Result<()> {
         let state: State = serde_json::from_slice(&snapshot)?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.state.send_replace(Arc::new(state));
-        *self.snapshot.lock() = Some(SnapshotOf::<C, Vec<u8>> { meta: meta.clone(), snapshot });
+        *self.snapshot.lock() = Some(SnapshotOf::<Types, Vec<u8>> { meta: meta.clone(), snapshot });
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, Vec<u8>>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Vec<u8>>>> {
         Ok(self.snapshot.lock().clone())
     }
 }

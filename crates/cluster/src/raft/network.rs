@@ -1,4 +1,4 @@
-//! Carries Raft's requests between the members of a cluster, and answers them.
+//! Carries Raft's requests between the members of a cluster.
 //!
 //! A [`MemberClient`] sends requests to one member, one at a time, on a [`Link`] (a TLS connection)
 //! of its own. The rest of the crate uses the same client for its other requests.
@@ -13,18 +13,18 @@ use std::time::Duration;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
-use openraft::{OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2};
+use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use rustbalance_types::clock;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-use super::machine::StateMachine;
 use super::vote_links::VoteLink;
+use super::wire::{AppendAnswer, RaftRequest};
 use super::{Peer, Types};
 use crate::command::MemberId;
 use crate::limits::{CLUSTER_LATE_ANSWER_SECONDS_MAX, CLUSTER_LINK_IDLE_SECONDS_MAX};
@@ -38,66 +38,10 @@ const LINK_IDLE_MAX: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MA
 /// continue meanwhile on a separate link.
 const HEARTBEATS_PER_APPEND: u32 = 5;
 
-/// A Raft request from one member to another.
-#[derive(Serialize, Deserialize)]
-pub enum RaftQuestion {
-    /// Append these entries to the log.
-    Append(AppendEntriesRequest<Types>),
-    /// Vote for the sender.
-    Vote(VoteRequest<Types>),
-    /// Asks whether the receiver would vote for the sender.
-    PreVote(VoteRequest<Types>),
-    /// The leader transfers its leadership.
-    Transfer(TransferLeaderRequest<Types>),
-    /// Install this snapshot of the state in place of the log.
-    Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, Vec<u8>),
-}
-
-impl RaftQuestion {
-    /// Answer the request on the link on which it arrived.
-    ///
-    /// # Errors
-    /// [`LinkError`]. If the local Raft has stopped, no answer is sent, and the caller should close
-    /// the link.
-    pub async fn answer(
-        self,
-        raft: &Raft<Types, StateMachine<Types>>,
-        link: &mut Link,
-        route: Route,
-    ) -> Result<(), LinkError> {
-        match self {
-            RaftQuestion::Append(request) => {
-                reply(link, route, raft.append_entries(request).await).await
-            }
-            RaftQuestion::Vote(request) => reply(link, route, raft.vote(request).await).await,
-            RaftQuestion::PreVote(request) => {
-                reply(link, route, raft.pre_vote(request).await).await
-            }
-            RaftQuestion::Transfer(request) => {
-                reply(link, route, raft.handle_transfer_leader(request).await).await
-            }
-            RaftQuestion::Snapshot(vote, meta, snapshot) => {
-                let snapshot = SnapshotOf::<Types, Vec<u8>> { meta, snapshot };
-                reply(link, route, raft.install_full_snapshot(vote, snapshot).await).await
-            }
-        }
-    }
-}
-
-/// Write Raft's answer. An `Err` in `answer` means that Raft has stopped.
-pub(super) async fn reply<T: Serialize, E>(
-    link: &mut Link,
-    route: Route,
-    answer: Result<T, E>,
-) -> Result<(), LinkError> {
-    let raft_stopped = |_| LinkError::not_connected();
-    link.write(route, &answer.map_err(raft_stopped)?).await
-}
-
-/// Wraps a Raft request so that it is serialized like `protocol::Request::Raft`.
+/// Is serialized like `protocol::Request`, which imports this module's parent.
 #[derive(Serialize)]
-enum RaftRequest {
-    Raft(RaftQuestion),
+enum WrappedRequest {
+    Raft(RaftRequest),
 }
 
 /// The identity under which this machine sends requests.
@@ -219,7 +163,7 @@ impl MemberClient {
     /// Like [`Self::ask_raft`], on the link that is kept open for votes.
     async fn ask_for_vote<T: DeserializeOwned>(
         &mut self,
-        question: RaftQuestion,
+        question: RaftRequest,
         timeout: Duration,
     ) -> Result<T, Unreachable<Types>> {
         match self.vote_link.clone() {
@@ -231,10 +175,10 @@ impl MemberClient {
     /// Like [`Self::ask`] for a Raft request, but returns the error type that `openraft` expects.
     async fn ask_raft<T: DeserializeOwned>(
         &mut self,
-        question: RaftQuestion,
+        question: RaftRequest,
         timeout: Duration,
     ) -> Result<T, Unreachable<Types>> {
-        let asked = self.ask(&RaftRequest::Raft(question), timeout).await;
+        let asked = self.ask(&WrappedRequest::Raft(question), timeout).await;
         asked.map_err(|error| Unreachable::new(&error))
     }
 }
@@ -280,12 +224,17 @@ impl RaftNetworkV2<Types> for MemberClient {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         // `openraft` gives a request with entries the same timeout as a heartbeat. Extend it, or a
         // member that has many entries to append, or runs on a busy machine, would always time out.
         let factor = if request.entries.is_empty() { 1 } else { HEARTBEATS_PER_APPEND };
         let timeout = option.hard_ttl() * factor;
-        Ok(self.ask_raft(RaftQuestion::Append(request), timeout).await?)
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        let answer: AppendAnswer = self.ask_raft(RaftRequest::Append(request), timeout).await?;
+        Ok(answer
+            .into_result(previous, last)
+            .ok_or_else(|| Unreachable::new(&LinkError::Astray))?)
     }
 
     async fn vote(
@@ -293,7 +242,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_vote(RaftQuestion::Vote(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_vote(RaftRequest::Vote(request.into()), option.hard_ttl()).await?)
     }
 
     async fn pre_vote(
@@ -301,7 +250,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_vote(RaftQuestion::PreVote(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_vote(RaftRequest::PreVote(request.into()), option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
@@ -311,7 +260,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let question = RaftQuestion::Snapshot(vote, snapshot.meta, snapshot.snapshot);
+        let question = RaftRequest::Snapshot(vote, snapshot.meta, snapshot.snapshot);
         tokio::select! {
             answer = self.ask_raft(question, option.hard_ttl()) => Ok(answer?),
             closed = cancel => Err(closed.into()),
@@ -323,7 +272,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_vote(RaftQuestion::Transfer(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_vote(RaftRequest::Transfer(request), option.hard_ttl()).await?)
     }
 }
 

@@ -249,11 +249,17 @@ fn any(random: &mut SmallRng, state: &State) -> Command {
         8 if random.random_bool(0.1) => {
             let (changed, named) = (state.selection().changed, vec![name(machine); key.into()]);
             let expect = if random.random_bool(0.8) { changed } else { random.random() };
-            Command::Select { expect, selection: Selection { named, ..Selection::default() }, note: None }
+            Command::Select {
+                expect,
+                selection: Selection { named, ..Selection::default() },
+                note: None,
+            }
         }
-        8 if random.random_bool(0.1) => {
-            Command::RecordPublished { key: name(key), counter: random.random(), documents: Vec::new() }
-        }
+        8 if random.random_bool(0.1) => Command::RecordPublished {
+            key: name(key),
+            counter: random.random(),
+            documents: Vec::new(),
+        },
         _ => publish(token(random).unwrap_or_default(), key, random.random_range(0..100_000)),
     }
 }

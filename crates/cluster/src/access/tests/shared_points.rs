@@ -24,6 +24,7 @@ fn points_go_only_to_an_open_holder_of_a_grant_at_its_address() {
             let id = process.member.as_ref().expect("the node has joined").id();
             let served = json!({
                 "onion": onion, "instances": 1, "percent": 100, "congestion_control": true,
+                "usual_introductions": 0, "lacks_points": false,
                 "points": [], "sharing": {"report": {"request": request}},
             });
             founder.note_sharing(id, &mut [serde_json::from_value(served).expect("it is valid")]);

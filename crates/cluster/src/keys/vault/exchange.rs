@@ -33,11 +33,11 @@ use crate::limits::{
     VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS, VAULT_REPORT_SECONDS,
 };
 use crate::link::LinkError;
-use crate::protocol::{OLD_RELEASE, Request};
 use crate::protocol::vault::{
-    DiskReport, GrantTerms, HandOver, KeysRefusal, SealedKeys, StoredKeys, VaultCall, VaultKeyRequest,
-    VaultReport, WriteState,
+    DiskReport, GrantTerms, HandOver, KeysRefusal, SealedKeys, StoredKeys, VaultCall,
+    VaultKeyRequest, VaultReport, WriteState,
 };
+use crate::protocol::{OLD_RELEASE, Request};
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
 use crate::ticket::Grant;
@@ -362,7 +362,8 @@ impl ClusterVault {
             let previous_ms = self.state().record.grant(me, onion).map(|previous| previous.at_ms);
             // An old grant could be a replay. Only a newer one shows that the sender has the master
             // key.
-            let is_new = previous_ms < Some(grant.statement.at_ms) && grant.statement.machine == me.0;
+            let is_new =
+                previous_ms < Some(grant.statement.at_ms) && grant.statement.machine == me.0;
             let is_requested = request.wanted.get(onion) == Some(&kind);
             let decrypt = || {
                 let service = services.iter().find(|service| service.onion == *onion)?.name.clone();

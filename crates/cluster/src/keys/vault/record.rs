@@ -111,7 +111,8 @@ impl VaultRecord {
     /// Returns the newest grant of a machine for an onion address.
     pub(super) fn grant(&self, machine: Name32, onion: &str) -> Option<&NodeGrant> {
         let mut grants = self.grants.iter();
-        let found = grants.find(|grant| grant.statement.machine == machine.0 && grant.onion == onion);
+        let found =
+            grants.find(|grant| grant.statement.machine == machine.0 && grant.onion == onion);
         found.map(|grant| &grant.statement)
     }
 
@@ -130,7 +131,8 @@ impl VaultRecord {
     /// Stores a grant, if it is authentic and newer than the stored grant.
     pub(super) fn note_grant(&mut self, grant: &MasterSigned<NodeGrant>) {
         let before = self.grant(Name32(grant.statement.machine), &grant.onion);
-        if before.is_none_or(|before| before.at_ms < grant.statement.at_ms) && grant.is_authentic() {
+        if before.is_none_or(|before| before.at_ms < grant.statement.at_ms) && grant.is_authentic()
+        {
             let is_same = |stored: &MasterSigned<NodeGrant>| {
                 (stored.statement.machine, &stored.onion) == (grant.statement.machine, &grant.onion)
             };
@@ -188,8 +190,10 @@ impl VaultRecord {
     /// recorded time is kept.
     pub(super) fn set_known(&mut self, known: BTreeSet<Name32>, at_ms: u64) {
         for removed in std::mem::replace(&mut self.known, known.clone()).difference(&known) {
-            let mut grants = self.grants.iter().filter(|grant| grant.statement.machine == removed.0);
-            if !self.evicted.contains_key(removed) || grants.any(|grant| !self.is_void(&grant.statement))
+            let mut grants =
+                self.grants.iter().filter(|grant| grant.statement.machine == removed.0);
+            if !self.evicted.contains_key(removed)
+                || grants.any(|grant| !self.is_void(&grant.statement))
             {
                 self.evict(*removed, at_ms);
             }

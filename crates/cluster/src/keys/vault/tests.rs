@@ -20,7 +20,7 @@ use crate::keys::{Handed, NotGiven};
 use crate::limits::{VAULT_START_KEYS_SECONDS_MAX, VAULT_START_REPORTS_SECONDS_MAX};
 use crate::link::tests::identity;
 use crate::protocol::vault::{
-    DiskReport, GrantTerms, HeldKeys, KeysRefusal, StoredKeys, VaultReport, WriteState,
+    DiskReport, GrantTerms, KeysRefusal, StoredKeys, VaultReport, WriteState,
 };
 use crate::ticket::{Grant, PeerEndpoint};
 

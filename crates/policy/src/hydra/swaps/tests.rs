@@ -233,7 +233,8 @@ fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_le
     for _ in ["first swap", "second swap"] {
         world.turn = NodeStanding::Selected;
         world.pass();
-        (world.turn, world.hsdirs) = (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Zero);
+        (world.turn, world.hsdirs) =
+            (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Zero);
         world.pass_all(600);
         assert_eq!(world.with(Role::Replaced), [0, 1], "clients may know no other points");
         world.hsdirs = UpdatedHsDirs::Half;
@@ -252,8 +253,7 @@ fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_le
 fn a_replaced_node_keeps_its_points_where_the_published_nodes_die_in_the_swap() {
     let mut world = World::new(2, 0);
     world.pass();
-    (world.turn, world.hsdirs) =
-        (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Zero);
+    (world.turn, world.hsdirs) = (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Zero);
     world.pass_all(100);
     world.turn = NodeStanding::Independent;
     world.pass();
