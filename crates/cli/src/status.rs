@@ -310,7 +310,7 @@ mod tests {
 
     /// A status with a local and a remote instance.
     const DOCUMENT: &str = r#"{ "version": "0.1.0", "turbo": true, "io": "epoll",
-      "clock_skew_ms": null,
+      "clock_skew_ms": null, "circuits": "arti",
       "links": [ { "stack": 0, "core": 0, "guard": 1, "circuits": 40, "bytes_in_total": 1500,
         "bytes_out_total": 2, "creates_refused_total": 0 } ],
       "services": [ { "name": "main", "onion": "x.onion", "state": "degraded",

@@ -120,6 +120,9 @@ fn a_common_terminal_shows_state_traffic_and_every_table() {
     let lines = frame(&mut view, now, RICH, (80, 24));
     let expected = "\
 ready  Aggregating 4/4 Instances. Master Onion: pg6mmjiyjmcrsslvykf…pscryd.onion
+Reachable?       ready, no client yet; last served: not yet; failed in 0 s: 0 o…
+How fast?        no rendezvous in 0 s
+What limits it?  a backend is down; guard links: 0; core lag: not known; introd…
 in 10.0 kB/s   out 15.0 MB/s   streams 86   circuits 46   new clients 10/s
 Turbo on, 4/4 serve   memory 310.0 MB of 1.2 GB   io uring   keys open
 
@@ -137,13 +140,13 @@ link to relay  stack  core     circuits      in/s     out/s  refused
 1                  0  0              40    2.0 kB    4.0 MB        0
 2                  0  control         -       0 B       0 B        3
 
-events
-00:00:03  warn   main: event 3
-00:00:04  warn   main: event 4
-00:00:05  warn   main: event 5
+
 
 q end   ? keys   Tab table   s sort   / filter   d drain   r ready   b ban";
     assert_eq!(lines.join("\n"), expected);
+    let events = [3, 4, 5].map(|number| format!("00:00:0{number}  warn   main: event {number}"));
+    let taller = frame(&mut view, now, RICH, (80, 29));
+    assert_eq!((&*taller[23], &taller[24..27]), ("events", &events[..]));
 }
 
 #[test]
@@ -152,13 +155,13 @@ fn a_small_terminal_has_the_table_that_is_asked_for() {
     let lines = frame(&mut view, now, PLAIN, (40, 10));
     let instances = "\
 ready  Aggregating 4/4 Instances
+Reachable?       ready, no client yet; ~
 in 10.0 kB/s   out 15.0 MB/s
 instance  state         in/s     out/s
 0         serving     1.0 kB    1.5 MB
 1         serving     2.0 kB    3.0 MB
 2         serving     3.0 kB    4.5 MB
 3         serving     4.0 kB    6.0 MB
-
 
 q end   ? keys   Tab table   s sort";
     assert_eq!(lines.join("\n"), instances);
@@ -169,7 +172,7 @@ q end   ? keys   Tab table   s sort";
         "127.0.0.1:8080        up               3",
         "unix:/run/app/secon~  down             0",
     ];
-    assert_eq!(lines[2..5], backends);
+    assert_eq!(lines[3..6], backends);
     press(&mut view, KeyCode::Char('?'));
     let help = frame(&mut view, now, PLAIN, (40, 10));
     assert_eq!(help[0], "q         end");
@@ -203,10 +206,10 @@ fn a_node_of_a_cluster_shows_who_publishes_and_who_is_silent() {
     samples.latest.status.services[0].instances[0].role = Some(InstanceRole::Standby);
     let lines = frame(&mut view, now, PLAIN, (80, 24));
     assert_eq!(
-        lines[3],
+        lines[6],
         "cluster 2/3 nodes serve, 2 published   node-b publishes   this is node-a"
     );
-    assert_eq!(lines[4], "node node-c does not answer");
+    assert_eq!(lines[7], "node node-c does not answer");
     assert!(lines.iter().any(|line| line.contains("standby")), "{lines:?}");
 }
 

@@ -209,6 +209,8 @@ fn a_scrape_says_the_numbers_of_the_status_document() {
         "/turbo_status/cores",
         "/turbo_status/instances_max",
         "/memory/circuits_closed_total",
+        "/links/0/number",
+        "/links/0/answers_abandoned_total",
         "/links/0/stack",
         "/links/0/core",
         "/links/0/guard",
