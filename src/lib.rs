@@ -88,7 +88,7 @@
 //! any release.
 
 #[doc(inline)]
-pub use rustbalance_admin::{ClusterGrant, SecretText, TurboCommand, TurboRefused};
+pub use rustbalance_admin::{ClusterGrant, SecretText, TurboCommand};
 #[doc(inline)]
 pub use rustbalance_config::builder::{ClusterBuilder, ConfigBuilder, PortBuilder, ServiceBuilder};
 #[doc(inline)]
@@ -96,7 +96,7 @@ pub use rustbalance_config::{ConfigError, FullConfig};
 #[doc(inline)]
 pub use rustbalance_node::{
     AddedService, Changes, Error, ErrorKind, Event, Events, Launch, NewService, Notice, Progress,
-    Running, ServiceError, TestClient, UnknownService, VaultError,
+    Running, TestClient,
 };
 #[doc(inline)]
 pub use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget, Verdict};

@@ -122,7 +122,9 @@ impl Run {
         loop {
             self.step();
             if let Some(answer) = (&mut answer).now_or_never() {
-                return answer.map(|answer| answer.text.unwrap_or_default()).map_err(|why| why.0);
+                return answer
+                    .map(|answer| answer.text.unwrap_or_default())
+                    .map_err(|why| why.to_string());
             }
         }
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::SwapRequest;
-use rustbalance_admin::client::{AskError, swap};
+use rustbalance_admin::client::AskError;
 use rustbalance_lab::{Client, Lab, LabOptions, Size, wait_until};
 use rustbalance_types::clock;
 use serde_json::Value;
@@ -150,7 +150,7 @@ fn move_all(service: &Service) {
     for (at, name) in of_services(service, "name").into_iter().enumerate() {
         wait_until("an instance stands by", 60, || {
             let instance = replaceable(&service.status()["services"][at])?;
-            match swap(&socket, &SwapRequest { instance, service: Some(name.clone()) }) {
+            match (SwapRequest { instance, service: Some(name.clone()) }).send(&socket) {
                 Ok(_) => Some(()),
                 // The one before is not over.
                 Err(AskError::Refused { .. }) => None,

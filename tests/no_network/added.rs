@@ -5,7 +5,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 
 use nix::sys::signal::Signal;
-use rustbalance::{ConfigBuilder, Launch, NewService, PortBuilder, ServiceBuilder, ServiceError};
+use rustbalance::{ConfigBuilder, ErrorKind, Launch, NewService, PortBuilder, ServiceBuilder};
 use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
 
@@ -149,7 +149,11 @@ async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
     let hello = || new(PortBuilder::new(80).set("hello", true));
 
     let unknown = running.add_service(new(PortBuilder::new(80).handler("app")));
-    assert!(matches!(unknown, Err(ServiceError::Invalid(_))), "{unknown:?}");
+    let error = unknown.expect_err("the program has no handler");
+    assert!(
+        error.kind() == ErrorKind::Config && error.to_string().contains("no handler"),
+        "{error}"
+    );
     let mut added = running.add_service(hello().client([7; 32])).expect("the service is right");
     let key = added.take_key().expect("a new key is returned");
     assert_eq!(key.onion_address().to_string(), added.onion());
@@ -165,5 +169,6 @@ async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
     let status = running.full_status();
     assert!(status.services[0].clients.is_none(), "it shares nothing with the removed service");
     running.drain();
-    assert!(matches!(running.add_service(hello()), Err(ServiceError::Ending)));
+    let error = running.add_service(hello()).expect_err("it drains");
+    assert_eq!((error.kind(), &*error.to_string()), (ErrorKind::Busy, "the process is ending"));
 }

@@ -1,6 +1,5 @@
 //! Each way to remove an authorized client closes the service's circuits.
 
-use rustbalance_admin::client::command_clients;
 use rustbalance_vault::client_keys::generate;
 use support::program::{NO_NETWORK, Place};
 use support::running::Process;
@@ -55,8 +54,9 @@ fn every_removal_closes_the_circuits_unless_it_asks_to_keep_them() {
     succeeds("client remove bob --service command");
     succeeds("client remove bob --service flag --disconnect");
     let order = r#"{"order": "remove", "service": "api", "name": "bob"}"#;
-    let order = serde_json::from_str(order).expect("the manual has this order");
-    command_clients(&place.path("state/admin.sock"), &order).expect("bob is authorized");
+    let order: rustbalance_admin::ClientsCommand =
+        serde_json::from_str(order).expect("the manual has this order");
+    order.send(&place.path("state/admin.sock")).expect("bob is authorized");
     std::fs::remove_file(place.path("deleted/bob.auth")).expect("it was written");
     std::fs::write(place.path("replaced/bob.auth"), generate().0.to_string()).expect("it is ours");
     std::fs::create_dir(place.path("empty")).expect("there is room");

@@ -1,6 +1,6 @@
 //! A program locks, unlocks and wipes the sealed keys of its running services.
 
-use rustbalance::{FullConfig, Launch, MasterKey, Passphrase, Running, VaultError};
+use rustbalance::{Error, ErrorKind, FullConfig, Launch, MasterKey, Passphrase, Running};
 use rustbalance_admin::status::KeysState::{self, Locked, Open};
 use rustbalance_vault::file;
 use rustbalance_vault::sealed::{SealTo, seal_at_cost};
@@ -47,6 +47,12 @@ fn states(running: &Running) -> Vec<KeysState> {
     running.full_status().services.iter().map(|service| service.vault.state).collect()
 }
 
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, text: &str) {
+    let error = result.expect_err(text);
+    assert!(error.kind() == ErrorKind::Key && error.to_string().contains(text), "{error}");
+}
+
 #[test]
 fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
     let place = Place::new();
@@ -57,9 +63,9 @@ fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
     assert_eq!(states(&running), [Locked, Open]);
 
     let without = running.unlock_keys(None);
-    assert!(matches!(without, Err(VaultError::WantsPassphrase(_))), "{without:?}");
+    assert_refused(without, "a passphrase is needed");
     let wrong = running.unlock_keys(Some(&passphrase("wrong horse")));
-    assert!(matches!(wrong, Err(VaultError::Key { .. })), "{wrong:?}");
+    assert_refused(wrong, "the passphrase is wrong");
     assert_eq!(states(&running), [Locked, Open]);
 
     for all in [false, true] {
@@ -72,7 +78,7 @@ fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
 
     running.unlock_keys(Some(&right)).expect("the key is locked");
     let again = running.unlock_keys(None);
-    assert!(matches!(again, Err(VaultError::NothingLocked)), "{again:?}");
+    assert_refused(again, "nothing is locked");
 
     let deleted = running.wipe_keys().expect("a key is sealed");
     assert!(deleted.contains(&place.path("sealed.key")), "{deleted:?}");
@@ -86,8 +92,8 @@ fn without_a_sealed_key_nothing_is_locked_or_deleted() {
     let place = Place::new();
     MasterKey::generate().create_new(&place.path("plain.key")).expect("the file is new");
     let running = start(&place, &["plain"]);
-    assert!(matches!(running.lock_keys(true), Err(VaultError::NothingSealed)));
-    assert!(matches!(running.wipe_keys(), Err(VaultError::NothingSealed)));
+    assert_refused(running.lock_keys(true), "no key is sealed");
+    assert_refused(running.wipe_keys(), "no key is sealed");
     assert!(place.path("plain.key").exists());
     assert_eq!(states(&running), [Open]);
 }

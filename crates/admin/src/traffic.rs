@@ -6,7 +6,6 @@ use std::time::Duration;
 pub use rustbalance_status::AdmissionLimits;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{TIGHTENING_EFFORT_MAX, TIGHTENING_RATE_MAX, TIGHTENING_SECONDS_MAX};
 use crate::{CircuitId, Verdict};
 
 /// A client's circuit.
@@ -74,41 +73,4 @@ pub struct ServiceAdmission {
     pub service: String,
     /// The limits that are in force, which may be stricter than those of the command.
     pub tightened: Option<AdmissionLimits>,
-}
-
-/// Why a command about the admission or a backend was refused; nothing has changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TrafficRefused {
-    /// A value is out of bounds.
-    #[error("the {0} must be from 1 to {1}")]
-    OutOfBounds(&'static str, u64),
-    /// No service has the name.
-    #[error("there is no such service")]
-    UnknownService,
-    /// No backend has this address.
-    #[error("there is no such backend as {0}")]
-    UnknownBackend(String),
-    /// The services have no proof of work.
-    #[error("this needs proof of work: write enabled = true in [service.pow], and reload")]
-    NoPow,
-    /// The new process of an upgrade would not learn of the command.
-    #[error("a new process is taking over; try again in a moment")]
-    HandingOver,
-}
-
-/// Checks the bounds of each value.
-///
-/// # Errors
-/// [`TrafficRefused::OutOfBounds`].
-pub fn check_limits(limits: AdmissionLimits) -> Result<(), TrafficRefused> {
-    for (name, value, max) in [
-        ("rate", limits.rate.into(), TIGHTENING_RATE_MAX.into()),
-        ("effort", limits.effort.into(), TIGHTENING_EFFORT_MAX.into()),
-        ("seconds", limits.seconds, TIGHTENING_SECONDS_MAX),
-    ] {
-        if !(1..=max).contains(&value) {
-            return Err(TrafficRefused::OutOfBounds(name, max));
-        }
-    }
-    Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use rustbalance_admin::client;
 use rustbalance_admin::status::view::tightening_text;
 use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, ServiceAdmission};
 
@@ -20,7 +19,7 @@ pub(crate) fn run(args: AdmissionArgs) -> ExitCode {
     let request = AdmissionRequest { service: scope.service, limits };
     show(
         &scope.target,
-        |socket| client::command_admission(socket, &request),
+        |socket| request.send(socket),
         |services| services.iter().map(format_service).collect(),
     )
 }

@@ -54,7 +54,7 @@ fn send_command(args: &BackendCommandArgs, command: BackendCommand) -> ExitCode 
         order: command,
     };
     let state = command.effect();
-    let ask = |socket: &Path| client::order_backend(socket, &request);
+    let ask = |socket: &Path| request.send(socket);
     show(&args.target, ask, |ports_changed| match ports_changed {
         1 => format!("{} {state}\n", args.address),
         _ => format!("{} {state}, at {ports_changed} ports\n", args.address),

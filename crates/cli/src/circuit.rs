@@ -57,5 +57,5 @@ fn send_verdict(circuit: CircuitId, verdict: Verdict, seconds: u64, target: &Tar
         Verdict::Preferred => format!("{circuit} is preferred for {seconds} s\n"),
         Verdict::Banned => format!("{circuit} is banned for {seconds} s\n"),
     };
-    show(target, |socket| client::set_verdict(socket, &request), |()| confirmation)
+    show(target, |socket| request.send(socket), |()| confirmation)
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use rustbalance_admin::{ClientsAnswer, ClientsCommand, client};
+use rustbalance_admin::{ClientsAnswer, ClientsCommand};
 use rustbalance_vault::client_keys::generate;
 
 use crate::args::{ClientArgs, ClientSubcommand, ClientTarget};
@@ -58,7 +58,7 @@ fn send(
     command: &ClientsCommand,
     render: impl FnOnce(&ClientsAnswer) -> String,
 ) -> ExitCode {
-    let ask = |socket: &Path| client::command_clients(socket, command);
+    let ask = |socket: &Path| command.send(socket);
     show(&target.process, ask, |answer| {
         answer.warnings.iter().for_each(|text| eprintln!("rustbalance: warning: {text}"));
         render(answer)

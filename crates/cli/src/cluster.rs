@@ -164,7 +164,7 @@ fn format_roulette(roulette: &RouletteStatus) -> String {
 /// Sends `command` to the running process, and prints the text of the answer. If the answer has no
 /// text, prints `confirmation`.
 fn send(target: &Target, command: &ClusterCommand, confirmation: &str) -> ExitCode {
-    let ask = |socket: &Path| client::order_cluster(socket, command);
+    let ask = |socket: &Path| command.send(socket);
     show(target, ask, |answer| {
         answer.text.as_ref().map_or_else(|| confirmation.to_owned(), |text| format!("{text}\n"))
     })

@@ -88,7 +88,7 @@ fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<ExitCode, AskError> {
     }
     let started_at = clock::now();
     let request = SwapRequest { instance, service: args.service.clone() };
-    let swapped_services = client::swap(socket, &request)?.services;
+    let swapped_services = request.send(socket)?.services;
     let timeout = Duration::from_secs(limits::HYDRA_SWAP_SECONDS_WAIT_MAX);
     loop {
         std::thread::sleep(Duration::from_millis(limits::HYDRA_SWAP_POLL_MS));

@@ -7,7 +7,7 @@ mod route;
 use std::path::Path;
 use std::process::ExitCode;
 
-use rustbalance_admin::client::AskError;
+use rustbalance_admin::client::{self, AskError};
 use rustbalance_node::standalone_probe;
 use rustbalance_onion::probe::{ProbeReport, ProbeTarget};
 use rustbalance_types::secret::SecretBytes;
@@ -45,8 +45,7 @@ fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
     match route {
         ProbeRoute::Process(socket) => {
             let time_limit = target.time_limit();
-            let report =
-                rustbalance_admin::probe::ask(&socket, &target, time_limit, client_key.as_ref());
+            let report = client::probe(&socket, &target, time_limit, client_key.as_ref());
             report.map_err(|error| match &error {
                 AskError::NotListening { .. } => {
                     fail(EXIT_FAILED, format!("{error}; {STANDALONE_ADVICE}"))

@@ -8,7 +8,7 @@ use std::process::{Command, ExitStatus};
 use nix::sys::prctl::set_dumpable;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
-use rustbalance_node::{PassedSockets, Running};
+use rustbalance_node::{PassedSockets, Running, binary};
 use rustbalance_runtime::memory::with_huge_pages;
 use tokio::sync::mpsc;
 
@@ -54,8 +54,8 @@ pub(crate) fn start_successor(
         .arg(TAKE_OVER)
         // The new process has to feed systemd's watchdog under its own PID.
         .env_remove("WATCHDOG_PID");
-    let prepared =
-        running.open_keys().and_then(|keys| passed::pass_to_successor(&mut command, sockets, keys));
+    let prepared = binary::open_keys(running)
+        .and_then(|keys| passed::pass_to_successor(&mut command, sockets, keys));
     // This process has switched huge pages off. The child must not inherit that setting.
     let started = prepared.and_then(|()| with_huge_pages(|| command.spawn()));
     let mut child = match started {

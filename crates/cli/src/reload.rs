@@ -4,10 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rustbalance_admin::ReloadAnswer;
-use rustbalance_admin::client::AskError;
+use rustbalance_admin::{ReloadAnswer, client};
 use rustbalance_config::{AdminConfig, FullConfig, ServiceConfig, restart};
-use rustbalance_node::{Changes, Notice, Running};
+use rustbalance_node::{Changes, Notice, Running, binary};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, ReloadArgs, RunArgs, Target};
 use crate::logging::{self, inform, warn};
@@ -16,11 +15,8 @@ use crate::{configuration, target};
 
 /// Runs `rustbalance reload`.
 pub(crate) fn run(args: &ReloadArgs) -> ExitCode {
-    let ask = |socket: &Path| match rustbalance_admin::reload::ask(socket) {
+    let ask = |socket: &Path| match client::reload(socket) {
         Ok(answer) => print(&answer),
-        Err(error @ AskError::Refused { .. }) => {
-            fail(EXIT_FAILED, format!("{error}; version 0.3.0 and earlier reload at SIGHUP"))
-        }
         Err(error) => fail(EXIT_FAILED, error),
     };
     match &args.state_dir {
@@ -79,7 +75,8 @@ impl Reloader<'_> {
             answer.notices.push(notice.to_string());
             logging::notice("SIGHUP: ", &notice);
         };
-        let config = self.load().inspect_err(|_| running.revoke_withdrawn_clients(&mut notify))?;
+        let config =
+            self.load().inspect_err(|_| binary::revoke_withdrawn_clients(running, &mut notify))?;
         let changes = running.reconfigure(&config, notify).map_err(|error| {
             answer.is_transient = error.is_transient();
             error.problems().to_vec()
@@ -90,9 +87,8 @@ impl Reloader<'_> {
         inform(
             &"SIGHUP: services, listeners and the log's level are as the configuration says now",
         );
-        let waits = |key: &String| answer.notices.contains(&restart::zero_notice(key));
         let keys = restart::applied(&self.in_force, &config).into_iter();
-        answer.applied.extend(keys.filter(|key| !waits(key)));
+        answer.applied.extend(keys.filter(|key| !changes.deferred.contains(key)));
         answer.notices.extend(config.warnings.iter().map(|text| format!("warning: {text}")));
         self.in_force = config;
         Ok(())
@@ -107,7 +103,7 @@ impl Reloader<'_> {
 
 /// Returns a line for each change of the services and the listeners.
 fn service_changes(changes: &Changes, old: &FullConfig, new: &FullConfig) -> Vec<String> {
-    let Changes { added, changed, removed, listeners } = changes;
+    let Changes { added, changed, removed, listeners, .. } = changes;
     let mut lines = Vec::new();
     for (names, verb) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
         lines.extend(names.iter().map(|name| format!("service {name:?} {verb}")));

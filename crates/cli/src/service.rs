@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use rustbalance_admin::services::{self, AddRequest, ListedService};
+use rustbalance_admin::{AddRequest, ListedService, client};
 use rustbalance_vault::control_port;
 use serde_json::{Value, json};
 
@@ -21,12 +21,14 @@ pub(crate) fn run(args: ServiceArgs) -> ExitCode {
             with_socket(&args.target, |socket| finish(add(socket, &args)))
         }
         ServiceSubcommand::Remove { service, target } => {
-            let remove = |socket: &Path| services::remove(socket, &service);
+            let remove = |socket: &Path| client::remove_service(socket, &service);
             show(&target, remove, |()| format!("{service:?} is removed\n"))
         }
-        ServiceSubcommand::List { json: as_json, target } => {
-            show(&target, services::list, |list| if as_json { json(list) } else { table(list) })
-        }
+        ServiceSubcommand::List { json: as_json, target } => show(
+            &target,
+            client::list_services,
+            |list| if as_json { json(list) } else { table(list) },
+        ),
     }
 }
 
@@ -42,11 +44,11 @@ fn add(socket: &Path, args: &AddServiceArgs) -> Result<()> {
     let key = args.key.as_deref().map(key::read_key).transpose()?;
     let key = key.map(|(key, _)| control_port::print(&key));
     let request = AddRequest { service: service_table(args), key, clients: args.client.clone() };
-    let added = services::add(socket, request)?;
+    let added = client::add_service(socket, request)?;
     if let Err(error) = print_added(&added, args.json) {
         // A newly generated key is printed only here. If printing fails, the operator can never
         // learn the key, so the service is removed again.
-        services::remove(socket, &added.name)?;
+        client::remove_service(socket, &added.name)?;
         anyhow::bail!("cannot print the address, so the service is removed: {error}");
     }
     if args.wait { wait_until_reachable(socket, &added.onion) } else { Ok(()) }
@@ -87,7 +89,8 @@ fn print_added(added: &ListedService, as_json: bool) -> Result<()> {
 
 fn wait_until_reachable(socket: &Path, onion: &str) -> Result<()> {
     loop {
-        let listed = services::list(socket)?.into_iter().find(|service| service.onion == onion);
+        let listed =
+            client::list_services(socket)?.into_iter().find(|service| service.onion == onion);
         if listed.context("the service was removed before it was published")?.reachable {
             return Ok(());
         }

@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use rustbalance_admin::status::{KeysState, ServiceStatus};
-use rustbalance_node::{Progress, Running};
+use rustbalance_node::{Progress, Running, binary};
 use rustbalance_types::redact::scrub;
 use sd_notify::NotifyState;
 
@@ -66,7 +66,7 @@ impl Notifier {
             send(&[NotifyState::Status(&status)]);
             self.status = status;
         }
-        if self.is_starting() && running.expects_keys() {
+        if self.is_starting() && binary::expects_keys(running) {
             return;
         }
         let is_ready = has_started(progress) || (self.is_starting() && waits_for_unlock(running));
@@ -144,7 +144,7 @@ fn waits_for_unlock(running: &Running) -> bool {
 pub(crate) async fn feed_watchdog(running: &Running) {
     let Some(period) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
     loop {
-        let stuck = running.stuck_cores(period / 4).await;
+        let stuck = binary::stuck_cores(running, period / 4).await;
         match stuck.as_slice() {
             [] => send(&[NotifyState::Watchdog]),
             // systemd logs the restart that follows.

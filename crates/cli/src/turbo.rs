@@ -104,7 +104,7 @@ fn send_and_print(
     command: TurboCommand,
     change: &TurboChange,
 ) -> Result<(), String> {
-    let initial_status = client::order_turbo(socket, command).map_err(|error| error.to_string())?;
+    let initial_status = client::turbo(socket, command).map_err(|error| error.to_string())?;
     let timeout = if change.no_wait {
         Duration::ZERO
     } else {

@@ -37,8 +37,7 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
             send_to_cluster(target, &ClusterVaultCommand::Lock { all: *all })
         }
         VaultSubcommand::Lock { all, target, cluster: false } => {
-            let ask =
-                |socket: &Path| client::order_vault(socket, &VaultCommand::Lock { all: *all });
+            let ask = |socket: &Path| VaultCommand::Lock { all: *all }.send(socket);
             show(target, ask, |answer| format_new_state("locked", answer))
         }
         VaultSubcommand::Unlock { passphrase_fd, target } => unlock(target, *passphrase_fd),
@@ -46,7 +45,7 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
             send_to_cluster(target, &ClusterVaultCommand::Wipe)
         }
         VaultSubcommand::Wipe { target, cluster: false, .. } => {
-            let ask = |socket: &Path| client::order_vault(socket, &VaultCommand::Wipe);
+            let ask = |socket: &Path| VaultCommand::Wipe.send(socket);
             show(target, ask, format_removed_files)
         }
     }
@@ -65,7 +64,7 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
         obeyed.chain(answer.failures()).map(|line| line + "\n").collect::<String>()
     };
     let all_obeyed = |answer: &ClusterVaultAnswer| answer.failures().is_empty();
-    let ask = |socket: &Path| client::command_cluster_vault(socket, command);
+    let ask = |socket: &Path| command.send(socket);
     show_and_judge(target, ask, render, all_obeyed)
 }
 
@@ -74,8 +73,7 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
 fn seal(socket: &Path, fd: Option<RawFd>) -> anyhow::Result<()> {
     // The text of an `AskError` includes its cause already.
     let ask = |passphrase: Option<SecretText>| {
-        rustbalance_admin::seal::ask(socket, passphrase.as_ref())
-            .map_err(|error| anyhow::anyhow!("{error}"))
+        client::seal(socket, passphrase.as_ref()).map_err(|error| anyhow::anyhow!("{error}"))
     };
     let mut answer = ask(fd.map(passphrase::text_from_fd).transpose()?)?;
     if answer.wants_passphrase {
@@ -101,14 +99,14 @@ fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
         Err(error) => return fail(EXIT_FAILED, format!("{error:#}")),
     };
     let ask = |socket: &Path| -> Result<VaultAnswer, AskError> {
-        let answer = client::order_vault(socket, &VaultCommand::Unlock { passphrase })?;
+        let answer = VaultCommand::Unlock { passphrase }.send(socket)?;
         if !answer.wants_passphrase {
             return Ok(answer);
         }
         match passphrase::read_hidden("Passphrase: ") {
             Ok(typed) => {
                 let passphrase = Some(SecretText::new(typed.as_str().to_owned()));
-                client::order_vault(socket, &VaultCommand::Unlock { passphrase })
+                VaultCommand::Unlock { passphrase }.send(socket)
             }
             Err(_) => Ok(answer),
         }

@@ -23,6 +23,7 @@ use crate::change_lock::ChangeLock;
 use crate::command::{ChangeKind, RunCommand};
 use crate::registry::{KeyedService, ServiceRegistry, ServiceShared};
 use crate::served;
+use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_config::{FullConfig, ServiceConfig, check_added};
 use rustbalance_onion::FileMask;
 use rustbalance_proxy::handler::Handlers;
@@ -33,8 +34,8 @@ use rustbalance_vault::{MasterKey, Protection, ServiceKeys};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-pub use self::request::{AddedService, NewService, ServiceError};
-use self::request::{change_refused, invalid};
+pub use self::request::{AddedService, NewService};
+use self::request::{change_refused, invalid, write_failed};
 use crate::handlers::missing_handlers;
 
 /// The added services of a process.
@@ -93,14 +94,16 @@ impl ServiceDefinition {
         key: MasterKey,
         config: &FullConfig,
         handlers: &Handlers,
-    ) -> Result<CheckedService, ServiceError> {
+    ) -> Result<CheckedService, AdminError> {
         if config.cluster.enabled {
-            return Err(ServiceError::InCluster);
+            let text = "a node of a cluster takes no service at run time, since the other nodes \
+                        would not serve it; add it to the configuration of every node";
+            return Err(AdminError::new(AdminErrorKind::Config, text));
         }
         if self.is_single_onion != config.single_onion.is_some() {
             let text = "[single_onion] differs from the mode in which the service was added; \
                         remove the added services first";
-            return Err(ServiceError::Invalid(vec![text.to_owned()]));
+            return Err(AdminError::invalid(vec![text.to_owned()]));
         }
         let service =
             check_added(config, &self.table, &self.base).map_err(|error| invalid(&error))?;
@@ -110,7 +113,7 @@ impl ServiceDefinition {
             problems.push("[vault] memory = \"require\", but no more memory can be locked".into());
         }
         if !problems.is_empty() {
-            return Err(ServiceError::Invalid(problems));
+            return Err(AdminError::invalid(problems));
         }
         Ok(CheckedService { definition: self, config: service, keys: Arc::new(key.into()) })
     }
@@ -135,7 +138,7 @@ impl AddedServices {
 
     /// Serve the services that another process has exported. Call it before the threads of this
     /// process are started. Blocks.
-    pub(crate) fn import(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
+    pub(crate) fn import(&self, services: Vec<CheckedService>) -> Result<(), AdminError> {
         services.into_iter().try_for_each(|service| {
             self.check_can_serve(&service)?;
             self.serve(service).map(drop)
@@ -143,7 +146,7 @@ impl AddedServices {
     }
 
     /// Add a service. Blocks while it makes the service's directory.
-    pub(crate) fn add(&self, service: NewService) -> Result<AddedService, ServiceError> {
+    pub(crate) fn add(&self, service: NewService) -> Result<AddedService, AdminError> {
         let NewService { mut table, key, clients, is_bound } = service;
         let _one_at_a_time = self.lock_changes()?;
         let config = Arc::clone(&self.config.borrow());
@@ -168,12 +171,11 @@ impl AddedServices {
         if !is_new_key {
             let onion = checked.keys.onion_address().to_string();
             if let Some(text) = served::refusal(&common.state_dir, &checked.config, &onion) {
-                return Err(ServiceError::Invalid(vec![text]));
+                return Err(AdminError::invalid(vec![text]));
             }
         }
         let created = files::create(&directory, &clients);
-        let created =
-            created.map_err(|source| ServiceError::Io { path: directory.clone(), source });
+        let created = created.map_err(|error| write_failed(&directory, error));
         let served = created.and_then(|()| self.serve(checked));
         let mut added = served.inspect_err(|_| files::erase(&directory))?;
         tracing::info!(service = added.name(), "the service is added");
@@ -183,7 +185,7 @@ impl AddedServices {
 
     /// Remove the service with this name or address. Its open streams may continue until the time
     /// limit for draining is reached.
-    pub(crate) fn remove(&self, service: &str) -> Result<(), ServiceError> {
+    pub(crate) fn remove(&self, service: &str) -> Result<(), AdminError> {
         let _one_at_a_time = self.lock_changes()?;
         drain(&*self.take_out(service)?);
         Ok(())
@@ -191,7 +193,7 @@ impl AddedServices {
 
     /// Remove a service as tor does: it refuses new streams, and its open streams run to their end.
     /// If more than `added_services_max` such services wait, the oldest loses its streams.
-    pub(crate) fn remove_after_streams(&self, service: &str) -> Result<(), ServiceError> {
+    pub(crate) fn remove_after_streams(&self, service: &str) -> Result<(), AdminError> {
         let _one_at_a_time =
             self.change_lock.begin_change(ChangeKind::Removal).map_err(change_refused)?;
         let removed = self.take_out(service)?;
@@ -209,7 +211,7 @@ impl AddedServices {
     }
 
     /// Take the service with this name or address out of `entries`. The caller holds `change_lock`.
-    fn take_out(&self, service: &str) -> Result<Arc<ServiceShared>, ServiceError> {
+    fn take_out(&self, service: &str) -> Result<Arc<ServiceShared>, AdminError> {
         let is_target = |shared: &ServiceShared| {
             shared.name() == service
                 || shared.onion == service
@@ -219,9 +221,14 @@ impl AddedServices {
         let Some(AddedEntry { shared, .. }) = found else {
             let is_configured = self.registry.configured().iter().any(|shared| is_target(shared));
             return Err(if is_configured {
-                ServiceError::Configured
+                let text =
+                    "this service is configured: remove it from the configuration, and reload";
+                AdminError::new(AdminErrorKind::Config, text)
             } else {
-                ServiceError::Unknown
+                AdminError::new(
+                    AdminErrorKind::NotFound,
+                    "no added service has this name or address",
+                )
             });
         };
         self.entries.lock().retain(|entry| !Arc::ptr_eq(&entry.shared, &shared));
@@ -288,39 +295,47 @@ impl AddedServices {
         }
     }
 
-    fn lock_changes(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
+    fn lock_changes(&self) -> Result<MutexGuard<'_, ()>, AdminError> {
         self.change_lock.begin_change(ChangeKind::AddedServices).map_err(change_refused)
     }
 
     /// Check that this process has an instance (a set of introduction points and circuits) to run
     /// the service on, and that the service's name and address are free.
-    fn check_can_serve(&self, service: &CheckedService) -> Result<(), ServiceError> {
+    fn check_can_serve(&self, service: &CheckedService) -> Result<(), AdminError> {
         if self.registry.common().instances.all().is_empty() {
-            return Err(ServiceError::NoInstance);
+            let text = "an added service needs an instance in this process; set [turbo] instances";
+            return Err(AdminError::new(AdminErrorKind::Config, text));
         }
         let name = &service.config.settings.name;
         let onion = service.keys.onion_address().to_string();
         let mut services = self.registry.all();
         services.retain(|shared| shared.command() < RunCommand::Drain);
         if services.iter().any(|shared| shared.onion == onion) {
-            return Err(ServiceError::AddressTaken);
+            let text = "this process serves the key's onion address already";
+            return Err(AdminError::new(AdminErrorKind::AddressTaken, text));
         }
         if services.iter().any(|shared| shared.name() == name) {
-            return Err(ServiceError::NameTaken(name.clone()));
+            let text = format!("there is a service {name:?} already; choose another name");
+            return Err(AdminError::new(AdminErrorKind::Config, text));
         }
         Ok(())
     }
 
     /// Check that fewer than `count_max` added services run, and that at most `count_max` removed
     /// services still drain.
-    fn check_count(&self, count_max: usize) -> Result<(), ServiceError> {
+    fn check_count(&self, count_max: usize) -> Result<(), AdminError> {
         let running = self.entries.lock().len();
         let added_count = self.registry.all().iter().filter(|shared| shared.is_added).count();
         if running >= count_max {
-            return Err(ServiceError::Full(count_max));
+            let text = format!(
+                "the limit of {count_max} added services is reached; remove one, or raise \
+                 added_services_max"
+            );
+            return Err(AdminError::new(AdminErrorKind::Config, text));
         }
         if added_count.saturating_sub(running) > count_max {
-            return Err(ServiceError::Draining);
+            let text = "too many removed services still drain; try again in a minute";
+            return Err(AdminError::new(AdminErrorKind::NotYet, text));
         }
         Ok(())
     }
@@ -329,13 +344,10 @@ impl AddedServices {
     fn serve(
         &self,
         CheckedService { definition, config, keys }: CheckedService,
-    ) -> Result<AddedService, ServiceError> {
+    ) -> Result<AddedService, AdminError> {
         let directory = files::directory(&self.registry.common().state_dir, definition.id);
         let shared = self.registry.make_added(config, keys, directory.clone(), definition.mask);
-        let shared = shared.map_err(|error| ServiceError::Io {
-            path: directory,
-            source: std::io::Error::other(error),
-        })?;
+        let shared = shared.map_err(|error| write_failed(&directory, error))?;
         self.registry.add(vec![Arc::clone(&shared)]);
         let added = AddedService::new(&shared, &self.command);
         self.entries.lock().push(AddedEntry { shared, definition });
@@ -357,8 +369,8 @@ fn require_client_auth(
     table: &mut toml::Table,
     count: usize,
     directory: PathBuf,
-) -> Result<(), ServiceError> {
-    let invalid = |text: String| Err(ServiceError::Invalid(vec![text]));
+) -> Result<(), AdminError> {
+    let invalid = |text: String| Err(AdminError::invalid(vec![text]));
     if count > CLIENTS_MAX {
         return invalid(format!("a descriptor has room for {CLIENTS_MAX} clients"));
     }

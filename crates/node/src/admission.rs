@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_admin::status::view::tightening_text;
-use rustbalance_admin::traffic::{
-    AdmissionLimits, AdmissionRequest, ServiceAdmission, TrafficRefused,
+use rustbalance_admin::limits::{
+    TIGHTENING_EFFORT_MAX, TIGHTENING_RATE_MAX, TIGHTENING_SECONDS_MAX,
 };
+use rustbalance_admin::status::view::tightening_text;
+use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, ServiceAdmission};
+use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_onion::Tightening;
 use rustbalance_types::clock;
 
@@ -17,13 +19,13 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 /// Applies `request`, and returns the limits of the services that it has applied to.
 ///
 /// # Errors
-/// [`TrafficRefused`]; nothing has changed then.
+/// [`AdminError`]; nothing has changed then.
 pub fn command(
     registry: &ServiceRegistry,
     change_lock: &ChangeLock,
     request: &AdmissionRequest,
-) -> Result<Vec<ServiceAdmission>, TrafficRefused> {
-    request.limits.map_or(Ok(()), rustbalance_admin::traffic::check_limits)?;
+) -> Result<Vec<ServiceAdmission>, AdminError> {
+    request.limits.map_or(Ok(()), check_bounds)?;
     // A generation that a reload is making would miss the command.
     let _no_reload = change_lock.lock();
     let is_named =
@@ -31,8 +33,12 @@ pub fn command(
     let services =
         registry.one_per_proxy(|shared| is_named(shared) && shared.service.pow.is_some());
     if services.is_empty() {
-        let is_known = registry.all().iter().any(|shared| is_named(shared));
-        return Err(if is_known { TrafficRefused::NoPow } else { TrafficRefused::UnknownService });
+        if registry.all().iter().any(|shared| is_named(shared)) {
+            let text =
+                "this needs proof of work: write enabled = true in [service.pow], and reload";
+            return Err(AdminError::new(AdminErrorKind::Config, text));
+        }
+        return Err(AdminError::new(AdminErrorKind::NotFound, "there is no such service"));
     }
     let apply = |shared: &Arc<ServiceShared>| {
         for generation in registry.generations(&shared.onion) {
@@ -47,6 +53,19 @@ pub fn command(
         ServiceAdmission { service: service.to_owned(), tightened }
     };
     Ok(services.iter().map(apply).collect())
+}
+
+fn check_bounds(limits: AdmissionLimits) -> Result<(), AdminError> {
+    for (name, value, max) in [
+        ("rate", limits.rate.into(), TIGHTENING_RATE_MAX.into()),
+        ("effort", limits.effort.into(), TIGHTENING_EFFORT_MAX.into()),
+        ("seconds", limits.seconds, TIGHTENING_SECONDS_MAX),
+    ] {
+        if !(1..=max).contains(&value) {
+            return Err(AdminError::invalid(vec![format!("the {name} must be from 1 to {max}")]));
+        }
+    }
+    Ok(())
 }
 
 /// Tightens the admission of one generation, or resets it if `limits` is `None`.

@@ -6,6 +6,7 @@
 
 use std::sync::MutexGuard;
 
+use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_types::sync::Mutex;
 
@@ -24,9 +25,19 @@ pub enum ChangeError {
     #[error("no service would be left")]
     NoService,
     /// The revision counters of a new service cannot be read.
-    #[doc(hidden)]
     #[error(transparent)]
     Revisions(#[from] RevisionError),
+}
+
+impl From<ChangeError> for AdminError {
+    fn from(error: ChangeError) -> AdminError {
+        let kind = match error {
+            ChangeError::Ending | ChangeError::HandingOver => AdminErrorKind::Busy,
+            ChangeError::NoService => AdminErrorKind::Config,
+            ChangeError::Revisions(_) => AdminErrorKind::Write,
+        };
+        AdminError::new(kind, error)
+    }
 }
 
 /// The lock on changes of services.

@@ -4,7 +4,9 @@
 
 use std::time::Instant;
 
-use rustbalance_admin::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};
+use rustbalance_admin::{
+    AdminError, AdminErrorKind, AuthorizedClient, ClientsAnswer, ClientsCommand,
+};
 use rustbalance_config::{FullConfig, ServiceConfig};
 use rustbalance_onion::service::clients::{ClientList, ClientsError};
 use rustbalance_onion::status::Engine;
@@ -76,8 +78,9 @@ pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
 pub fn command(
     registry: &ServiceRegistry,
     command: &ClientsCommand,
-) -> Result<ClientsAnswer, ClientsRefused> {
-    let refused = |error: &dyn std::fmt::Display| ClientsRefused(error.to_string());
+) -> Result<ClientsAnswer, AdminError> {
+    let refused =
+        |error: &dyn std::fmt::Display| AdminError::new(AdminErrorKind::Key, error.to_string());
     let (ClientsCommand::List { service }
     | ClientsCommand::Add { service, .. }
     | ClientsCommand::Remove { service, .. }) = command;

@@ -33,6 +33,7 @@ use self::calls::CallReceiver;
 use self::controlled_process::ControlledProcess;
 use self::services::{ServiceRunner, fetch_remotes};
 use crate::admin_handler::AdminHandler;
+use crate::commands::CommandRunner;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
 use crate::lifecycle::start;
@@ -46,11 +47,10 @@ use crate::wiring::Components;
 /// Everything that the control thread owns.
 pub(crate) struct ControlCore {
     process: Arc<ProcessContext>,
-    admin_handler: Arc<AdminHandler>,
+    commands: Arc<CommandRunner>,
+    admin_handler: AdminHandler,
     /// In the new process of an upgrade: performs the upgrade's steps.
     take_over: Option<TakeOver>,
-    /// Takes the reload requests that arrive on the control port.
-    reloads: ReloadQueue,
 }
 
 impl ControlCore {
@@ -63,8 +63,10 @@ impl ControlCore {
     ) -> std::io::Result<JoinHandle<()>> {
         let process = Arc::new(process);
         let take_over = predecessor.as_ref().map(|old| TakeOver::connect(old, &process));
-        let admin_handler = Arc::new(AdminHandler::new(&process, take_over.as_ref(), &reloads));
-        let core = ControlCore { process, admin_handler, take_over, reloads };
+        let old_process = take_over.as_ref().and_then(|take_over| take_over.old_process.clone());
+        let commands = Arc::new(CommandRunner::new(&process, old_process.clone(), reloads));
+        let admin_handler = AdminHandler::new(&process, &commands, old_process);
+        let core = ControlCore { process, commands, admin_handler, take_over };
         std::thread::Builder::new()
             .name("control".to_owned())
             .spawn(move || core.run(predecessor, calls))
@@ -143,7 +145,10 @@ impl ControlCore {
         let as_owner = async {
             lifecycle.wait_until(LifecycleMachine::owns_state_dir).await;
             cluster.start_membership(lifecycle.state().is_successor());
-            tokio::join!(cluster.run(registry, hydra), calls.serve(&self.admin_handler));
+            tokio::join!(
+                cluster.run(registry, hydra),
+                calls.serve(Arc::clone(&self.commands) as _)
+            );
         };
         tokio::select! {
             error = start_steps => Err(error),
@@ -152,6 +157,7 @@ impl ControlCore {
             () = as_owner => Ok(()),
             () = cores.group.watch_lag() => Ok(()),
             error = runtime::when_woken(admin_socket) => Err(error),
+            () = runtime::when_woken(self.commands.run_probes()) => Ok(()),
             () = self.admin_handler.serve_onionbalance() => Ok(()),
             () = self.admin_handler.serve_dashboard() => Ok(()),
             () = runtime::when_woken(self.process.drain()) => Ok(()),
@@ -222,8 +228,7 @@ impl ControlCore {
         }
         runtime::spawn(control_port::serve(ControlledProcess {
             process: Arc::clone(&self.process),
-            admin_handler: Arc::clone(&self.admin_handler),
-            reloads: self.reloads.clone(),
+            commands: Arc::clone(&self.commands),
         }));
     }
 

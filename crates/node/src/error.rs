@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_config::ConfigError;
 
 /// The error of a lower crate from which an [`Error`] was made.
@@ -104,6 +105,23 @@ impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         // The cause's message is this error's own message, so the chain continues below the cause.
         self.cause.as_ref()?.source()
+    }
+}
+
+impl From<AdminError> for Error {
+    fn from(AdminError { kind, problems, cause }: AdminError) -> Error {
+        let is_transient = matches!(kind, AdminErrorKind::Busy | AdminErrorKind::NotYet);
+        let kind = match kind {
+            AdminErrorKind::Invalid
+            | AdminErrorKind::NotFound
+            | AdminErrorKind::AddressTaken
+            | AdminErrorKind::Config => ErrorKind::Config,
+            AdminErrorKind::Key => ErrorKind::Key,
+            AdminErrorKind::Busy => ErrorKind::Busy,
+            AdminErrorKind::Write | AdminErrorKind::NotStored => ErrorKind::StateDir,
+            AdminErrorKind::NotYet | AdminErrorKind::Other => ErrorKind::Other,
+        };
+        Error { kind, is_transient, problems, cause }
     }
 }
 

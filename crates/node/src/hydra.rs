@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::status::{HydraState, HydraStatus};
-use rustbalance_admin::{SwapAnswer, SwapRefused, SwapRequest};
+use rustbalance_admin::{AdminError, AdminErrorKind, SwapAnswer, SwapRequest};
 use rustbalance_config::{HydraConfig, HydraMode};
 use rustbalance_onion::Instances;
 use rustbalance_onion::instance_table::LocalInstance;
@@ -151,8 +151,11 @@ impl Hydra {
         &self,
         registry: &ServiceRegistry,
         request: &SwapRequest,
-    ) -> Result<SwapAnswer, SwapRefused> {
-        let Ok(_change_guard) = self.change_lock.begin() else { return Err(SwapRefused::Ending) };
+    ) -> Result<SwapAnswer, AdminError> {
+        let _change_guard = self.change_lock.begin().map_err(|_| {
+            let text = "this process is shutting down or being upgraded; try again in a minute";
+            AdminError::new(AdminErrorKind::Busy, text)
+        })?;
         let mut services = registry.served();
         services
             .retain(|service| request.service.as_ref().is_none_or(|name| service.name() == name));
@@ -162,7 +165,7 @@ impl Hydra {
             services.retain(|service| can_swap(service, request.instance));
         }
         if services.is_empty() {
-            return Err(SwapRefused::Unknown);
+            return Err(unknown_instance());
         }
         let rules = *self.rules.lock();
         let now = clock::now();
@@ -172,11 +175,12 @@ impl Hydra {
             locals.iter().any(|local| local.number() == number && !local.is_draining())
         };
         let refused = |service: &ServiceShared, why: Refused| match why {
-            Refused::Unknown if !exists(service) => SwapRefused::Unknown,
+            Refused::Unknown if !exists(service) => unknown_instance(),
             why => {
                 // The policy knows only the holders.
                 let why = if why == Refused::Unknown { Refused::NotPublished } else { why };
-                SwapRefused::NotNow { service: service.name().to_owned(), why: why.text() }
+                let text = format!("service {}: {}", service.name(), why.text());
+                AdminError::new(AdminErrorKind::NotYet, text)
             }
         };
         // Check every service before any of them changes.
@@ -267,6 +271,10 @@ impl Hydra {
             found.map(|(_, detector)| detector.baseline())
         })
     }
+}
+
+fn unknown_instance() -> AdminError {
+    AdminError::new(AdminErrorKind::NotFound, "there is no such instance in this process")
 }
 
 /// Whether a service publishes `instance`, and has other holders too.

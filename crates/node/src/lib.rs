@@ -8,10 +8,10 @@
 //! | `wiring` | groups the components for the other modules |
 //! | `lifecycle` | decides and performs the start, a reload, an upgrade and the drain |
 //! | `control_core` | the thread `control`: Tor directory, descriptors, health checks |
-//! | `admin_handler` | answers requests from the admin socket, on the same thread |
+//! | `admin_handler` | serves the admin socket and the dashboard, on the same thread |
 //! | `data_core` | a thread `data-N`: carries clients' circuits, and proxies their streams |
 //! | `running` | the handle with which a program controls the running services |
-//! | `commands` | the commands that the handle and the admin socket share |
+//! | `commands` | carries out the commands of the handle, the admin socket and the control port |
 //! | `events` | turns changes of the status into events for a program |
 //! | `test_client` | opens streams for a program's test, without Tor |
 //! | `added` | adds and removes services at run time |
@@ -29,6 +29,7 @@ mod admin_handler;
 #[path = "no_admin_handler.rs"]
 mod admin_handler;
 pub mod admission;
+mod backends;
 pub mod bootstrap;
 pub mod capacity;
 pub mod change_lock;
@@ -85,11 +86,9 @@ mod test_client;
 pub mod turbo;
 mod wiring;
 
-pub use self::change_lock::ChangeError;
-pub use self::keys::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
-pub use self::added::{AddedService, NewService, ServiceError};
+pub use self::added::{AddedService, NewService};
 pub use self::error::{Error, ErrorKind};
 pub use self::events::{Event, Events};
 pub use self::launch::{BinaryOptions, Launch};
@@ -98,5 +97,5 @@ pub use self::lifecycle::start::StartError;
 pub use self::notice::Notice;
 pub use self::progress::Progress;
 pub use self::reload_queue::ReloadRequest;
-pub use self::running::{Running, UnknownService};
+pub use self::running::{Running, binary};
 pub use self::test_client::TestClient;

@@ -34,6 +34,7 @@ pub(crate) mod wanted_services;
 
 use crate::change_lock::ChangeLock;
 use crate::command::RunCommand;
+use rustbalance_admin::{AdminError, AdminErrorKind};
 use tokio::sync::watch;
 
 use self::machine::LifecycleMachine;
@@ -88,6 +89,16 @@ impl Lifecycle {
     /// Returns a receiver that says whether this process owns the state directory.
     pub(crate) fn state_dir_ownership(&self) -> watch::Receiver<bool> {
         self.owns_state_dir.subscribe()
+    }
+
+    /// Refuses a command while the other process of an upgrade is in charge, which would not learn
+    /// of it.
+    pub(crate) fn check_in_charge(&self) -> Result<(), AdminError> {
+        if self.state().owns_state_dir() {
+            return Ok(());
+        }
+        let text = "a new process is taking over; try again in a moment";
+        Err(AdminError::new(AdminErrorKind::Busy, text))
     }
 
     /// Creates the lock for changes, which asks the machine about each change.

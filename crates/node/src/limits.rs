@@ -41,7 +41,6 @@ pub(crate) const DRAIN_MOVING_POLL_MS: u64 = 1_000;
 
 /// Longest time that a stopping node of a cluster serves on, until the HSDirs list only other
 /// nodes.
-#[doc(hidden)]
 pub const DRAIN_SUCCESSOR_SECONDS_MAX: u64 = 20;
 
 // Upgrade: a new process takes over from an old one. The limits are in the order of the steps.

@@ -186,7 +186,6 @@ impl Memory {
     }
 
     /// Returns the kernel's memory in the process's sockets; 0 without a budget.
-    #[doc(hidden)]
     pub fn sockets_bytes(&self) -> u64 {
         self.sockets_bytes.load(Ordering::Relaxed)
     }

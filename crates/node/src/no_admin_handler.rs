@@ -4,33 +4,20 @@
 
 use std::sync::Arc;
 
-use crate::circuits;
-use rustbalance_types::stream::CircuitId;
-
+use crate::commands::CommandRunner;
 use crate::lifecycle::context::ProcessContext;
-use crate::lifecycle::upgrade::{OldProcess, TakeOver};
-use crate::reload_queue::ReloadQueue;
+use crate::lifecycle::upgrade::OldProcess;
 
 /// A handler without sockets, whose `serve` methods never return.
-pub(crate) struct AdminHandler(Arc<ProcessContext>);
+pub(crate) struct AdminHandler;
 
 impl AdminHandler {
     pub(crate) fn new(
-        process: &Arc<ProcessContext>,
-        _: Option<&TakeOver>,
-        _: &ReloadQueue,
+        _: &Arc<ProcessContext>,
+        _: &Arc<CommandRunner>,
+        _: Option<Arc<OldProcess>>,
     ) -> AdminHandler {
-        AdminHandler(Arc::clone(process))
-    }
-
-    pub(crate) fn running_old_process(&self) -> Option<Arc<OldProcess>> {
-        None
-    }
-
-    /// Close a client's circuit. The real handler also tries the old process of an upgrade.
-    pub(crate) async fn close_in_either_process(&self, circuit: CircuitId) -> Result<bool, String> {
-        let components = &self.0.components;
-        Ok(circuits::close(&components.registry, &components.listeners, circuit).await)
+        AdminHandler
     }
 
     pub(crate) async fn serve(&self) -> String {

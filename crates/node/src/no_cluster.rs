@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
-use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
+use rustbalance_admin::{AdminError, AdminErrorKind, ClusterAnswer, ClusterCommand};
 use rustbalance_config::ClusterConfig;
 use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
@@ -86,16 +86,16 @@ impl Cluster {
     pub fn command(
         &self,
         _: ClusterCommand,
-    ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
-        let text = "this program was built without the feature `cluster`".to_owned();
-        futures::future::ready(Err(ClusterRefused(text))).boxed()
+    ) -> BoxFuture<'static, Result<ClusterAnswer, AdminError>> {
+        let text = "this program was built without the feature `cluster`";
+        futures::future::ready(Err(AdminError::new(AdminErrorKind::Other, text))).boxed()
     }
 
     /// Refuses every command.
     pub fn command_vault(
         &self,
         _: rustbalance_admin::ClusterVaultCommand,
-    ) -> BoxFuture<'static, Result<rustbalance_admin::ClusterVaultAnswer, ClusterRefused>> {
+    ) -> BoxFuture<'static, Result<rustbalance_admin::ClusterVaultAnswer, AdminError>> {
         self.command(ClusterCommand::Identity)
             .map(|refused| refused.map(|_| Default::default()))
             .boxed()
@@ -106,7 +106,7 @@ impl Cluster {
         &self,
         _: String,
         _: String,
-    ) -> Result<Option<String>, ClusterRefused> {
+    ) -> Result<Option<String>, AdminError> {
         Ok(None)
     }
 

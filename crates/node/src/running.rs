@@ -1,5 +1,6 @@
 //! The handle with which the binary or an embedding program controls the running services.
 
+pub mod binary;
 mod clients;
 mod cluster;
 mod keys;
@@ -10,25 +11,21 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::admission;
-use crate::change_lock::ChangeError;
 use crate::circuits;
-use futures::channel::oneshot;
 use rustbalance_admin::status::{FullStatus, TurboStatus};
-use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, TrafficRefused};
-use rustbalance_admin::{TurboCommand, TurboRefused};
+use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest};
+use rustbalance_admin::{AdminCommand, Responder, TurboCommand};
 use rustbalance_config::{FullConfig, restart};
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;
-use rustbalance_types::clock;
 use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
-use crate::added::{AddedService, NewService, ServiceError};
-use crate::admin_handler::AdminHandler;
+use crate::added::{AddedService, NewService};
 use crate::control_core::ControlCore;
 use crate::control_core::calls::{self, CallSender};
-use crate::error::{Cause, Error, ErrorKind};
+use crate::error::Error;
 use crate::events::Events;
 use crate::lifecycle::Lifecycle;
 use crate::lifecycle::context::ProcessContext;
@@ -42,11 +39,6 @@ use crate::progress::Progress;
 use crate::reload_queue::ReloadQueue;
 use crate::status::full_status;
 use crate::wiring::Components;
-
-/// The error of [`Running::set_ports`]: no service has the given name.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no service {0:?}")]
-pub struct UnknownService(String);
 
 /// The handle to the services that [`crate::Launch::spawn`] has started.
 ///
@@ -169,12 +161,6 @@ impl Running {
         Ok(changes)
     }
 
-    /// Does what a failed [`Running::reconfigure`] does, for a configuration that cannot be read.
-    #[doc(hidden)]
-    pub fn revoke_withdrawn_clients(&self, notify: impl FnMut(Notice)) {
-        self.components.revoke_withdrawn_clients(None, notify);
-    }
-
     /// Change the number of instances (sets of introduction points and circuits), as `rustbalance
     /// turbo` does.
     ///
@@ -183,9 +169,9 @@ impl Running {
     /// configuration with another `[turbo]` is [applied](Running::reconfigure).
     ///
     /// # Errors
-    /// [`TurboRefused`]; nothing has changed then.
-    pub fn turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
-        self.components.turbo.command(command)
+    /// If the number is out of bounds or cannot change now; nothing has changed then.
+    pub fn turbo(&self, command: TurboCommand) -> Result<TurboStatus, Error> {
+        Ok(self.components.turbo.command(command)?)
     }
 
     /// Replace all virtual ports of the service with this name. Open streams keep their backends.
@@ -195,12 +181,12 @@ impl Running {
     /// ports with which it was added.
     ///
     /// # Errors
-    /// [`UnknownService`]; nothing has changed then.
-    pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), UnknownService> {
+    /// If there is no such service; nothing has changed then.
+    pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), Error> {
         // After a reload, several generations of a service may share one proxy.
         let services = self.components.registry.one_per_proxy(|shared| shared.name() == service);
         if services.is_empty() {
-            return Err(UnknownService(service.to_owned()));
+            return Err(Error::config(vec![format!("there is no service {service:?}")]));
         }
         services.iter().for_each(|shared| shared.proxy.set_ports(ports.clone()));
         Ok(())
@@ -252,14 +238,11 @@ impl Running {
         service: &str,
         limits: Option<AdmissionLimits>,
     ) -> Result<(), Error> {
-        if !self.control.lifecycle.state().owns_state_dir() {
-            let text = TrafficRefused::HandingOver.to_string();
-            return Err(Error::new(ErrorKind::Busy, vec![text]).transient());
-        }
+        self.control.lifecycle.check_in_charge()?;
         let Components { registry, change_lock, .. } = &*self.components;
         let request = AdmissionRequest { service: Some(service.to_owned()), limits };
-        let result = admission::command(registry, change_lock, &request);
-        result.map(drop).map_err(|refused| Error::config(vec![refused.to_string()]))
+        admission::command(registry, change_lock, &request)?;
+        Ok(())
     }
 
     /// Close a client's circuit and its streams; `false` if it is not open.
@@ -284,54 +267,23 @@ impl Running {
     /// but not a restart. [`Progress`] ignores added services.
     ///
     /// # Errors
-    /// [`ServiceError`]; nothing has changed then.
-    pub fn add_service(&self, service: NewService) -> Result<AddedService, ServiceError> {
-        self.components.added.add(service)
+    /// If the settings, the name or the key are refused, or the process is ending or being
+    /// upgraded; nothing has changed then.
+    pub fn add_service(&self, service: NewService) -> Result<AddedService, Error> {
+        Ok(self.components.added.add(service)?)
     }
 
     /// Remove an added service, by its name or address. Open streams are served for the drain time.
     ///
     /// # Errors
-    /// [`ServiceError`]; nothing has changed then.
-    pub fn remove_service(&self, service: &str) -> Result<(), ServiceError> {
-        self.components.added.remove(service)
+    /// If there is no such added service, or the process is ending or being upgraded.
+    pub fn remove_service(&self, service: &str) -> Result<(), Error> {
+        Ok(self.components.added.remove(service)?)
     }
 
     /// The added services, oldest first, including services inherited in an upgrade.
     pub fn added_services(&self) -> Vec<AddedService> {
         self.components.added.list()
-    }
-
-    /// Send a small task to each core, and return the thread names of the cores that do not run it
-    /// within `timeout`. A core that has died is not listed, since it is restarted.
-    #[doc(hidden)]
-    pub async fn stuck_cores(&self, timeout: Duration) -> Vec<String> {
-        let pings: Vec<_> = self
-            .components
-            .cores
-            .group
-            .cores()
-            .into_iter()
-            .map(|core| {
-                let (sender, receiver) = oneshot::channel();
-                // A core that ends meanwhile drops the sender, and does not count as stuck.
-                core.spawn(async move {
-                    let _ = sender.send(());
-                });
-                (core.id(), receiver)
-            })
-            .collect();
-        let deadline = clock::now() + timeout;
-        let mut stuck = Vec::new();
-        for (core, mut receiver) in pings {
-            let remaining = deadline.saturating_duration_since(clock::now());
-            if runtime::timeout(remaining, &mut receiver).await.is_err()
-                && receiver.try_recv() == Ok(None)
-            {
-                stuck.push(core.to_string());
-            }
-        }
-        stuck
     }
 
     /// Wait until a core has run no task for `threshold`, and return the thread names of all such
@@ -344,7 +296,7 @@ impl Running {
         let mut hung = Vec::new();
         let mut misses = 0;
         loop {
-            let stuck = self.stuck_cores(interval).await;
+            let stuck = binary::stuck_cores(self, interval).await;
             match misses {
                 0 => hung = stuck,
                 _ => hung.retain(|name| stuck.contains(name)),
@@ -380,19 +332,18 @@ impl Running {
         self.control.join();
     }
 
-    /// Carries out a command on the control core. A refusal becomes an error of this `kind`.
-    async fn call<T: Send, E: Into<Cause> + Send, F>(
+    /// Carries out a command on the control core, which begins with that once it is in charge.
+    async fn ask<A: Send + 'static, T: Send + 'static>(
         &self,
-        kind: ErrorKind,
-        command: impl FnOnce(&AdminHandler) -> F + Send + 'static,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, E>> + Send + 'static,
-    {
-        if self.control.lifecycle.state().has_released() {
-            return Err(Error::from_cause(ErrorKind::Busy, ChangeError::HandingOver).transient());
-        }
-        self.calls.call(command).await?.map_err(|refused| Error::from_cause(kind, refused))
+        command: fn(A, Responder<T>) -> AdminCommand,
+        argument: A,
+    ) -> Result<T, Error> {
+        let lifecycle = self.control.lifecycle.clone();
+        let answer = self.calls.call(move |process| async move {
+            lifecycle.check_in_charge()?;
+            process.ask(command, argument).await
+        });
+        answer.await?.map_err(Error::from)
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::{ChosenBy, TurboStatus};
-use rustbalance_admin::{TurboCommand, TurboRefused};
+use rustbalance_admin::{AdminError, AdminErrorKind, TurboCommand};
 use rustbalance_host::sizing::TurboOptions;
 use rustbalance_host::sizing::choice::{self, TurboSetting};
 use rustbalance_onion::service::eviction::close_idle;
@@ -31,7 +31,7 @@ use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
 use tokio::sync::watch;
 
-use crate::change_lock::{ChangeError, ChangeLock};
+use crate::change_lock::ChangeLock;
 use crate::command::RunCommand;
 use crate::cores::Cores;
 use crate::daemons::Daemons;
@@ -109,13 +109,13 @@ impl Turbo {
     /// the target is reached.
     ///
     /// # Errors
-    /// [`TurboRefused`]; nothing has changed then.
-    pub fn command(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
-        let Some(sender) = &self.target else { return Err(TurboRefused::Fixed) };
-        let _change = self.change_lock.begin().map_err(|error| match error {
-            ChangeError::HandingOver => TurboRefused::NotNow("a new process is taking over"),
-            _ => TurboRefused::NotNow("the process is ending"),
-        })?;
+    /// [`AdminError`]; nothing has changed then.
+    pub fn command(&self, command: TurboCommand) -> Result<TurboStatus, AdminError> {
+        let Some(sender) = &self.target else {
+            let text = "this process has no instances that Turbo can add or remove";
+            return Err(AdminError::new(AdminErrorKind::Config, text));
+        };
+        let _change = self.change_lock.begin()?;
         let before = *sender.borrow();
         let setting = before.setting();
         let chosen = match command {
@@ -125,15 +125,18 @@ impl Turbo {
                 Some(TurboSetting { enabled: true, instances })
             }
             TurboCommand::Set(_) => {
-                return Err(TurboRefused::OutOfBounds { most: before.instances_max() });
+                let text = format!("there can be 1 to {} instances", before.instances_max());
+                return Err(AdminError::new(AdminErrorKind::Invalid, text));
             }
             TurboCommand::Reset => None,
         };
         let path = choice::path(&self.registry.common().state_dir);
         // `configured.0` is the number of instances as written in `[turbo]`. The stored choice
         // holds only while that number stays the same.
-        choice::save(&path, chosen, before.configured.0)
-            .map_err(|source| TurboRefused::Unsaved { path, source })?;
+        choice::save(&path, chosen, before.configured.0).map_err(|error| {
+            let text = format!("cannot write {}: {error}; nothing has changed", path.display());
+            AdminError::new(AdminErrorKind::Write, text)
+        })?;
         self.set_target(TurboOptions { chosen, ..before });
         Ok(self.status())
     }

@@ -19,8 +19,8 @@ mod process;
 
 use std::path::Path;
 
+use rustbalance_admin::metrics;
 use rustbalance_admin::status::{EventStatus, FullStatus, PublishedStatus, VerifiedStatus};
-use rustbalance_admin::{StatusSource, metrics};
 use rustbalance_lab::repository;
 use rustbalance_types::whole_file;
 use serde::Serialize;
@@ -231,19 +231,10 @@ fn documents_keep_their_fields_and_words() {
     });
 }
 
-/// Has always the same status.
-struct Fixed(FullStatus);
-
-impl StatusSource for Fixed {
-    fn status(&self) -> FullStatus {
-        self.0.clone()
-    }
-}
-
 #[test]
 fn metrics_keep_their_types_and_labels() {
     let status = serde_json::from_value(documents()["status"].take());
-    let (_, scrape) = metrics::render(&Fixed(status.expect("a status")), true);
+    let (_, scrape) = metrics::render(status.expect("a status"), true);
     holds("metric", |line| {
         let (name, rest) = first_word(line);
         let (kind, labels) = first_word(rest);

@@ -1,22 +1,26 @@
 //! The blocking client of the admin socket, for `rustbalance status` and the other commands. It
 //! calls the API of [`super::http`]. In every function, `path` is the path of the admin socket.
+//!
+//! A request that is the body of a route has the method `send`, which stands beside that route.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustbalance_types::probe_report::ProbeReport;
+use rustbalance_types::secret::SecretBytes;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VerdictRequest};
-use super::status::{EventStatus, FullStatus, PublishedStatus, TurboStatus, VerifiedStatus};
-use super::{CircuitId, ClusterAnswer, ClusterCommand, SwapAnswer, SwapRequest, TurboCommand};
-use crate::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission};
+use super::request_line::{RemoveRequest, RequestLine, encode};
+use crate::status::{EventStatus, FullStatus, PublishedStatus, TurboStatus, VerifiedStatus};
+use crate::traffic::BusyCircuit;
 use crate::{
-    ClientsAnswer, ClientsCommand, ClusterVaultAnswer, ClusterVaultCommand, SecretText, limits,
+    AddRequest, CircuitId, InheritedService, ListedService, ReloadAnswer, SealAnswer, SecretText,
+    TurboCommand, VaultAnswer, limits,
 };
 
 /// Size of the parser's header array; no answer of the server has this many headers.
@@ -29,6 +33,14 @@ const MARGIN_SECONDS: u64 = 5;
 #[derive(serde::Deserialize)]
 struct ProblemDetails {
     detail: String,
+}
+
+/// The fields that tell what kind of answer a line is. The line may also contain a master key;
+/// parsing only these fields makes no copy of that key.
+#[derive(serde::Deserialize)]
+struct AnswerHead {
+    error: Option<String>,
+    bytes: Option<usize>,
 }
 
 /// Why a request on the admin socket failed.
@@ -101,7 +113,7 @@ pub fn status(path: &Path) -> Result<FullStatus, AskError> {
 /// Ask for the status with a line of JSON instead of HTTP, which every release of the server
 /// answers. [`status`] does not work with release 23b8155, which has no HTTP API on its socket.
 pub fn status_of_any_version(path: &Path) -> Result<Value, AskError> {
-    let answer = exchange(path, [br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
+    let answer = exchange(path, &[br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
     serde_json::from_slice(&answer).map_err(unparsable(path))
 }
 
@@ -120,31 +132,9 @@ pub fn verify(path: &Path, service: Option<&str>) -> Result<Vec<VerifiedStatus>,
     send_json(path, "POST /api/v1/descriptors/verify", &body, limits::HTTP_VERIFY_SECONDS_MAX)
 }
 
-/// Take backends out of service or put them back; returns how many backends match `request`.
-///
-/// # Errors
-/// [`AskError::Refused`] when there is no such backend.
-pub fn order_backend(path: &Path, request: &BackendRequest) -> Result<u64, AskError> {
-    let answer: Value = post(path, "/api/v1/backends/order", request)?;
-    serde_json::from_value(answer["changed"].clone()).map_err(unparsable(path))
-}
-
 /// Returns at most `count` circuits: those with the most streams and the most bytes.
 pub fn busiest_circuits(path: &Path, count: u16) -> Result<Vec<BusyCircuit>, AskError> {
     get(path, &format!("/api/v1/circuits?count={count}"))
-}
-
-/// Tightens or resets the admission of new clients.
-pub fn command_admission(
-    path: &Path,
-    request: &AdmissionRequest,
-) -> Result<Vec<ServiceAdmission>, AskError> {
-    let (route, mut body) = match request.limits {
-        Some(limits) => ("/api/v1/admission/tighten", json!(limits)),
-        None => ("/api/v1/admission/reset", json!({})),
-    };
-    body["service"] = json!(request.service);
-    post(path, route, &body)
 }
 
 /// Close a client's circuit.
@@ -154,20 +144,6 @@ pub fn command_admission(
 pub fn close_circuit(path: &Path, circuit: CircuitId) -> Result<(), AskError> {
     let body = json!({ "circuit": circuit.to_string() });
     post(path, "/api/v1/circuits/close", &body).map(|_: Value| ())
-}
-
-/// Set the verdict on a client's circuit: normal, preferred or banned. The verdict's lifetime is
-/// sent in whole seconds.
-///
-/// # Errors
-/// [`AskError::Refused`] when the service has no room for another verdict.
-pub fn set_verdict(path: &Path, request: &VerdictRequest) -> Result<(), AskError> {
-    let body = json!({
-        "circuit": request.circuit.to_string(),
-        "verdict": request.verdict,
-        "seconds": request.lifetime.as_secs(),
-    });
-    post(path, "/api/v1/circuits/verdict", &body).map(|_: Value| ())
 }
 
 /// Ask for the recent log events whose sequence number is above `after`, oldest first.
@@ -188,12 +164,9 @@ pub fn log_level(path: &Path, new_directives: Option<&str>) -> Result<String, As
     serde_json::from_value(answer["level"].clone()).map_err(unparsable(path))
 }
 
-/// Change the number of in-process instances. Returns the status with the new target number,
-/// without waiting until that number is reached.
-///
-/// # Errors
-/// [`AskError::Refused`] when the server refuses; nothing has changed then.
-pub fn order_turbo(path: &Path, command: TurboCommand) -> Result<TurboStatus, AskError> {
+/// Changes the number of instances. Returns the status with the new target number, without waiting
+/// until that number is reached.
+pub fn turbo(path: &Path, command: TurboCommand) -> Result<TurboStatus, AskError> {
     let body = match command {
         TurboCommand::Reset => return post(path, "/api/v1/turbo/reset", &json!({})),
         TurboCommand::On => json!({ "enabled": true }),
@@ -203,55 +176,89 @@ pub fn order_turbo(path: &Path, command: TurboCommand) -> Result<TurboStatus, As
     send_json(path, "PUT /api/v1/turbo", &body, limits::ADMIN_SECONDS_MAX)
 }
 
-/// Replace a published instance with a standby: an instance whose introduction points are not
-/// published yet. Does not wait for new descriptors.
-///
-/// # Errors
-/// [`AskError::Refused`] when the server refuses; nothing has changed then.
-pub fn swap(path: &Path, request: &SwapRequest) -> Result<SwapAnswer, AskError> {
-    post(path, "/api/v1/hydra/swap", request)
+/// Has the process read its configuration again. Blocks while it opens sealed keys.
+pub fn reload(path: &Path) -> Result<ReloadAnswer, AskError> {
+    send_line(path, &RequestLine::Reload, &[], limits::UNLOCK_SECONDS_MAX)
 }
 
-/// Lock, unlock or remove sealed (encrypted) keys. Waits for the result; unlocking takes a second
-/// for each service.
-///
-/// # Errors
-/// [`AskError::Refused`] when the server refuses; nothing has changed then.
-pub fn order_vault(path: &Path, command: &VaultCommand) -> Result<VaultAnswer, AskError> {
-    match command {
-        VaultCommand::Unlock { passphrase: Some(passphrase) } => unlock(path, passphrase),
-        command => send_json(path, "POST /api/v1/vault/order", command, limits::UNLOCK_SECONDS_MAX),
-    }
+/// Has the process seal its plain keys, so that root's command opens no file in the state
+/// directory. Blocks for seconds.
+pub fn seal(path: &Path, passphrase: Option<&SecretText>) -> Result<SealAnswer, AskError> {
+    let passphrase = passphrase.map(|text| text.expose().as_bytes());
+    let line = RequestLine::Seal { bytes: passphrase.map(<[u8]>::len) };
+    send_line(path, &line, passphrase.unwrap_or_default(), limits::UNLOCK_SECONDS_MAX)
 }
 
-/// Create, join or leave a cluster. Waits for the result.
-///
-/// # Errors
-/// [`AskError::Refused`] when the server refuses; nothing has changed then.
-pub fn order_cluster(path: &Path, command: &ClusterCommand) -> Result<ClusterAnswer, AskError> {
-    send_json(path, "POST /api/v1/cluster/order", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
+/// Has the process unlock its sealed keys. Takes a second for each service.
+pub(super) fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError> {
+    let passphrase = passphrase.expose().as_bytes();
+    let line = RequestLine::Unlock { bytes: passphrase.len() };
+    send_line(path, &line, passphrase, limits::UNLOCK_SECONDS_MAX)
 }
 
-/// Lock or wipe the keys of all nodes, or approve a node's request for keys. Waits for the result.
-pub fn command_cluster_vault(
+/// Has the process visit `target`, which sets the `time_limit`. Blocks until the probe ends.
+pub fn probe(
     path: &Path,
-    command: &ClusterVaultCommand,
-) -> Result<ClusterVaultAnswer, AskError> {
-    send_json(path, "POST /api/v1/cluster/vault", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
+    target: &impl Serialize,
+    time_limit: Duration,
+    client_key: Option<&SecretBytes<32>>,
+) -> Result<ProbeReport, AskError> {
+    let line = RequestLine::Probe { target: json!(target), client_key: client_key.is_some() };
+    let key = client_key.map_or(&[][..], |key| key.expose());
+    send_line(path, &line, key, time_limit.as_secs() + limits::ADMIN_SECONDS_MAX)
 }
 
-/// List, add or remove authorized clients.
-pub fn command_clients(path: &Path, command: &ClientsCommand) -> Result<ClientsAnswer, AskError> {
-    post(path, "/api/v1/clients/order", command)
+/// Adds a service.
+pub fn add_service(path: &Path, request: AddRequest) -> Result<ListedService, AskError> {
+    send_line(path, &RequestLine::AddService(request), &[], limits::ADMIN_SECONDS_MAX)
+}
+
+/// Removes an added service, by its name or address.
+pub fn remove_service(path: &Path, service: &str) -> Result<(), AskError> {
+    let line = RequestLine::RemoveService(RemoveRequest { service: service.to_owned() });
+    send_line(path, &line, &[], limits::ADMIN_SECONDS_MAX).map(|_: Value| ())
+}
+
+/// Lists the added services.
+pub fn list_services(path: &Path) -> Result<Vec<ListedService>, AskError> {
+    send_line(path, &RequestLine::ListServices, &[], limits::ADMIN_SECONDS_MAX)
+}
+
+/// In an upgrade, gets added services and their keys from the old process. With `is_bound`, these
+/// are the services that end with a controller's connection; otherwise they are all the others.
+pub fn inherit_services(path: &Path, is_bound: bool) -> Result<Vec<InheritedService>, AskError> {
+    let request =
+        if is_bound { RequestLine::InheritBoundServices } else { RequestLine::InheritServices };
+    let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+    let fetch = || -> io::Result<Vec<InheritedService>> {
+        let mut stream = connect(path, timeout)?;
+        stream.write_all(&[&encode(&request)[..], b"\n"].concat())?;
+        let mut head = Vec::new();
+        let mut byte = [0];
+        while byte != *b"\n" && head.len() < limits::ADMIN_REQUEST_BYTES_MAX {
+            stream.read_exact(&mut byte)?;
+            head.extend(byte);
+        }
+        match serde_json::from_slice(&head)? {
+            AnswerHead { bytes: Some(bytes @ ..=limits::ADMIN_ANSWER_BYTES_MAX), .. } => {
+                let mut body = Zeroizing::new(vec![0; bytes]);
+                stream.read_exact(&mut body)?;
+                Ok(serde_json::from_slice(&body)?)
+            }
+            AnswerHead { error: Some(error), .. } => Err(io::Error::other(error)),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    };
+    fetch().map_err(|source| explain(path, timeout, source))
 }
 
 /// Send a `GET` that the server answers at once.
-pub(super) fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
+fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
     send_http(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)
 }
 
 /// Send a `POST` that the server answers at once.
-fn post<T: DeserializeOwned>(
+pub(super) fn post<T: DeserializeOwned>(
     path: &Path,
     target: &str,
     body: &impl Serialize,
@@ -261,7 +268,7 @@ fn post<T: DeserializeOwned>(
 
 /// Send an API request with a JSON body, and parse the answer. `request` is the HTTP method and the
 /// URL path, such as `PUT /api/v1/log`. `seconds` is the time limit.
-fn send_json<T: DeserializeOwned>(
+pub(super) fn send_json<T: DeserializeOwned>(
     path: &Path,
     request: &str,
     body: &impl Serialize,
@@ -283,7 +290,7 @@ fn send_http<T: DeserializeOwned>(
     let answer_error = unparsable(path);
     // An HTTP/1.0 answer is not chunked: it ends with the connection.
     let head = format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
-    let answer = exchange(path, [head.as_bytes(), body.as_bytes()], seconds)?;
+    let answer = exchange(path, &[head.as_bytes(), body.as_bytes()], seconds)?;
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let head_length = match response.parse(&answer) {
@@ -303,36 +310,33 @@ fn send_http<T: DeserializeOwned>(
     }
 }
 
-/// Unlock sealed keys: send a JSON line, followed by the passphrase.
-fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError> {
-    let passphrase = passphrase.expose().as_bytes();
-    let line = format!("{}\n", json!({ "command": "unlock", "bytes": passphrase.len() }));
-    send_line(path, &line, passphrase, limits::UNLOCK_SECONDS_MAX)
-}
-
-/// Send a JSON `line` with its line feed, followed by the bytes of `secret`, and parse the answer.
-/// `seconds` is the time limit.
-pub(super) fn send_line<T: DeserializeOwned>(
+/// Send `line`, followed by the bytes of `secret`, and parse the answer. `seconds` is the time
+/// limit. The request and the answer are wiped, but not the allocations that the answer has
+/// outgrown.
+fn send_line<T: DeserializeOwned>(
     path: &Path,
-    line: &str,
+    line: &RequestLine,
     secret: &[u8],
     seconds: u64,
 ) -> Result<T, AskError> {
-    let answer = exchange(path, [line.as_bytes(), secret], seconds)?;
-    let answer: Value = serde_json::from_slice(&answer).map_err(unparsable(path))?;
-    match answer.get("error").and_then(Value::as_str) {
-        Some(text) => Err(AskError::Refused { path: path.to_owned(), text: text.to_owned() }),
-        None => serde_json::from_value(answer).map_err(unparsable(path)),
+    let refused = |text| AskError::Refused { path: path.to_owned(), text };
+    let line = encode(line);
+    let max = limits::ADMIN_REQUEST_BYTES_MAX;
+    if line.len() >= max {
+        return Err(refused(format!("a request has at most {max} bytes")));
     }
+    let answer = Zeroizing::new(exchange(path, &[&line, b"\n", secret], seconds)?);
+    if answer.starts_with(b"{")
+        && let Ok(AnswerHead { error: Some(text), .. }) = serde_json::from_slice(&answer)
+    {
+        return Err(refused(text));
+    }
+    serde_json::from_slice(&answer).map_err(unparsable(path))
 }
 
-/// Connect to the socket, send the two parts of `request` (such as a head and a body), and return
+/// Connect to the socket, send the parts of `request` (such as a head and a body), and return
 /// the whole answer. `seconds` is the time limit of each read and write, without the margin.
-pub(super) fn exchange(
-    path: &Path,
-    request: [&[u8]; 2],
-    seconds: u64,
-) -> Result<Vec<u8>, AskError> {
+fn exchange(path: &Path, request: &[&[u8]], seconds: u64) -> Result<Vec<u8>, AskError> {
     let timeout = Duration::from_secs(seconds + MARGIN_SECONDS);
     let send_and_read = || {
         let mut stream = connect(path, timeout)?;
@@ -359,7 +363,7 @@ pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<UnixStream> 
 }
 
 /// Returns a function that converts a JSON error to [`AskError::Answer`].
-pub(super) fn unparsable(path: &Path) -> impl Fn(serde_json::Error) -> AskError {
+fn unparsable(path: &Path) -> impl Fn(serde_json::Error) -> AskError {
     move |source| AskError::Answer { path: path.to_owned(), source }
 }
 

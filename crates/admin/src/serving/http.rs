@@ -16,7 +16,7 @@
 //!
 //! Some requests of the API, such as those about keys, are accepted only on the admin socket.
 //!
-//! Like the admin socket, the server runs on the control core and uses a [`StatusSource`]. The data
+//! Like the admin socket, the server runs on the control core and uses [`Administered`]. The data
 //! cores, which carry the clients' traffic, do no work for it. While the dashboard is open in a
 //! browser, one task renders the status once a second and sends it to all open pages (`live`).
 
@@ -47,7 +47,7 @@ use self::connections::{HttpListener, OpenConnections};
 use self::middleware::ListenerKind;
 use self::site::Site;
 use self::token::{Token, TokenError};
-use super::StatusSource;
+use crate::Administered;
 use crate::limits;
 
 /// Why the HTTP server cannot start.
@@ -106,14 +106,14 @@ pub async fn serve(
     shared_metrics_token: Option<Arc<Token>>,
     (address, socket): (SocketAddr, &str),
     state_dir: &Path,
-    source: Arc<dyn StatusSource>,
+    process: Arc<dyn Administered>,
     drain_begun: impl Future<Output = ()>,
 ) -> Result<(), HttpError> {
     let failed = |source| HttpError::Listen { address, source };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     // The system chooses the port where a test asks for port 0.
     let address = listener.local_addr().map_err(failed)?;
-    let site = Site::new(address, state_dir, source)?;
+    let site = Site::new(address, state_dir, process)?;
     let site = Arc::new(Site { hosts, shared_metrics_token, ..site });
     let network = HttpListener::Network(listener);
     let onion = listen_for_onion(&state_dir.join(socket))?;

@@ -1,6 +1,6 @@
 //! `/metrics`: the numbers of the status document, in the formats of Prometheus and OpenMetrics.
 //!
-//! A scrape calls [`render`]. It takes [`StatusSource::status`] and encodes the metric
+//! A scrape calls [`render`]. It takes the status, and encodes the metric
 //! families that the submodules define for the process, cores, services, instances and so on.
 //!
 //! This module counts nothing itself, so the metrics and the status always agree.
@@ -28,8 +28,7 @@ use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
 
 use self::family::Family;
-use super::StatusSource;
-use super::status::FullStatus;
+use crate::status::FullStatus;
 
 /// The prefix of every metric's name.
 const PREFIX: &str = "rustbalance";
@@ -66,9 +65,9 @@ impl Collector for Snapshot {
 
 /// Returns the content type and the body of the answer to a scrape. The format is OpenMetrics if
 /// `open_metrics` is set, and otherwise Prometheus' text format 0.0.4.
-pub fn render(source: &dyn StatusSource, open_metrics: bool) -> (String, String) {
+pub fn render(status: FullStatus, open_metrics: bool) -> (String, String) {
     let mut registry = Registry::with_prefix(PREFIX);
-    registry.register_collector(Box::new(Snapshot(source.status())));
+    registry.register_collector(Box::new(Snapshot(status)));
     let mut body = String::new();
     let (content_type, written) = if open_metrics {
         (OPEN_METRICS_CONTENT_TYPE, text::encode(&mut body, &registry))

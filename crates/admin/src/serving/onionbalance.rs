@@ -7,7 +7,6 @@
 //! instances and managed C tor daemons are not.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -16,10 +15,11 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
-use super::server::serve_socket;
-use super::status::{DescriptorStatus, FullStatus, InstanceStatus, ServiceStatus};
-use super::{AdminError, PathState, StatusSource};
+use super::server::{SocketRole, serve_socket};
+use super::{BindError, PathState};
+use crate::Administered;
 use crate::limits;
+use crate::status::{DescriptorStatus, FullStatus, InstanceStatus, ServiceStatus};
 
 /// The whole answer. The fields of this file's types are in alphabetical order, as OnionBalance
 /// sorts them.
@@ -77,24 +77,27 @@ enum Instance {
 /// takes `path` from another process that listens there, such as OnionBalance itself.
 ///
 /// # Errors
-/// [`AdminError`], if the first attempt to bind the socket fails.
+/// [`BindError`], if the first attempt to bind the socket fails.
 pub async fn serve(
     path: &Path,
     path_state: PathState,
-    source: &Arc<dyn StatusSource>,
+    process: &dyn Administered,
     resumed: watch::Receiver<()>,
-) -> Result<(), AdminError> {
+) -> Result<(), BindError> {
     let send_status = |stream| {
-        let text = answer(&source.status());
+        let text = answer(&process.status());
         async move {
             let deadline = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
             // An error is ignored: the client may have disconnected.
             let _ = tokio::time::timeout(deadline, write_and_close(stream, &text)).await;
         }
     };
-    let name = "the socket for OnionBalance's status";
-    // `PathState::Free` applies after a failed upgrade: only a dead socket is replaced then.
-    serve_socket(path, path_state, resumed, PathState::Free, name, send_status).await
+    let role = SocketRole {
+        name: "OnionBalance's status socket",
+        key: "onionbalance_socket",
+        state_after_upgrade: PathState::Free,
+    };
+    serve_socket(role, path, path_state, resumed, send_status).await
 }
 
 async fn write_and_close(mut stream: UnixStream, text: &[u8]) -> std::io::Result<()> {

@@ -42,12 +42,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
 use super::client::connect;
-pub use super::drain_command::DrainCommand;
-use super::requests::{BackendRequest, VerdictRequest};
-use super::upgrade::write_line;
-use super::{CircuitId, StatusSource};
-use crate::traffic::{AdmissionRequest, ServiceAdmission, TrafficRefused};
-use crate::{Verdict, limits};
+use super::upgrade::{Succession, write_line};
+use crate::{DrainCommand, Revocation, limits};
 
 /// Why a revocation has not reached the old process, and so has taken effect only in the new one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,18 +64,6 @@ struct Greeting {
     next_serial: u32,
 }
 
-/// A request line from the new process.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Revocation {
-    Clients { onion: String, update: serde_json::Value },
-    Verdict { circuit: String, verdict: Verdict, seconds: u64 },
-    Close { circuit: String },
-    Backend(BackendRequest),
-    Admission(AdmissionRequest),
-    Drain(DrainCommand),
-}
-
 /// The old process's answer to a [`Revocation`].
 #[derive(Serialize, Deserialize)]
 struct RevocationAnswer {
@@ -93,10 +77,10 @@ struct RevocationAnswer {
 pub(super) async fn serve(
     mut read: impl AsyncBufRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
-    source: &dyn StatusSource,
+    old: &dyn Succession,
 ) -> io::Result<()> {
     write_line(&mut write, &Greeting { next_serial: circuit_number::peek_next() }).await?;
-    let mut successor = drain::SuccessorWatch::new(source.succession());
+    let mut successor = drain::SuccessorWatch::new(old);
     loop {
         let mut line = String::new();
         if (&mut read).take(limits::REVOCATION_BYTES_MAX).read_line(&mut line).await? == 0 {
@@ -107,7 +91,7 @@ pub(super) async fn serve(
         let found = match serde_json::from_str(&line) {
             Ok(revocation) => {
                 successor.note(&revocation);
-                apply(revocation, source).await
+                old.follow(revocation).await
             }
             Err(_) => None,
         };
@@ -116,22 +100,6 @@ pub(super) async fn serve(
             None => write_line(&mut write, &serde_json::json!({ "error": "unknown line" })).await?,
         }
     }
-}
-
-/// Apply a revocation. Returns whether its address or circuit was found; `None` if it is malformed.
-async fn apply(revocation: Revocation, source: &dyn StatusSource) -> Option<bool> {
-    Some(match revocation {
-        Revocation::Clients { onion, update } => source.follow_clients(&onion, update)?,
-        Revocation::Verdict { circuit, verdict, seconds } => {
-            let circuit = circuit.parse().ok()?;
-            let lifetime = Duration::from_secs(seconds.min(limits::VERDICT_SECONDS_MAX));
-            source.set_verdict(&VerdictRequest { circuit, verdict, lifetime }) > 0
-        }
-        Revocation::Close { circuit } => source.close_circuit(circuit.parse().ok()?).await,
-        Revocation::Backend(request) => source.order_backend(&request) > 0,
-        Revocation::Admission(request) => source.command_admission(&request).is_ok(),
-        Revocation::Drain(command) => source.succession()?.command_drain(command)?,
-    })
 }
 
 // ---------- the new process ----------
@@ -184,27 +152,16 @@ impl OldProcess {
 
     /// Whether the connection was opened and has closed since, which means that the old process has
     /// ended.
-    #[doc(hidden)]
     pub fn has_ended(&self) -> bool {
         self.stream.is_some() && !self.is_connected()
     }
 
-    /// Make the old process revoke each authorized client of the service `onion` that is not in
-    /// `update`.
+    /// Send a revocation. Returns whether the old process has the onion address or the circuit that
+    /// the revocation names; `false` if the old process has exited.
     ///
     /// # Errors
     /// [`Unreached`].
-    pub async fn send_clients(
-        self: Arc<Self>,
-        onion: String,
-        update: serde_json::Value,
-    ) -> Result<(), Unreached> {
-        self.send(Revocation::Clients { onion, update }).await.map(drop)
-    }
-
-    /// Send a revocation. Returns whether the old process has the onion address or the circuit that
-    /// the revocation names; `false` if the old process has exited.
-    async fn send(self: Arc<Self>, revocation: Revocation) -> Result<bool, Unreached> {
+    pub async fn send(self: Arc<Self>, revocation: Revocation) -> Result<bool, Unreached> {
         let sent = tokio::task::spawn_blocking(move || self.send_blocking(&revocation)).await;
         sent.unwrap_or_else(|error| Err(Unreached::Connection(error.to_string())))
     }
@@ -224,82 +181,6 @@ impl OldProcess {
                 Err(failure.insert(unreached(&error)).clone())
             }
         }
-    }
-}
-
-/// Set a verdict in every process that may have the circuit; returns whether any process has set
-/// it.
-///
-/// # Errors
-/// [`Unreached`], if the old process was not reached. A verdict that this process has already set
-/// stays in force.
-pub(super) async fn set_verdict(
-    source: &dyn StatusSource,
-    request: &VerdictRequest,
-) -> Result<bool, Unreached> {
-    let VerdictRequest { circuit, verdict, lifetime } = *request;
-    let is_set = source.set_verdict(request) > 0;
-    // Another program, such as C tor, can forward its clients' streams to a socket of ours, a
-    // *listener*. A circuit of such a program may have streams in both the old and the new process.
-    // Its id has an instance number of at least `LISTEN_INSTANCE_FIRST`. Any other circuit is in
-    // only one process.
-    let is_only_here = is_set && circuit.instance < limits::LISTEN_INSTANCE_FIRST;
-    let Some(old) = source.old_process().filter(|_| !is_only_here) else { return Ok(is_set) };
-    let circuit = circuit.to_string();
-    let revocation = Revocation::Verdict { circuit, verdict, seconds: lifetime.as_secs() };
-    Ok(old.send(revocation).await? || is_set)
-}
-
-/// Close a circuit in the process that has it; returns whether any process had it.
-///
-/// # Errors
-/// [`Unreached`], if this process has no such circuit and the old process was not reached.
-pub async fn close_circuit(
-    source: &dyn StatusSource,
-    circuit: CircuitId,
-) -> Result<bool, Unreached> {
-    match (source.close_circuit(circuit).await, source.old_process()) {
-        (false, Some(old)) => old.send(Revocation::Close { circuit: circuit.to_string() }).await,
-        (is_closed, _) => Ok(is_closed),
-    }
-}
-
-/// Gives a command to the backends of both processes; returns their number in this process.
-pub(super) async fn command_backend(
-    source: &dyn StatusSource,
-    request: BackendRequest,
-) -> Result<usize, TrafficRefused> {
-    if source.has_released_state() {
-        return Err(TrafficRefused::HandingOver);
-    }
-    let count = source.order_backend(&request);
-    if count == 0 {
-        return Err(TrafficRefused::UnknownBackend(request.address));
-    }
-    forward(source, Revocation::Backend(request)).await;
-    Ok(count)
-}
-
-/// Tightens or resets the admission in both processes.
-pub(super) async fn command_admission(
-    source: &dyn StatusSource,
-    request: AdmissionRequest,
-) -> Result<Vec<ServiceAdmission>, TrafficRefused> {
-    if source.has_released_state() {
-        return Err(TrafficRefused::HandingOver);
-    }
-    let services = source.command_admission(&request)?;
-    forward(source, Revocation::Admission(request)).await;
-    Ok(services)
-}
-
-/// Sends a command to the old process, if there is one. A failure is only logged, because the
-/// command is in force for the clients of this process.
-async fn forward(source: &dyn StatusSource, command: Revocation) {
-    if let Some(old) = source.old_process()
-        && let Err(error) = old.send(command).await
-    {
-        tracing::warn!("{error}; the command does not apply to its last clients");
     }
 }
 

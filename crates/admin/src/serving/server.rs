@@ -5,6 +5,7 @@
 //! to the module that answers it. In an upgrade, the old process is the server, and the new process
 //! is the client.
 
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,89 +16,68 @@ use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_types::disk_space::is_lack_of_room;
 use rustbalance_types::repeats::Repeats;
-use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::socket_file::{self, SocketFile};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, watch};
-use zeroize::Zeroizing;
 
 use super::http::local;
-use super::requests::{VaultCommand, VaultRefused};
-use super::{StatusSource, revocations, services, upgrade};
-use crate::{SecretText, limits};
+use super::lines;
+use super::upgrade::Succession;
+use crate::{Administered, limits};
 
-/// Why the admin socket cannot be created.
-#[derive(Debug, thiserror::Error)]
-pub enum AdminError {
+/// What differs between the admin socket and the socket for OnionBalance's status.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SocketRole {
+    /// Names the socket in the log and in errors.
+    pub(super) name: &'static str,
+    /// The key of `[admin]` that sets its path.
+    pub(super) key: &'static str,
+    /// The expected state of the path after an upgrade that has failed.
+    pub(super) state_after_upgrade: PathState,
+}
+
+const ADMIN_SOCKET: SocketRole = SocketRole {
+    name: "the admin socket",
+    key: "socket",
+    state_after_upgrade: PathState::Predecessor,
+};
+
+/// A socket that cannot be created.
+#[derive(Debug)]
+pub struct BindError {
+    role: SocketRole,
+    path: PathBuf,
+    /// The reason.
+    pub failure: BindFailure,
+}
+
+/// Why a socket cannot be created.
+#[derive(Debug)]
+pub enum BindFailure {
     /// Another process already listens on the socket.
-    #[error("the admin socket {path} is in use; set [admin] socket to another path")]
-    InUse {
-        /// The socket.
-        path: PathBuf,
-    },
+    InUse,
     /// A file that is not a socket is at the path; it is not removed.
-    #[error("{path} exists and is not a socket; set [admin] socket to another path")]
-    NotASocket {
-        /// The path.
-        path: PathBuf,
-    },
-    /// A system call failed.
-    #[error(
-        "cannot {action} the admin socket {path}: {source}; set [admin] socket to another path"
-    )]
-    Io {
-        /// The action that failed.
-        action: &'static str,
-        /// The socket.
-        path: PathBuf,
-        /// The operating system's error.
-        #[source]
-        source: io::Error,
-    },
+    NotASocket,
+    /// The system call for this action failed.
+    Io(&'static str, io::Error),
 }
 
-/// A request that is a line of JSON, not HTTP.
-#[derive(serde::Deserialize)]
-#[serde(tag = "command", rename_all = "lowercase")]
-enum RequestLine {
-    /// Return the whole status, for scripts without an HTTP client.
-    Status,
-    /// Unlock the keys that are stored encrypted. This request is not sent over HTTP, because an
-    /// HTTP server's buffers would keep the passphrase.
-    Unlock {
-        /// The length of the passphrase, which follows the line.
-        bytes: usize,
-    },
-    /// Read the configuration again.
-    Reload,
-    /// Seal the plain key files.
-    Seal {
-        /// The length of the passphrase, if one follows the line.
-        bytes: Option<usize>,
-    },
-    /// Begin an upgrade: the hand-over to the new process that sends this request.
-    Handover {
-        /// The new process's settings for links (TLS connections to relays). They are present if
-        /// the new process can take over this process's links.
-        links: Option<String>,
-    },
-    /// Send this process's links to the new process of an upgrade.
-    Links,
-    /// Send the control port's connections to the new process, at the end of an upgrade.
-    Controllers,
-    /// Accept the commands that the new process forwards; see [`revocations`].
-    Revocations,
-    /// Visit an onion service as a client; see [`super::probe`].
-    Probe {
-        /// The service and the request.
-        target: serde_json::Value,
-        /// Whether the 32 bytes of a client's secret key follow the line.
-        #[serde(default)]
-        client_key: bool,
-    },
+impl fmt::Display for BindError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SocketRole { name, key, .. } = self.role;
+        let path = self.path.display();
+        match &self.failure {
+            BindFailure::InUse => write!(formatter, "{name} {path} is in use"),
+            BindFailure::NotASocket => write!(formatter, "{path} exists and is not a socket"),
+            BindFailure::Io(action, error) => {
+                write!(formatter, "cannot {action} {name} {path}: {error}")
+            }
+        }?;
+        write!(formatter, "; set [admin] {key} to another path")
+    }
 }
+
+impl std::error::Error for BindError {}
 
 /// Interval of the check that a socket's file still exists.
 const POLL_INTERVAL: Duration =
@@ -115,17 +95,19 @@ const BACKLOG: i32 = limits::ADMIN_CONNECTIONS_MAX as i32;
 ///
 /// # Errors
 /// The error that [`serve`] would return.
-pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
-    let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
+pub fn check(path: &Path, in_state_dir: bool) -> Result<(), BindError> {
+    let checked = check_path(path, in_state_dir);
+    checked.map_err(|failure| BindError { role: ADMIN_SOCKET, path: path.to_owned(), failure })
+}
+
+fn check_path(path: &Path, in_state_dir: bool) -> Result<(), BindFailure> {
     // A path can be too long for a socket (unix(7): 107 bytes).
     std::os::unix::net::SocketAddr::from_pathname(path)
-        .map_err(|source| io_error("name", source))?;
-    match socket_file::is_socket(path).map_err(|source| io_error("inspect", source))? {
-        Some(false) => Err(AdminError::NotASocket { path: path.to_owned() }),
+        .map_err(|source| BindFailure::Io("name", source))?;
+    match socket_file::is_socket(path).map_err(|source| BindFailure::Io("inspect", source))? {
+        Some(false) => Err(BindFailure::NotASocket),
         _ if in_state_dir => Ok(()),
-        Some(true) if socket_file::is_listened_on(path) => {
-            Err(AdminError::InUse { path: path.to_owned() })
-        }
+        Some(true) if socket_file::is_listened_on(path) => Err(BindFailure::InUse),
         // A dead process has probably left this socket. If it is in use, `serve` reports that.
         Some(true) | None => {
             let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -133,10 +115,10 @@ pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
             match std::fs::metadata(directory) {
                 Ok(found) if found.is_dir() => {
                     access(directory, AccessFlags::W_OK | AccessFlags::X_OK)
-                        .map_err(|error| io_error("make", error.into()))
+                        .map_err(|error| BindFailure::Io("make", error.into()))
                 }
-                Ok(_) => Err(io_error("make", io::ErrorKind::NotADirectory.into())),
-                Err(source) => Err(io_error("make", source)),
+                Ok(_) => Err(BindFailure::Io("make", io::ErrorKind::NotADirectory.into())),
+                Err(source) => Err(BindFailure::Io("make", source)),
             }
         }
     }
@@ -152,57 +134,64 @@ pub enum PathState {
     Predecessor,
 }
 
-/// Answer requests until the future is dropped, which removes the socket.
+/// Answer requests until the future is dropped, which removes the socket. `old` answers the new
+/// process of an upgrade.
 ///
 /// `resumed` signals that an upgrade has failed and that this process continues to serve. If the
 /// new process has replaced the socket by then, this process binds `path` again.
 ///
 /// # Errors
-/// [`AdminError`], if the first attempt to bind the socket fails.
+/// [`BindError`], if the first attempt to bind the socket fails.
 pub async fn serve(
     path: &Path,
     path_state: PathState,
-    source: Arc<dyn StatusSource>,
+    process: Arc<dyn Administered>,
+    old: Arc<dyn Succession>,
     resumed: watch::Receiver<()>,
-) -> Result<(), AdminError> {
+) -> Result<(), BindError> {
     let answer = |stream| {
-        let source = Arc::clone(&source);
+        let served = serve_connection(stream, Arc::clone(&process), Arc::clone(&old));
         async move {
-            if let Err(error) = serve_connection(stream, source).await {
+            if let Err(error) = served.await {
                 tracing::debug!("admin socket: {error}");
             }
         }
     };
-    serve_socket(path, path_state, resumed, PathState::Predecessor, "admin socket", answer).await
+    serve_socket(ADMIN_SOCKET, path, path_state, resumed, answer).await
 }
 
 /// Serve one connection, which carries either an HTTP request or a JSON line.
-async fn serve_connection(stream: UnixStream, source: Arc<dyn StatusSource>) -> io::Result<()> {
+async fn serve_connection(
+    stream: UnixStream,
+    process: Arc<dyn Administered>,
+    old: Arc<dyn Succession>,
+) -> io::Result<()> {
     if local::is_http(&stream).await? {
-        local::answer(stream, source).await
+        local::answer(stream, process).await
     } else {
-        answer_line(stream, &*source).await
+        lines::answer(stream, &*process, &*old).await
     }
 }
 
 /// Bind a socket, and call `answer` for each connection. The number of concurrent connections is
-/// bounded. Dropping the future removes the socket. `name` identifies the socket in the log.
+/// bounded. Dropping the future removes the socket.
 ///
 /// `path_state` is the expected state of `path` at the first bind. `resumed` signals that an
 /// upgrade has failed. If the socket file is no longer ours by then, the socket is bound again.
-/// `state_after_upgrade` is the expected state of `path` at that later bind.
 ///
 /// # Errors
-/// [`AdminError`], if the first attempt to bind the socket fails.
+/// [`BindError`], if the first attempt to bind the socket fails.
 pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>(
+    role: SocketRole,
     path: &Path,
     path_state: PathState,
     mut resumed: watch::Receiver<()>,
-    state_after_upgrade: PathState,
-    name: &str,
     answer: impl Fn(UnixStream) -> Answered,
-) -> Result<(), AdminError> {
-    let (mut listener, mut file) = listen_when_there_is_room(path, path_state).await?;
+) -> Result<(), BindError> {
+    let SocketRole { name, state_after_upgrade, .. } = role;
+    let bind_error = |failure| BindError { role, path: path.to_owned(), failure };
+    let (mut listener, mut file) =
+        listen_when_there_is_room(path, path_state).await.map_err(bind_error)?;
     let permits = Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS_MAX));
     // Keeps repeated errors of `accept` from flooding the log.
     let repeats = Repeats::new();
@@ -214,7 +203,7 @@ pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>
         let (permit, (stream, _)) = tokio::select! {
             accepted = next => accepted,
             path_state = needs_rebind(path, &file, &mut resumed, state_after_upgrade) => {
-                match listen(path, path_state) {
+                match listen(path, path_state).map_err(bind_error) {
                     Ok(rebound) => {
                         (listener, file) = rebound;
                         tracing::warn!("{name}: the socket file was gone and has been recreated");
@@ -270,11 +259,11 @@ async fn wait_until_lost(path: &Path, file: &SocketFile) {
 async fn listen_when_there_is_room(
     path: &Path,
     path_state: PathState,
-) -> Result<(UnixListener, SocketFile), AdminError> {
+) -> Result<(UnixListener, SocketFile), BindFailure> {
     let repeats = Repeats::new();
     loop {
         match listen(path, path_state) {
-            Err(AdminError::Io { source, .. }) if is_lack_of_room(&source) => {
+            Err(BindFailure::Io(_, source)) if is_lack_of_room(&source) => {
                 if let Some(more) = repeats.say() {
                     tracing::error!("cannot make {}: {source}; make room{more}", path.display());
                 }
@@ -287,7 +276,7 @@ async fn listen_when_there_is_room(
 
 /// Bind the socket, so that only our own user can connect. A socket that a dead process has left is
 /// replaced.
-fn listen(path: &Path, path_state: PathState) -> Result<(UnixListener, SocketFile), AdminError> {
+fn listen(path: &Path, path_state: PathState) -> Result<(UnixListener, SocketFile), BindFailure> {
     // In an upgrade, bind a temporary path and rename it, so that a client always finds a socket.
     // If the temporary path is too long for a socket, fall back to removing the old socket first.
     if path_state == PathState::Predecessor
@@ -306,142 +295,25 @@ fn listen(path: &Path, path_state: PathState) -> Result<(UnixListener, SocketFil
 }
 
 /// Bind a socket at a path that does not exist.
-fn listen_at(path: &Path) -> Result<(UnixListener, SocketFile), AdminError> {
-    let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
-    let (socket, file) = SocketFile::bind(path).map_err(|source| io_error("bind", source))?;
+fn listen_at(path: &Path) -> Result<(UnixListener, SocketFile), BindFailure> {
+    let (socket, file) =
+        SocketFile::bind(path).map_err(|source| BindFailure::Io("bind", source))?;
     let listener = socket.listen(BACKLOG).and_then(|()| socket.set_nonblocking(true));
     let listener = listener.and_then(|()| UnixListener::from_std(socket.into()));
-    Ok((listener.map_err(|source| io_error("listen on", source))?, file))
+    Ok((listener.map_err(|source| BindFailure::Io("listen on", source))?, file))
 }
 
 /// Remove the socket at `path` if no process listens on it, or if it belongs to the other process
 /// of an upgrade. Any other file at `path` is kept, and causes an error.
-fn remove_old_socket(path: &Path, path_state: PathState) -> Result<(), AdminError> {
-    let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
-    let stat_error = |source| io_error("inspect", source);
+fn remove_old_socket(path: &Path, path_state: PathState) -> Result<(), BindFailure> {
+    let stat_error = |source| BindFailure::Io("inspect", source);
     match socket_file::is_socket(path).map_err(stat_error)? {
         None => return Ok(()),
-        Some(false) => return Err(AdminError::NotASocket { path: path.to_owned() }),
+        Some(false) => return Err(BindFailure::NotASocket),
         Some(true) => {}
     }
     if path_state == PathState::Free && socket_file::is_in_use(path).map_err(stat_error)? {
-        return Err(AdminError::InUse { path: path.to_owned() });
+        return Err(BindFailure::InUse);
     }
-    std::fs::remove_file(path).map_err(|source| io_error("replace", source))
-}
-
-/// Answer a request that begins with a JSON line. The requests of an upgrade keep the connection
-/// open for further messages.
-async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
-    let (mut read, write) = stream.into_split();
-    let line = with_timeout(read_line(&mut read)).await?;
-    // `services` answers the requests that add, remove and list services at run time. It returns
-    // `None` for any other line.
-    if let Some(commands) = source.added_services()
-        && let Some(text) = services::answer(&line, commands).await
-    {
-        return with_timeout(write_answer(write, &text)).await;
-    }
-    let text = match serde_json::from_slice(&line) {
-        Ok(RequestLine::Status) => serde_json::to_vec(&source.status())?,
-        Ok(RequestLine::Reload) => match source.reload_configuration().await {
-            Some(answer) => serde_json::to_vec(&answer)?,
-            None => error_json("this process is ending, or its program reloads no file")?,
-        },
-        Ok(RequestLine::Unlock { bytes }) => {
-            let unlock = |passphrase| source.order_vault(VaultCommand::Unlock { passphrase });
-            with_passphrase(&mut read, Some(bytes), unlock).await?
-        }
-        Ok(RequestLine::Seal { bytes }) => {
-            with_passphrase(&mut read, bytes, |passphrase| source.seal_keys(passphrase)).await?
-        }
-        // `succession` returns the component that acts as the old process of an upgrade.
-        Ok(RequestLine::Handover { links }) => match source.succession() {
-            Some(old) => {
-                return upgrade::serve_handover(BufReader::new(read), write, old, links).await;
-            }
-            None => error_json("this process does not support upgrades")?,
-        },
-        Ok(RequestLine::Links) => match source.succession().and_then(|old| old.links()) {
-            Some(links) => {
-                let stream = read.reunite(write).map_err(io::Error::other)?;
-                return links.send_links(stream.into_std()?).await;
-            }
-            None => error_json("this process does not pass its links on")?,
-        },
-        Ok(RequestLine::Controllers) => match source.succession() {
-            Some(old) => {
-                let stream = read.reunite(write).map_err(io::Error::other)?;
-                old.keep_controllers_stream(stream.into_std()?);
-                return Ok(());
-            }
-            None => error_json("this process does not support upgrades")?,
-        },
-        Ok(RequestLine::Revocations) => {
-            return revocations::serve(BufReader::new(read), write, source).await;
-        }
-        Ok(RequestLine::Probe { target, client_key }) => {
-            let mut key = client_key.then(SecretBytes::<32>::zeroed);
-            if let Some(key) = &mut key {
-                with_timeout(read.read_exact(key.expose_mut())).await?;
-            }
-            match source.probe_service(target, key).await {
-                Ok(report) => serde_json::to_vec(&report)?,
-                Err(refused) => error_json(&refused.to_string())?,
-            }
-        }
-        Err(error) => error_json(&error.to_string())?,
-    };
-    with_timeout(write_answer(write, &text)).await
-}
-
-/// Read the first line, byte by byte: the bytes after it may be secret, and must not be buffered.
-async fn read_line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
-    // The line may contain a master key. Allocate once: a reallocation would leave a copy behind.
-    let mut line = Zeroizing::new(Vec::with_capacity(limits::ADMIN_REQUEST_BYTES_MAX));
-    while line.len() < limits::ADMIN_REQUEST_BYTES_MAX {
-        match read.read_u8().await {
-            Ok(b'\n') => break,
-            Ok(byte) => line.push(byte),
-            // The line may end without a line feed.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !line.is_empty() => break,
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(line)
-}
-
-/// Read a passphrase, if its length is given, and run `command`; returns the answer as JSON.
-async fn with_passphrase<T: serde::Serialize, F: Future<Output = Result<T, VaultRefused>>>(
-    read: &mut OwnedReadHalf,
-    length: Option<usize>,
-    command: impl FnOnce(Option<SecretText>) -> F,
-) -> io::Result<Vec<u8>> {
-    if length > Some(limits::ADMIN_REQUEST_BYTES_MAX) {
-        return Ok(error_json("the passphrase is too long")?);
-    }
-    let mut bytes = Zeroizing::new(vec![0; length.unwrap_or(0)]);
-    with_timeout(read.read_exact(&mut bytes)).await?;
-    let Ok(text) = str::from_utf8(&bytes) else {
-        return Ok(error_json("the passphrase is not valid UTF-8")?);
-    };
-    Ok(match command(length.map(|_| SecretText::new(text.to_owned()))).await {
-        Ok(answer) => serde_json::to_vec(&answer)?,
-        Err(refused) => error_json(&refused.to_string())?,
-    })
-}
-
-/// Write an answer and end the connection.
-async fn write_answer(mut write: OwnedWriteHalf, text: &[u8]) -> io::Result<()> {
-    write.write_all(&Zeroizing::new([text, b"\n"].concat())).await?;
-    write.shutdown().await
-}
-
-/// Run `work` within the time limit of the admin socket.
-async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    tokio::time::timeout(Duration::from_secs(limits::ADMIN_SECONDS_MAX), work).await?
-}
-
-fn error_json(error: &str) -> serde_json::Result<Vec<u8>> {
-    serde_json::to_vec(&serde_json::json!({ "error": error }))
+    std::fs::remove_file(path).map_err(|source| BindFailure::Io("replace", source))
 }

@@ -1,5 +1,6 @@
 //! The socket, asked by its own client and by clients that misbehave.
 
+mod process;
 mod upgrades;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -9,103 +10,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use rustbalance_proxy::status::BackendCommand;
 use rustbalance_types::clock;
 use serde_json::json;
 
+pub(super) use self::process::SampleProcess;
 use super::client::{self, AskError};
-use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
-use super::status::{EventStatus, FullStatus, TurboStatus, VerifiedStatus};
-use super::{
-    AdminError, CircuitId, ClusterCommand, LevelRefused, PathState, StatusSource, TurboCommand,
-    TurboRefused, serve,
+use super::upgrade::tests::Old;
+use super::{BindError, BindFailure, PathState};
+use crate::status::FullStatus;
+use crate::{
+    BackendRequest, CircuitId, ClusterCommand, SecretText, TurboCommand, VaultCommand, Verdict,
+    VerdictRequest, limits,
 };
-use crate::{SecretText, Verdict, limits};
 
-/// Says always the same.
-struct Sample;
-
-impl StatusSource for Sample {
-    fn status(&self) -> FullStatus {
-        sample()
-    }
-
-    fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
-        let known = service.is_none_or(|name| name == "main").then(|| VerifiedStatus {
-            service: "main".to_owned(),
-            onion: "example.onion".to_owned(),
-            reason: Some("nothing is published yet".to_owned()),
-            alarm: false,
-            nodes: Default::default(),
-            verification: None,
-        });
-        futures::future::ready(known.into_iter().collect()).boxed()
-    }
-
-    fn order_backend(&self, request: &BackendRequest) -> usize {
-        let known = request.address == "127.0.0.1:8080" && request.port.is_none_or(|it| it == 80);
-        usize::from(known && request.order == BackendCommand::Drain)
-    }
-
-    fn events(&self, after: u64) -> Vec<EventStatus> {
-        let event = |number| EventStatus {
-            number,
-            at: "2026-01-01T00:00:00Z".to_owned(),
-            level: "warn".to_owned(),
-            service: None,
-            text: "a backend is down".to_owned(),
-        };
-        (after + 1..=3).map(event).collect()
-    }
-
-    fn log_level(&self) -> Option<String> {
-        Some("info".to_owned())
-    }
-
-    fn set_log_level(&self, directives: &str) -> Result<(), LevelRefused> {
-        let reason = format!("{directives:?} is no level");
-        if directives == "info" { Ok(()) } else { Err(LevelRefused::Directives { reason }) }
-    }
-
-    fn order_vault(
-        &self,
-        order: VaultCommand,
-    ) -> BoxFuture<'static, Result<VaultAnswer, VaultRefused>> {
-        let answer = match order {
-            VaultCommand::Unlock { passphrase: Some(text) } if text.expose() == "right" => {
-                Ok(VaultAnswer { services: vec!["main".to_owned()], ..VaultAnswer::default() })
-            }
-            VaultCommand::Unlock { passphrase: None } => {
-                Ok(VaultAnswer { wants_passphrase: true, ..VaultAnswer::default() })
-            }
-            _ => Err(VaultRefused("no".to_owned())),
-        };
-        futures::future::ready(answer).boxed()
-    }
-
-    fn order_turbo(&self, order: TurboCommand) -> Result<TurboStatus, TurboRefused> {
-        match order {
-            TurboCommand::Set(instances @ 1..=8) => {
-                let mut turbo = TurboStatus::default();
-                turbo.enabled = true;
-                turbo.instances = instances;
-                Ok(turbo)
-            }
-            TurboCommand::Set(_) => Err(TurboRefused::OutOfBounds { most: 8 }),
-            _ => Err(TurboRefused::Fixed),
-        }
-    }
-
-    fn set_verdict(&self, request: &VerdictRequest) -> usize {
-        let ten_minutes = request.lifetime == Duration::from_secs(600);
-        usize::from(request.verdict == Verdict::Banned && ten_minutes)
-    }
-
-    fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
-        futures::future::ready(circuit == CircuitId { instance: 1, serial: 666 }).boxed()
-    }
+/// Serve the socket of a [`SampleProcess`].
+async fn serve(
+    path: &Path,
+    path_state: PathState,
+    resumed: tokio::sync::watch::Receiver<()>,
+) -> Result<(), BindError> {
+    let process = Arc::new(SampleProcess { has_log: true, ..SampleProcess::default() });
+    super::serve(path, path_state, process, Arc::new(Old::default()), resumed).await
 }
 
 /// A status with something in every list, and with what is not known.
@@ -141,12 +67,8 @@ fn while_served<T: Send + 'static>(
 ) -> T {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build();
     driver.expect("a driver").block_on(async {
-        let mut served = std::pin::pin!(serve(
-            path,
-            PathState::Free,
-            Arc::new(Sample),
-            tokio::sync::watch::channel(()).1
-        ));
+        let mut served =
+            std::pin::pin!(serve(path, PathState::Free, tokio::sync::watch::channel(()).1));
         // One poll binds the socket, or says why not.
         tokio::select! {
             biased;
@@ -163,14 +85,14 @@ fn while_served<T: Send + 'static>(
 }
 
 /// What `serve` says at once.
-fn refusal(path: &Path) -> AdminError {
+fn refusal(path: &Path) -> BindFailure {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build();
     driver.expect("a driver").block_on(async {
         let served = tokio::time::timeout(
             Duration::from_secs(60),
-            serve(path, PathState::Free, Arc::new(Sample), tokio::sync::watch::channel(()).1),
+            serve(path, PathState::Free, tokio::sync::watch::channel(()).1),
         );
-        served.await.expect("it has bound the socket").expect_err("it has bound the socket")
+        served.await.expect("it has bound the socket").expect_err("it has bound the socket").failure
     })
 }
 
@@ -187,7 +109,7 @@ fn a_backend_is_taken_out_and_one_that_is_not_there_is_named() {
     while_served(&path, |path| {
         let order = |address: &str, port, order| {
             let address = address.to_owned();
-            client::order_backend(&path, &BackendRequest { address, service: None, port, order })
+            BackendRequest { address, service: None, port, order }.send(&path)
         };
         assert_eq!(
             order("127.0.0.1:8080", Some(80), BackendCommand::Drain).expect("it is there"),
@@ -208,17 +130,17 @@ fn a_circuit_is_closed_or_banned_by_its_id_and_one_that_is_not_open_is_named() {
     let (_directory, path) = place();
     while_served(&path, |path| {
         let close = |serial| client::close_circuit(&path, CircuitId { instance: 1, serial });
-        close(666).expect("it is open");
+        close(42).expect("it is open");
         let refused = close(667).expect_err("it is not open");
         assert!(
             matches!(&refused, AskError::Refused { text, .. }
             if text == "there is no open circuit 1/667"),
             "{refused}"
         );
-        let circuit = CircuitId { instance: 1, serial: 1 };
+        let circuit = CircuitId { instance: 1, serial: 42 };
         let say = |verdict, seconds| {
             let lifetime = Duration::from_secs(seconds);
-            client::set_verdict(&path, &VerdictRequest { circuit, verdict, lifetime })
+            VerdictRequest { circuit, verdict, lifetime }.send(&path)
         };
         say(Verdict::Banned, 600).expect("there is room");
         let refused = say(Verdict::Preferred, 600).expect_err("there is none").to_string();
@@ -241,24 +163,24 @@ fn events_the_log_level_and_turbo_are_asked_for_and_a_refusal_has_its_reason() {
         assert_eq!(client::log_level(&path, Some("info")).expect("it is right"), "info");
         let refused = client::log_level(&path, Some("infoo")).expect_err("a slip").to_string();
         assert!(refused.contains("\"infoo\" is no level; write off, error"), "{refused}");
-        let wanted = client::order_turbo(&path, TurboCommand::Set(4)).expect("it can");
+        let wanted = client::turbo(&path, TurboCommand::Set(4)).expect("it can");
         assert!(wanted.enabled && wanted.instances == 4);
-        let refused = client::order_turbo(&path, TurboCommand::Set(9)).expect_err("too many");
-        assert!(refused.to_string().contains("1 to 8 instances"), "{refused}");
+        let refused = client::turbo(&path, TurboCommand::Set(100)).expect_err("too many");
+        assert!(refused.to_string().contains("1 to 99 instances"), "{refused}");
         let unlock = |text: Option<&str>| {
             let passphrase = text.map(|text| SecretText::new(text.to_owned()));
-            client::order_vault(&path, &VaultCommand::Unlock { passphrase })
+            VaultCommand::Unlock { passphrase }.send(&path)
         };
         assert!(unlock(None).expect("it answers").wants_passphrase);
         assert_eq!(unlock(Some("right")).expect("it is right").services, ["main"]);
         unlock(Some("wrong")).expect_err("it is wrong");
-        let refused = client::order_vault(&path, &VaultCommand::Lock { all: true });
+        let refused = VaultCommand::Lock { all: true }.send(&path);
         refused.expect_err("it is refused");
         let join = ClusterCommand::Join { ticket: SecretText::new("a ticket".to_owned()) };
-        let refused = client::order_cluster(&path, &join).expect_err("there is none").to_string();
-        assert!(refused.contains("this process is not a cluster node"), "{refused}");
-        let refused = client::order_turbo(&path, TurboCommand::Off).expect_err("it is fixed");
-        assert!(refused.to_string().contains("no instances that Turbo can"), "{refused}");
+        let refused = join.send(&path).expect_err("there is none").to_string();
+        assert!(refused.contains("this is no node"), "{refused}");
+        let refused = client::turbo(&path, TurboCommand::Set(99)).expect_err("it is not stored");
+        assert!(refused.to_string().contains("disk full"), "{refused}");
     });
 }
 
@@ -390,7 +312,7 @@ fn a_line_without_end_is_cut_and_silent_connections_do_not_keep_others_out_for_e
 fn a_socket_of_a_dead_process_is_replaced_and_one_of_a_live_one_is_not() {
     let (_directory, path) = place();
     let live = UnixListener::bind(&path).expect("a new socket");
-    assert!(matches!(refusal(&path), AdminError::InUse { .. }));
+    assert!(matches!(refusal(&path), BindFailure::InUse));
     assert!(path.exists());
     drop(live);
     assert!(path.exists(), "std leaves the file, as a killed process does");
@@ -401,12 +323,12 @@ fn a_socket_of_a_dead_process_is_replaced_and_one_of_a_live_one_is_not() {
 fn a_file_that_is_no_socket_is_never_removed() {
     let (_directory, path) = place();
     std::fs::write(&path, "a master key").expect("a new file");
-    assert!(matches!(refusal(&path), AdminError::NotASocket { .. }));
+    assert!(matches!(refusal(&path), BindFailure::NotASocket));
     assert_eq!(std::fs::read_to_string(&path).expect("it is still there"), "a master key");
     // Nor is a link to a socket followed.
     let link = path.with_file_name("link.sock");
     std::os::unix::fs::symlink(&path, &link).expect("a new link");
-    assert!(matches!(refusal(&link), AdminError::NotASocket { .. }));
+    assert!(matches!(refusal(&link), BindFailure::NotASocket));
 }
 
 #[test]

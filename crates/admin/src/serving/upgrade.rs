@@ -41,8 +41,7 @@ use tokio::io::{
 };
 
 use super::client::{AskError, connect, explain};
-use super::drain_command::DrainCommand;
-use crate::limits;
+use crate::{AdminError, InheritedService, Revocation, limits};
 
 /// Why the old process refuses a request of the new process, its successor. The message is sent to
 /// the successor.
@@ -76,19 +75,20 @@ pub enum SuccessionError {
 }
 
 /// The steps that the old process takes in an upgrade. The admin socket's server calls `offer`,
-/// `yield_state`, `leave` and `drains` in this order, and calls `go_on` if the upgrade fails.
+/// `release_state_dir`, `leave` and `drains` in this order, and `resume` if the upgrade fails.
 pub trait Succession: Send + Sync + 'static {
-    /// Offer the hand-over to a successor; returns the terms.
+    /// Offer the hand-over to a successor; returns the terms. The links are offered too, if
+    /// `link_settings`, which are the successor's, allow that.
     ///
     /// # Errors
     /// The reason why no handover is possible now.
-    fn offer(&self) -> Result<HandoverTerms, SuccessionError>;
+    fn offer(&self, link_settings: Option<&str>) -> Result<HandoverTerms, SuccessionError>;
 
     /// Stop publishing, and release the state directory.
     ///
     /// # Errors
     /// The reason for the refusal; the process continues as before.
-    fn yield_state(&self) -> Result<(), SuccessionError>;
+    fn release_state_dir(&self) -> Result<(), SuccessionError>;
 
     /// Called once the successor has published: serve the clients that still arrive, then exit.
     fn leave(&self);
@@ -101,38 +101,7 @@ pub trait Succession: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the successor still holds the state directory.
-    fn go_on(&self) -> Result<(), SuccessionError>;
-
-    /// Returns the component that passes the links on, if the process can do so.
-    #[doc(hidden)]
-    fn links(&self) -> Option<&dyn LinkSuccession> {
-        None
-    }
-
-    /// Keep the stream on which the successor takes the control port's connections after
-    /// [`Succession::leave`]. Dropping the stream tells the successor that there are none.
-    #[doc(hidden)]
-    fn keep_controllers_stream(&self, _: UnixStream) {}
-
-    /// Try to end the old process of the previous upgrade, for which an offer was refused.
-    #[doc(hidden)]
-    fn end_predecessor(&self) -> BoxFuture<'static, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    /// Carry out a command of the successor, and return the answer; `None` if the command is
-    /// malformed or out of turn.
-    #[doc(hidden)]
-    fn command_drain(&self, _: DrainCommand) -> Option<bool> {
-        None
-    }
-}
-
-/// A process that can pass its links to its successor.
-pub trait LinkSuccession: Send + Sync {
-    /// As [`Succession::offer`], but also offers the links. `settings` are the successor's link
-    /// settings.
-    fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError>;
+    fn resume(&self) -> Result<(), SuccessionError>;
 
     /// Whether both processes use the same links to guards. Called after the offer, and again after
     /// [`Succession::leave`].
@@ -140,6 +109,27 @@ pub trait LinkSuccession: Send + Sync {
 
     /// Send the links over this connection.
     fn send_links(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>>;
+
+    /// Returns added services with their keys. With `is_bound`, these are the services that end
+    /// with a controller's connection; otherwise they are all the others.
+    ///
+    /// # Errors
+    /// Unless an upgrade has begun.
+    fn export_services(&self, is_bound: bool) -> Result<Vec<InheritedService>, AdminError>;
+
+    /// Keep the stream on which the successor takes the control port's connections after
+    /// [`Succession::leave`]. Dropping the stream tells the successor that there are none.
+    fn keep_controllers_stream(&self, stream: UnixStream);
+
+    /// Try to end the old process of the previous upgrade, for which an offer was refused.
+    fn end_predecessor(&self) -> BoxFuture<'static, ()>;
+
+    /// Carry out a command that the successor has forwarded. Returns whether its address, backend
+    /// or circuit was found; `None` if the command is malformed or out of turn.
+    fn follow(&self, revocation: Revocation) -> BoxFuture<'_, Option<bool>>;
+
+    /// The connection that has brought `DrainCommand::KeepStreams` has closed.
+    fn successor_ended(&self);
 }
 
 /// The terms that the old process offers to the new process in an upgrade.
@@ -227,14 +217,10 @@ pub(super) async fn serve_handover(
     old: &dyn Succession,
     link_settings: Option<String>,
 ) -> io::Result<()> {
-    let make_offer = || match old.links() {
-        Some(links) => links.offer_with_links(link_settings.as_deref()),
-        None => old.offer(),
-    };
-    let mut offer = make_offer();
+    let mut offer = old.offer(link_settings.as_deref());
     if let Err(SuccessionError::BesidePredecessor) = offer {
         old.end_predecessor().await;
-        offer = make_offer();
+        offer = old.offer(link_settings.as_deref());
     }
     let offer = match offer {
         Ok(offer) => offer,
@@ -245,7 +231,7 @@ pub(super) async fn serve_handover(
     let published = matches!(tokio::time::timeout(deadline, dialogue).await, Ok(Ok(())));
     if published {
         old.leave();
-        write_line(&mut write, &Reply::Leaving { links: shares_links(old) }).await?;
+        write_line(&mut write, &Reply::Leaving { links: old.shares_links() }).await?;
         tokio::select! {
             ended = wait_for_close(&mut read) => return ended,
             () = old.drains() => write_line(&mut write, &Reply::Draining).await?,
@@ -257,7 +243,7 @@ pub(super) async fn serve_handover(
     // The upgrade has failed, and the successor is exiting. The successor may publish until it has
     // exited, so resume only once it has released the state directory.
     for _ in 0..RESUME_POLLS_MAX {
-        match old.go_on() {
+        match old.resume() {
             Ok(()) => return Ok(()),
             Err(error) => tracing::debug!("the new process is silent: {error}"),
         }
@@ -274,18 +260,14 @@ async fn dialogue(
     old: &dyn Succession,
     offer: HandoverTerms,
 ) -> io::Result<()> {
-    write_line(write, &Reply::Offered { terms: offer, links: shares_links(old) }).await?;
+    write_line(write, &Reply::Offered { terms: offer, links: old.shares_links() }).await?;
     expect_request(read, SuccessorRequest::Take).await?;
-    if let Err(error) = old.yield_state() {
+    if let Err(error) = old.release_state_dir() {
         refuse(write, &error).await?;
         return Err(io::Error::other(error));
     }
     write_line(write, &Reply::Yours).await?;
     expect_request(read, SuccessorRequest::Published).await
-}
-
-fn shares_links(old: &dyn Succession) -> bool {
-    old.links().is_some_and(|links| links.shares_links())
 }
 
 /// Read the next request; fails unless it is `expected`.
@@ -341,21 +323,12 @@ pub struct Predecessor {
 
 impl Predecessor {
     /// Ask the process whose admin socket is at `path` whether it can be taken over. Returns `None`
-    /// if no process listens there. Blocks.
+    /// if no process listens there. The old process shares its links if `settings`, this process's
+    /// link settings, match its own. Blocks.
     ///
     /// # Errors
     /// [`AskError`], with the reason if the old process refuses.
-    pub fn find(path: &Path) -> Result<Option<Predecessor>, AskError> {
-        Predecessor::find_with_links(path, None)
-    }
-
-    /// As [`Predecessor::find`], but also asks the old process to share its links. `settings` are
-    /// this process's link settings, which have to match those of the old process.
-    #[doc(hidden)]
-    pub fn find_with_links(
-        path: &Path,
-        settings: Option<&str>,
-    ) -> Result<Option<Predecessor>, AskError> {
+    pub fn find(path: &Path, settings: Option<&str>) -> Result<Option<Predecessor>, AskError> {
         // If the settings do not fit into a request, upgrade without the links.
         let settings = settings.filter(|text| text.len() < limits::ADMIN_REQUEST_BYTES_MAX / 2);
         let request = serde_json::json!({ "command": "handover", "links": settings });
@@ -384,7 +357,6 @@ impl Predecessor {
 
     /// Open a second connection, on which the old process sends its links. Returns `None` if the
     /// old process does not share its links.
-    #[doc(hidden)]
     pub fn ask_for_links(&self) -> io::Result<Option<UnixStream>> {
         if !self.shares_links {
             return Ok(None);
@@ -396,7 +368,6 @@ impl Predecessor {
 
     /// Open a connection on which the old process sends its control port's connections, once the
     /// upgrade has succeeded. An earlier release answers with an error instead.
-    #[doc(hidden)]
     pub fn ask_for_controllers(&self) -> io::Result<UnixStream> {
         let mut stream = UnixStream::connect(&self.path)?;
         stream.write_all(b"{\"command\":\"controllers\"}\n")?;
@@ -450,7 +421,6 @@ impl Successor {
 
     /// Whether both processes use the same links to guards, according to the old process's last
     /// answer.
-    #[doc(hidden)]
     pub fn shares_links(&self) -> bool {
         self.shares_links
     }

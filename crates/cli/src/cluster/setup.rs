@@ -12,7 +12,7 @@ mod join;
 
 use std::process::ExitCode;
 
-use rustbalance_admin::{ClusterCommand, client};
+use rustbalance_admin::ClusterCommand;
 use rustbalance_cluster::files;
 use rustbalance_cluster::ticket::Ticket;
 use rustbalance_config::FullConfig;
@@ -55,7 +55,7 @@ pub(super) fn is_whole_ticket(text: &str) -> bool {
 
 /// Returns the identity of the running node, or else that of `node.key`, which is made if missing.
 fn read_identity(config: &FullConfig) -> anyhow::Result<String> {
-    let answer = client::order_cluster(&config.admin_socket(), &ClusterCommand::Identity);
+    let answer = ClusterCommand::Identity.send(&config.admin_socket());
     if let Some(identity) = answer.ok().and_then(|answer| answer.text) {
         return Ok(identity);
     }

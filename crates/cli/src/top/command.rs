@@ -26,12 +26,12 @@ impl TopCommand {
     pub(super) fn send(self, socket: &Path) -> Result<String, AskError> {
         match self {
             TopCommand::Backend(request) => {
-                client::order_backend(socket, &request)?;
+                request.send(socket)?;
                 Ok(format!("{} {}", request.address, request.order.effect()))
             }
             TopCommand::Circuit(circuit, action @ CircuitAction::Ban) => {
                 let ban = VerdictRequest { circuit, verdict: Verdict::Banned, lifetime: BAN_TIME };
-                client::set_verdict(socket, &ban).map(|()| action.effect(circuit))
+                ban.send(socket).map(|()| action.effect(circuit))
             }
             TopCommand::Circuit(circuit, action @ CircuitAction::Close) => {
                 client::close_circuit(socket, circuit).map(|()| action.effect(circuit))

@@ -1,11 +1,12 @@
 //! The argument, the result and the errors of adding a service at run time.
 
-use std::io;
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::path::Path;
 
 use crate::change_lock::ChangeError;
 use crate::command::RunCommand;
 use crate::registry::ServiceShared;
+use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_config::builder::{ServiceBuilder, service_table};
 use rustbalance_config::{ConfigError, Problem};
 use rustbalance_onion::status::PublisherStatus;
@@ -34,57 +35,6 @@ pub struct AddedService {
     /// Whether to serve, drain or stop: one command for this service, and one for the whole
     /// process. Either command can end the service.
     commands: [watch::Receiver<RunCommand>; 2],
-}
-
-/// Why a service was not added or removed; nothing has changed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ServiceError {
-    /// The service's settings are wrong; one sentence for each problem.
-    #[error("{}", .0.join("\n"))]
-    Invalid(Vec<String>),
-    /// Another service has this name.
-    #[error("there is a service {0:?} already; choose another name")]
-    NameTaken(String),
-    /// Another service has this key.
-    #[error("this process serves the key's onion address already")]
-    AddressTaken,
-    /// The number of added services has reached `added_services_max`.
-    #[error("the limit of {0} added services is reached; remove one, or raise added_services_max")]
-    Full(usize),
-    /// Too many removed services still wait for their streams to end.
-    #[error("too many removed services still drain; try again in a minute")]
-    Draining,
-    /// The process is a node of a cluster.
-    #[error(
-        "a node of a cluster takes no service at run time, since the other nodes would not serve \
-         it; add it to the configuration of every node"
-    )]
-    InCluster,
-    /// The process runs no instance itself (it only uses C tor daemons or remote instances).
-    #[error("an added service needs an instance in this process; set [turbo] instances")]
-    NoInstance,
-    /// No added service has this name or address.
-    #[error("no added service has this name or address")]
-    Unknown,
-    /// The service to remove comes from the configuration.
-    #[error("this service is configured: remove it from the configuration, and reload")]
-    Configured,
-    /// The process is ending.
-    #[error("the process is ending")]
-    Ending,
-    /// An upgrade is in progress, in which this process is either the old or the new one.
-    #[error("an upgrade is under way; try again when it has ended")]
-    Upgrading,
-    /// The service's directory in the state directory cannot be written.
-    #[error("cannot write {}: {source}", path.display())]
-    Io {
-        /// The directory.
-        path: PathBuf,
-        /// The operating system's error.
-        #[source]
-        source: io::Error,
-    },
 }
 
 impl NewService {
@@ -173,17 +123,24 @@ impl AddedService {
 
 /// Returns the error for an invalid `[[service]]`. Line numbers are left out, since they refer to
 /// TOML text that was generated from the table, and that the caller has never seen.
-pub(super) fn invalid(error: &ConfigError) -> ServiceError {
+pub(super) fn invalid(error: &ConfigError) -> AdminError {
     let sentence = |Problem { key, reason, fix, .. }: &Problem| {
         format!("{}: {reason}; {fix}", key.trim_start_matches("service[0]."))
     };
-    ServiceError::Invalid(error.problems().iter().map(sentence).collect())
+    AdminError::invalid(error.problems().iter().map(sentence).collect())
 }
 
 /// Returns the error for a change that is refused because the process is upgrading or ending.
-pub(super) fn change_refused(error: ChangeError) -> ServiceError {
+pub(super) fn change_refused(error: ChangeError) -> AdminError {
     match error {
-        ChangeError::HandingOver => ServiceError::Upgrading,
-        _ => ServiceError::Ending,
+        ChangeError::HandingOver => {
+            let text = "an upgrade is under way; try again when it has ended";
+            AdminError::new(AdminErrorKind::Busy, text)
+        }
+        error => error.into(),
     }
+}
+
+pub(super) fn write_failed(directory: &Path, error: impl Display) -> AdminError {
+    AdminError::new(AdminErrorKind::Write, format!("cannot write {}: {error}", directory.display()))
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::RunCommand;
+use rustbalance_admin::http;
 use rustbalance_admin::http::token::Token;
-use rustbalance_admin::{StatusSource, http};
 use rustbalance_config::DASHBOARD_SOCKET;
 
 use super::AdminHandler;
@@ -19,7 +19,7 @@ impl AdminHandler {
     /// Serve the dashboard, once this process owns the state directory. Never returns: if the
     /// address cannot be bound, the onion services keep running, and the bind is retried. In an
     /// upgrade, the old process keeps the dashboard's port until the new one is ready.
-    pub(crate) async fn serve_dashboard(self: &Arc<AdminHandler>) {
+    pub(crate) async fn serve_dashboard(&self) {
         let ProcessContext { lifecycle, config, .. } = &*self.process;
         let Some(address) = config.admin.listen else {
             return std::future::pending().await;
@@ -29,13 +29,13 @@ impl AdminHandler {
         let serve_with_retries = async {
             let mut last_logged = (String::new(), false);
             loop {
-                let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
+                let commands = Arc::clone(&self.commands);
                 let draining = lifecycle.wait_until(|state| state.command() >= RunCommand::Drain);
                 let listen = (address, DASHBOARD_SOCKET);
                 let state_dir = self.process.state_dir.path();
                 let hosts = config.admin.hosts.clone();
                 let token = shared_token.clone();
-                let ended = http::serve(hosts, token, listen, state_dir, source, draining).await;
+                let ended = http::serve(hosts, token, listen, state_dir, commands, draining).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // While the old process runs, an error is expected and is logged at debug level.
                 // If it persists after that process has ended, it is logged again as an error.

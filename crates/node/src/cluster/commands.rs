@@ -8,7 +8,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::status::RouletteLevel;
 use rustbalance_admin::{
-    ClusterAnswer, ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand,
+    AdminError, AdminErrorKind, ClusterAnswer, ClusterCommand, ClusterVaultAnswer,
+    ClusterVaultCommand,
 };
 use rustbalance_cluster::command::{Name32, Rejection};
 use rustbalance_cluster::keys::vault::{CommandResults, LockOrWipe};
@@ -24,10 +25,14 @@ use crate::keys::transfer::NotTaken;
 use crate::limits;
 
 /// The future of a command's answer.
-type PendingAnswer<T> = BoxFuture<'static, Result<T, ClusterRefused>>;
+type PendingAnswer<T> = BoxFuture<'static, Result<T, AdminError>>;
 
-fn refused(error: impl std::error::Error) -> ClusterRefused {
-    ClusterRefused(error.to_string())
+fn refused(error: impl std::error::Error) -> AdminError {
+    AdminError::new(AdminErrorKind::Other, error.to_string())
+}
+
+fn keys_refused(error: impl std::error::Error) -> AdminError {
+    AdminError::new(AdminErrorKind::Key, error.to_string())
 }
 
 impl Cluster {
@@ -47,12 +52,12 @@ impl Cluster {
                 ClusterVaultCommand::Lock { all } => LockOrWipe::Lock(all),
                 ClusterVaultCommand::Wipe => LockOrWipe::Wipe,
                 ClusterVaultCommand::Approve { code } => {
-                    let nodes = vec![local_node.vault.approve(&code).await.map_err(refused)?];
+                    let nodes = vec![local_node.vault.approve(&code).await.map_err(keys_refused)?];
                     return Ok(ClusterVaultAnswer { nodes, ..ClusterVaultAnswer::default() });
                 }
             };
             let CommandResults { obeyed, unreached, unsealed, files_left } =
-                local_node.vault.command(command).await.map_err(refused)?;
+                local_node.vault.command(command).await.map_err(keys_refused)?;
             Ok(ClusterVaultAnswer { nodes: obeyed, unreached, unsealed, files_left })
         })
     }
@@ -68,7 +73,7 @@ impl Cluster {
         }
         self.on_cluster_thread(|local_node| async move {
             let nodes = local_node.vault.confirm_client(&onion, &name).await;
-            super::removals::judge("the client is removed", nodes).map_err(refused)
+            super::removals::judge("the client is removed", nodes).map_err(keys_refused)
         })
     }
 
@@ -76,13 +81,14 @@ impl Cluster {
     fn on_cluster_thread<T, F>(&self, work: impl FnOnce(Arc<LocalNode>) -> F) -> PendingAnswer<T>
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, ClusterRefused>> + Send + 'static,
+        F: Future<Output = Result<T, AdminError>> + Send + 'static,
     {
         let not_a_node = "this process is no node: write [cluster] enabled = true, and `listen`";
         let Some((local_node, thread)) =
             self.0.as_ref().and_then(|node| Some((node, node.thread.get()?)))
         else {
-            return futures::future::ready(Err(ClusterRefused(not_a_node.to_owned()))).boxed();
+            return futures::future::ready(Err(AdminError::new(AdminErrorKind::Other, not_a_node)))
+                .boxed();
         };
         let timeout = Duration::from_secs(limits::CLUSTER_COMMAND_SECONDS_MAX - 5);
         let work = work(Arc::clone(local_node));

@@ -6,9 +6,7 @@
 
 use std::error::Error;
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterGrant, ClusterRefused};
+use rustbalance_admin::{AdminError, AdminErrorKind, ClusterAnswer, ClusterCommand, ClusterGrant};
 use rustbalance_cluster::{files, ticket};
 use rustbalance_config::FullConfig;
 use rustbalance_config::node_settings::NodeSettings;
@@ -16,15 +14,15 @@ use rustbalance_config::node_settings::NodeSettings;
 use crate::wiring::Components;
 
 /// Carries out a cluster command. If the answer is a ticket that grants keys, adds the settings.
-pub(super) fn command(
+pub(super) async fn command(
     components: &Components,
     command: ClusterCommand,
-) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
+) -> Result<ClusterAnswer, AdminError> {
     let grants_keys =
         matches!(command, ClusterCommand::Ticket { grant, .. } if grant != ClusterGrant::None);
-    let answer = components.cluster.command(command);
+    let answer = components.cluster.command(command).await?;
     if !grants_keys {
-        return answer;
+        return Ok(answer);
     }
     let config = components.config.borrow().clone();
     let complete = move |ticket: String| {
@@ -33,12 +31,8 @@ pub(super) fn command(
             ticket
         })
     };
-    async move {
-        let text = answer.await?.text;
-        let text = tokio::task::spawn_blocking(move || text.map(complete)).await;
-        Ok(ClusterAnswer { text: text.map_err(|error| ClusterRefused(error.to_string()))? })
-    }
-    .boxed()
+    let text = tokio::task::spawn_blocking(move || answer.text.map(complete)).await;
+    Ok(ClusterAnswer { text: text.map_err(|error| AdminError::new(AdminErrorKind::Other, error))? })
 }
 
 fn with_settings(text: &str, config: &FullConfig) -> Result<String, Box<dyn Error>> {

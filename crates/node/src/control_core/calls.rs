@@ -1,16 +1,18 @@
 //! Carries the async calls of an embedding program to the control core. They run there as the
 //! admin socket's requests do, so the program needs no particular runtime.
 
+use std::sync::Arc;
+
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rustbalance_admin::Administered;
 use rustbalance_runtime as runtime;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::admin_handler::AdminHandler;
 use crate::error::{Error, ErrorKind};
 use crate::limits;
 
-type QueuedCall = Box<dyn FnOnce(&AdminHandler) -> BoxFuture<'static, ()> + Send>;
+type QueuedCall = Box<dyn FnOnce(Arc<dyn Administered>) -> BoxFuture<'static, ()> + Send>;
 
 /// The program's end of the queue.
 #[derive(Clone)]
@@ -32,7 +34,7 @@ impl CallSender {
     /// If the control core ends first.
     pub(crate) async fn call<F>(
         &self,
-        work: impl FnOnce(&AdminHandler) -> F + Send + 'static,
+        work: impl FnOnce(Arc<dyn Administered>) -> F + Send + 'static,
     ) -> Result<F::Output, Error>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -40,7 +42,7 @@ impl CallSender {
         let ended = || Error::new(ErrorKind::Busy, vec!["the services have ended".to_owned()]);
         let (reply, output) = oneshot::channel();
         let call: QueuedCall =
-            Box::new(|handler| work(handler).map(|output| drop(reply.send(output))).boxed());
+            Box::new(|process| work(process).map(|output| drop(reply.send(output))).boxed());
         self.0.send(call).await.map_err(|_| ended())?;
         output.await.map_err(|_| ended())
     }
@@ -48,9 +50,9 @@ impl CallSender {
 
 impl CallReceiver {
     /// Starts each call as a task. Never returns.
-    pub(crate) async fn serve(mut self, handler: &AdminHandler) {
+    pub(crate) async fn serve(mut self, process: Arc<dyn Administered>) {
         while let Some(call) = self.0.recv().await {
-            runtime::spawn(call(handler));
+            runtime::spawn(call(Arc::clone(&process)));
         }
         std::future::pending().await
     }

@@ -1,12 +1,11 @@
 //! Carries out the control port's commands, such as `ADD_ONION`, in this process. The server in the
 //! crate `torcontrol` parses each command, and calls the trait [`Controlled`].
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::command::ChangeKind;
-use crate::keys::vault::on_own_thread;
+use rustbalance_admin::{AdminCommand, AdminError, AdminErrorKind, Administered};
 use rustbalance_torcontrol::{
     AddOnionError, AddedOnion, ControlEvent, Controlled, ListedOnion, NetworkState, OnionRequest,
 };
@@ -15,31 +14,14 @@ use rustbalance_vault::OnionAddress;
 use tokio::sync::broadcast;
 
 use super::add_onion::new_service;
-use crate::added::ServiceError;
-use crate::admin_handler::AdminHandler;
+use crate::commands::{CommandRunner, blocking};
 use crate::lifecycle::context::ProcessContext;
-use crate::reload_queue::{ReloadQueue, request_reload};
 use crate::wiring::Components;
-
-/// Why a command of the control port was not carried out.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ControlCommandError {
-    #[error(transparent)]
-    Service(#[from] ServiceError),
-    #[error(transparent)]
-    Thread(#[from] io::Error),
-    /// In an upgrade, a request to the old process has failed.
-    #[error("{0}")]
-    OldProcess(String),
-    #[error("the configuration was not applied; the log says why")]
-    NotApplied,
-}
 
 /// The parts of this process on which the control port's commands act.
 pub(super) struct ControlledProcess {
     pub(super) process: Arc<ProcessContext>,
-    pub(super) admin_handler: Arc<AdminHandler>,
-    pub(super) reloads: ReloadQueue,
+    pub(super) commands: Arc<CommandRunner>,
 }
 
 /// Returns the state of the network, as the control core's Tor stack sees it.
@@ -50,7 +32,7 @@ pub(super) fn network_state(components: &Components) -> NetworkState {
 }
 
 impl Controlled for ControlledProcess {
-    type Error = ControlCommandError;
+    type Error = AdminError;
 
     fn is_single_onion(&self) -> bool {
         self.process.components.registry.common().is_single_onion
@@ -65,21 +47,15 @@ impl Controlled for ControlledProcess {
     }
 
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
-        let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
         let service = new_service(request, &self.process.config.control.defaults);
-        let added_services = Arc::clone(&self.process.components.added);
-        let result = on_own_thread(move || added_services.add(service)).await;
-        match result.map_err(|error| refused(&error))? {
-            Ok(mut service) => {
-                let address = service.onion().parse().expect("a service has an onion address");
-                Ok(AddedOnion { address, new_key: service.take_key() })
-            }
-            Err(ServiceError::AddressTaken) => Err(AddOnionError::Collision),
-            Err(ServiceError::Invalid(problems)) => {
-                Err(AddOnionError::Invalid(problems.join(". ")))
-            }
-            Err(error) => Err(refused(&error)),
-        }
+        let added = blocking(&self.process.components.added, |added| added.add(service)).await;
+        let mut service = added.map_err(|error| match error.kind {
+            AdminErrorKind::AddressTaken => AddOnionError::Collision,
+            AdminErrorKind::Invalid => AddOnionError::Invalid(error.problems.join(". ")),
+            _ => AddOnionError::Refused(error.to_string()),
+        })?;
+        let address = service.onion().parse().expect("a service has an onion address");
+        Ok(AddedOnion { address, new_key: service.take_key() })
     }
 
     /// Lists the services that were added at run time.
@@ -87,26 +63,27 @@ impl Controlled for ControlledProcess {
         self.process.components.added.addresses()
     }
 
-    async fn remove(&self, address: OnionAddress) -> Result<(), ControlCommandError> {
-        let added_services = Arc::clone(&self.process.components.added);
-        Ok(on_own_thread(move || added_services.remove_after_streams(&address.to_string()))
-            .await??)
+    async fn remove(&self, address: OnionAddress) -> Result<(), AdminError> {
+        let added = &self.process.components.added;
+        blocking(added, move |added| added.remove_after_streams(&address.to_string())).await
     }
 
-    async fn close_circuit(&self, number: u32) -> Result<bool, ControlCommandError> {
-        let circuit = circuit_number::id(number);
-        // During an upgrade the circuit may belong to the old process.
-        let closed = self.admin_handler.close_in_either_process(circuit).await;
-        closed.map_err(ControlCommandError::OldProcess)
+    async fn close_circuit(&self, number: u32) -> Result<bool, AdminError> {
+        let process: &dyn Administered = &*self.commands;
+        process.ask(AdminCommand::CloseCircuit, circuit_number::id(number)).await
     }
 
     fn can_reload(&self) -> bool {
-        self.reloads.is_some()
+        self.commands.can_reload()
     }
 
-    async fn reload(&self) -> Result<(), ControlCommandError> {
-        let answer = request_reload(self.reloads.clone()).await.ok_or(ServiceError::Ending)?;
-        if answer.problems.is_empty() { Ok(()) } else { Err(ControlCommandError::NotApplied) }
+    async fn reload(&self) -> Result<(), AdminError> {
+        let process: &dyn Administered = &*self.commands;
+        if process.ask(AdminCommand::Reload, ()).await?.problems.is_empty() {
+            return Ok(());
+        }
+        let text = "the configuration was not applied; the log says why";
+        Err(AdminError::new(AdminErrorKind::Config, text))
     }
 
     fn network(&self) -> NetworkState {

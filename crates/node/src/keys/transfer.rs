@@ -84,13 +84,11 @@ impl VaultObserver for Weak<KeyTransfer> {
         cluster_vault(self).is_some_and(|vault| vault.note_unlock())
     }
 
-    #[cfg(feature = "admin")]
     fn resends_keys(&self, service: &ServiceShared) -> bool {
         self.upgrade().is_some_and(|keys| keys.receiving_service(service.name()).is_some())
             && cluster_vault(self).is_some_and(|vault| vault.has_own_grant(&service.onion))
     }
 
-    #[cfg(feature = "admin")]
     fn nodes_with_plain_keys(&self) -> Vec<String> {
         cluster_vault(self).map(|vault| vault.nodes_with_plain_keys()).unwrap_or_default()
     }

@@ -18,7 +18,6 @@ pub mod provided;
 mod removal;
 pub mod renewal;
 mod room;
-#[cfg(feature = "admin")]
 mod seal;
 
 use std::collections::BTreeMap;
@@ -111,11 +110,9 @@ pub(crate) trait VaultObserver: Send + Sync {
     fn unlocked(&self) -> bool;
 
     /// Whether another node sends this service's credentials again after a restart.
-    #[cfg(feature = "admin")]
     fn resends_keys(&self, service: &ServiceShared) -> bool;
 
     /// Returns the names of the other nodes that are not known to be without plain keys.
-    #[cfg(feature = "admin")]
     fn nodes_with_plain_keys(&self) -> Vec<String>;
 }
 
@@ -422,7 +419,6 @@ impl Vault {
     }
 
     /// Returns the names of the services with a sealed file, if there are some and none is locked.
-    #[doc(hidden)]
     pub fn opened_files(&self) -> Option<Vec<String>> {
         let is_open = self.registry.all().iter().all(|shared| !shared.is_locked());
         Some(self.services_with_sealed_file()).filter(|names| is_open && !names.is_empty())

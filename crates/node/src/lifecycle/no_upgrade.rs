@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::registry::ServiceRegistry;
+use rustbalance_admin::Revocation;
 use rustbalance_config::FullConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
@@ -13,9 +14,18 @@ use super::context::ProcessContext;
 use crate::added::CheckedService;
 
 pub(crate) type Predecessor = Infallible;
-pub(crate) type OldProcess = Infallible;
 
-pub(crate) enum TakeOver {}
+pub(crate) enum OldProcess {}
+
+impl OldProcess {
+    pub(crate) async fn send(self: Arc<Self>, _: Revocation) -> Result<bool, Infallible> {
+        match *self {}
+    }
+}
+
+pub(crate) struct TakeOver {
+    pub(crate) old_process: Option<Arc<OldProcess>>,
+}
 
 impl TakeOver {
     pub(crate) fn connect(predecessor: &Predecessor, _: &Arc<ProcessContext>) -> TakeOver {

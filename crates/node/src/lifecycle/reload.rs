@@ -34,6 +34,7 @@ use crate::wiring::Components;
 /// A service is in no list if only its ports, backends or circuit limits have changed. A service
 /// that keeps its name and gets another key is in both `added` and `removed`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Changes {
     /// Services with a new onion address. Clients reach them once their descriptors are published.
     pub added: Vec<String>,
@@ -43,6 +44,8 @@ pub struct Changes {
     pub removed: Vec<String>,
     /// Whether a `[[listen]]` socket was opened or closed.
     pub listeners: bool,
+    /// The numbers of instances that change from or to 0, and so only at a restart, by their keys.
+    pub deferred: Vec<String>,
 }
 
 impl Components {
@@ -128,14 +131,15 @@ impl Components {
         // whose number it changes: in-process instances, or C tor daemons (`Engine::Ctor`).
         let options = turbo_options(&workload(config));
         if turbo.engine() != options.map(|options| options.engine) {
-            notify(Notice::Warning(restart::zero_notice("[turbo] instances")));
+            changes.deferred.push("[turbo] instances".to_owned());
         } else if let Some(options) = options {
             turbo.configure(options);
         }
         let has_fixed_daemons = turbo.engine() != Some(Engine::Ctor);
         if has_fixed_daemons && !self.daemons.set_wanted_count(config.ctor.instances) {
-            notify(Notice::Warning(restart::zero_notice("[ctor] instances")));
+            changes.deferred.push("[ctor] instances".to_owned());
         }
+        changes.deferred.iter().for_each(|key| notify(Notice::Warning(restart::zero_notice(key))));
         // Listeners change after the services, since they forward clients to the services.
         changes.listeners = listeners.apply(listens).map_err(listen_error)?;
         listeners.update_daemon_listeners().map_err(listen_error)?;

@@ -26,8 +26,8 @@ mod take_over;
 mod version;
 
 pub(crate) use rustbalance_admin::revocations::OldProcess;
-use rustbalance_admin::services::{self, InheritedService};
 pub(crate) use rustbalance_admin::upgrade::Predecessor;
+use rustbalance_admin::{InheritedService, client};
 use rustbalance_config::FullConfig;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_tor::ArtiSettings;
@@ -81,9 +81,9 @@ pub(crate) fn import_services(
     };
     let import = || -> Result<Vec<_>, Box<dyn std::error::Error>> {
         // First the detached services, then the services that end with a controller's connection.
-        let mut services = services::inherit(&config.admin_socket(), false)?;
+        let mut services = client::inherit_services(&config.admin_socket(), false)?;
         if config.control.listen.is_some() {
-            services.extend(services::inherit(&config.admin_socket(), true)?);
+            services.extend(client::inherit_services(&config.admin_socket(), true)?);
         }
         services.into_iter().map(check).collect()
     };

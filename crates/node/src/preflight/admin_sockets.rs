@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use rustbalance_admin::http::token::{Token, TokenError};
-use rustbalance_admin::{AdminError, http};
+use rustbalance_admin::{BindFailure, http};
 use rustbalance_config::FullConfig;
 use rustbalance_types::socket_file;
 use rustbalance_types::state_dir::StateDirError;
@@ -27,7 +27,7 @@ pub(crate) fn running_process_problem(config: &FullConfig) -> Option<String> {
     let socket = config.admin_socket();
     let in_state_dir = is_socket_in_state_dir(config);
     match rustbalance_admin::check(&socket, in_state_dir) {
-        Err(error @ AdminError::InUse { .. }) => Some(error.to_string()),
+        Err(error) if matches!(error.failure, BindFailure::InUse) => Some(error.to_string()),
         Ok(()) if in_state_dir && has_listener(&socket) => {
             Some(StateDirError::InUse { path: config.state_dir.clone() }.to_string())
         }

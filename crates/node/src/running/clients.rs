@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_admin::{ClientsAnswer, ClientsCommand};
+use rustbalance_admin::{AdminCommand, ClientsAnswer, ClientsCommand};
 
 use super::Running;
-use crate::commands;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 use crate::notice::Notice;
-use crate::wiring::Components;
 
 /// # Authorized clients
 ///
@@ -19,13 +17,13 @@ impl Running {
     /// Returns the public key of each authorized client of `service`, by the client's name.
     ///
     /// # Errors
-    /// [`ErrorKind::Key`] if there is no such private service.
+    /// [`ErrorKind::Key`](crate::ErrorKind) if there is no such private service.
     pub async fn authorized_clients(
         &self,
         service: &str,
     ) -> Result<BTreeMap<String, String>, Error> {
         let command = ClientsCommand::List { service: Some(service.to_owned()) };
-        let clients = self.command_clients(command).await?.clients;
+        let clients = self.ask(AdminCommand::Clients, command).await?.clients;
         Ok(clients.into_iter().map(|client| (client.name, client.key)).collect())
     }
 
@@ -33,7 +31,7 @@ impl Running {
     /// and the key in Base32.
     ///
     /// # Errors
-    /// [`ErrorKind::Key`] if the service, the name or the key is refused.
+    /// [`ErrorKind::Key`](crate::ErrorKind) if the service, the name or the key is refused.
     pub async fn authorize_client(
         &self,
         service: &str,
@@ -43,15 +41,15 @@ impl Running {
         let service = Some(service.to_owned());
         let key = public_key.to_owned();
         let command = ClientsCommand::Add { service, name: name.to_owned(), key };
-        self.command_clients(command).await.map(warnings)
+        self.ask(AdminCommand::Clients, command).await.map(warnings)
     }
 
     /// Revoke a client's authorization. `disconnect` shuts the client out, by closing the circuits
     /// of all clients: the service cannot tell them apart. `false` is `--keep-circuits`.
     ///
     /// # Errors
-    /// [`ErrorKind::Key`] if there is no such client. Also if the client is revoked, but a disk
-    /// does not have that yet; the message then says so.
+    /// [`ErrorKind::Key`](crate::ErrorKind) if there is no such client. Also if the client is
+    /// revoked, but a disk does not have that yet; the message then says so.
     pub async fn revoke_client(
         &self,
         service: &str,
@@ -60,15 +58,7 @@ impl Running {
     ) -> Result<Vec<Notice>, Error> {
         let service = Some(service.to_owned());
         let command = ClientsCommand::Remove { service, name: name.to_owned(), disconnect };
-        self.command_clients(command).await.map(warnings)
-    }
-
-    async fn command_clients(&self, command: ClientsCommand) -> Result<ClientsAnswer, Error> {
-        let components = Components::clone(&self.components);
-        let answer = self.call(ErrorKind::Key, |handler| {
-            commands::clients(components, handler.running_old_process(), command)
-        });
-        answer.await
+        self.ask(AdminCommand::Clients, command).await.map(warnings)
     }
 }
 

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use rustbalance_admin::status::RouletteLevel;
-use rustbalance_admin::{ClusterCommand, ClusterGrant, SecretText, SwapRefused, SwapRequest};
+use rustbalance_admin::{AdminCommand, ClusterCommand, ClusterGrant, SecretText, SwapRequest};
 
 use super::Running;
-use crate::commands;
 use crate::error::{Error, ErrorKind};
 use crate::notice::Notice;
 
@@ -100,12 +99,8 @@ impl Running {
     /// [`ErrorKind::Config`] if there is no such instance. Otherwise the error is transient.
     pub fn swap_instance(&self, service: &str, instance: u16) -> Result<(), Error> {
         let request = SwapRequest { instance, service: Some(service.to_owned()) };
-        let swapped = self.components.hydra.swap(&self.components.registry, &request);
-        swapped.map(drop).map_err(|refused| match refused {
-            SwapRefused::Unknown => Error::from_cause(ErrorKind::Config, refused),
-            SwapRefused::Ending => Error::from_cause(ErrorKind::Busy, refused).transient(),
-            SwapRefused::NotNow { .. } => Error::from_cause(ErrorKind::Other, refused).transient(),
-        })
+        self.components.hydra.swap(&self.components.registry, &request)?;
+        Ok(())
     }
 
     /// Set how often the whole cluster draws its published nodes. The level outlives a restart. A
@@ -119,9 +114,7 @@ impl Running {
 
     /// Returns the text of the command's answer, if it has one.
     async fn command_cluster(&self, command: ClusterCommand) -> Result<Option<String>, Error> {
-        let components = self.components.clone();
-        let answer = self.call(ErrorKind::Other, move |_| commands::cluster(&components, command));
-        Ok(answer.await?.text)
+        Ok(self.ask(AdminCommand::Cluster, command).await?.text)
     }
 }
 

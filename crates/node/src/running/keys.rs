@@ -1,10 +1,8 @@
 //! The methods of [`Running`] for the keys: those of this process, and those of all nodes.
 
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
-use crate::keys::vault::VaultError;
-use rustbalance_admin::ClusterVaultCommand;
+use rustbalance_admin::{AdminCommand, AdminError, ClusterVaultCommand};
 use rustbalance_vault::MasterKey;
 use rustbalance_vault::sealed::Passphrase;
 
@@ -22,9 +20,7 @@ impl Running {
     /// [`ErrorKind::Key`] if the service has another address, a key file, or a grant of
     /// credentials only. [`ErrorKind::Busy`] in the old process of an upgrade.
     pub fn provide_key(&self, service: &str, key: MasterKey) -> Result<(), Error> {
-        let begun = self.components.change_lock.begin();
-        let _one_at_a_time =
-            begun.map_err(|error| Error::from_cause(ErrorKind::Busy, error).transient())?;
+        let _one_at_a_time = self.components.change_lock.begin().map_err(AdminError::from)?;
         let config = self.components.config.borrow().clone();
         check_provided_key(&config, service, &key)?;
         let provided = self.components.vault.provide(service, key);
@@ -39,29 +35,28 @@ impl Running {
     /// more.
     ///
     /// # Errors
-    /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]. [`VaultError::Left`] means
-    /// that the keys are locked, but a file could not be removed.
-    pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, VaultError> {
-        self.components.vault.lock(all)
+    /// [`ErrorKind::Key`] if no key is sealed, and [`ErrorKind::Busy`] in an upgrade.
+    /// [`ErrorKind::StateDir`] means that the keys are locked, but a file could not be removed.
+    pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, Error> {
+        Ok(self.components.vault.lock(all).map_err(AdminError::from)?)
     }
 
     /// Open the locked keys with `passphrase`, or else as `[vault] unlock` says. Returns the names
     /// of the services whose keys are now open. Blocks for about a second for each service.
     ///
     /// # Errors
-    /// [`VaultError`], if no key was opened.
-    pub fn unlock_keys(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
-        self.components.vault.unlock(passphrase)
+    /// If no key was opened.
+    pub fn unlock_keys(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, Error> {
+        Ok(self.components.vault.unlock(passphrase).map_err(AdminError::from)?)
     }
 
     /// Lock the sealed keys and delete their files, as `rustbalance vault wipe` does. Returns the
     /// deleted paths. Without a backup, the onion addresses are lost for good.
     ///
     /// # Errors
-    /// As [`Running::lock_keys`]. [`VaultError::Left`] means that a file could not be removed; all
-    /// other files are deleted then.
-    pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, VaultError> {
-        self.components.vault.wipe()
+    /// As [`Running::lock_keys`]. If a file could not be removed, all other files are deleted.
+    pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, Error> {
+        Ok(self.components.vault.wipe().map_err(AdminError::from)?)
     }
 
     /// As [`Running::lock_keys`], on every node of the cluster.
@@ -90,32 +85,8 @@ impl Running {
         self.command_vaults(ClusterVaultCommand::Approve { code: code.to_owned() }).await
     }
 
-    /// Whether another node of the cluster may be about to open keys that are locked since the
-    /// start. Is `false` after a minute at the latest.
-    #[doc(hidden)]
-    pub fn expects_keys(&self) -> bool {
-        self.components.cluster.expects_keys()
-    }
-
-    /// Returns a file descriptor that passes the decrypted keys to the new process of an upgrade
-    /// (`Unlocker::with_inherited`); `None` if no sealed key is open. Any process that has the
-    /// descriptor can read the keys.
-    ///
-    /// # Errors
-    /// The operating system's error.
-    #[doc(hidden)]
-    pub fn open_keys(&self) -> std::io::Result<Option<OwnedFd>> {
-        let vault = &self.components.vault;
-        // While this guard lives, the operator cannot lock the keys.
-        let key_locks = vault.lock_count();
-        self.control.lifecycle.update(|machine| machine.keys_exported(*key_locks));
-        vault.unlocker().hand_over()
-    }
-
     async fn command_vaults(&self, command: ClusterVaultCommand) -> Result<(), Error> {
-        let cluster = self.components.cluster.clone();
-        let answer = self.call(ErrorKind::Key, move |_| cluster.command_vault(command)).await?;
-        let failures = answer.failures();
+        let failures = self.ask(AdminCommand::ClusterVault, command).await?.failures();
         if failures.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Key, failures)) }
     }
 }

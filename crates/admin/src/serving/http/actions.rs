@@ -16,8 +16,8 @@ use super::site::Site;
 use crate::status::{RouletteLevel, TurboStatus};
 use crate::traffic::{BAN_TIME, CircuitAction};
 use crate::{
-    BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand, Verdict,
-    VerdictRequest, revocations,
+    AdminCommand, AdminError, BackendCommand, BackendRequest, ClusterCommand, SwapRequest,
+    TurboCommand, Verdict, VerdictRequest,
 };
 
 /// `POST /actions/turbo` sets the number of in-process instances. The field `enabled` is `on` or
@@ -38,12 +38,12 @@ pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> 
             return refuse(&site, &fields, "The number of instances is not valid.");
         }
     };
-    redirect(&site, &fields, apply_turbo(&site, command))
+    redirect(&site, &fields, apply_turbo(&site, command).await)
 }
 
 /// `POST /actions/turbo/reset` returns to the configured number of instances.
 pub(super) async fn turbo_reset(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
-    redirect(&site, &fields, apply_turbo(&site, TurboCommand::Reset))
+    redirect(&site, &fields, apply_turbo(&site, TurboCommand::Reset).await)
 }
 
 /// `POST /actions/backend` takes a backend out of service, or puts it back. The fields are
@@ -79,9 +79,9 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
         port,
         order: command,
     };
-    let notice = match revocations::command_backend(&*site.source, request).await {
+    let notice = match site.process.ask(AdminCommand::Backend, request).await {
         Ok(_) => ActionNotice::Done(format!("{address} {}.", command.effect())),
-        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+        Err(error) => unchanged(&error),
     };
     redirect(&site, &fields, notice)
 }
@@ -103,9 +103,9 @@ pub(super) async fn circuit(State(site): State<Arc<Site>>, fields: FormFields) -
     let was_open = match action {
         CircuitAction::Ban => {
             let request = VerdictRequest { circuit, verdict: Verdict::Banned, lifetime: BAN_TIME };
-            revocations::set_verdict(&*site.source, &request).await
+            site.process.ask(AdminCommand::SetVerdict, request).await
         }
-        CircuitAction::Close => revocations::close_circuit(&*site.source, circuit).await,
+        CircuitAction::Close => site.process.ask(AdminCommand::CloseCircuit, circuit).await,
     };
     let notice = match was_open {
         Ok(true) => ActionNotice::Done(action.effect(circuit)),
@@ -130,9 +130,9 @@ pub(super) async fn swap(State(site): State<Arc<Site>>, fields: FormFields) -> R
         return confirm(&fields, &text, "/actions/swap", &["service", "instance"]);
     }
     let request = SwapRequest { instance, service: Some(service.to_owned()) };
-    let notice = match site.source.swap(&request) {
+    let notice = match site.process.ask(AdminCommand::Swap, request).await {
         Ok(_) => ActionNotice::Done(format!("A standby takes the place of instance {instance}.")),
-        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+        Err(error) => unchanged(&error),
     };
     redirect(&site, &fields, notice)
 }
@@ -156,9 +156,10 @@ pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) 
         };
         return confirm(&fields, text, "/actions/roulette", &["level"]);
     }
-    let notice = match site.source.order_cluster(ClusterCommand::Roulette { level }).await {
+    let command = ClusterCommand::Roulette { level };
+    let notice = match site.process.ask(AdminCommand::Cluster, command).await {
         Ok(_) => ActionNotice::Done("The cluster has changed the Roulette level.".to_owned()),
-        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+        Err(error) => unchanged(&error),
     };
     redirect(&site, &fields, notice)
 }
@@ -174,14 +175,18 @@ fn confirm(fields: &FormFields, text: &str, action: &str, names: &[&str]) -> Res
 }
 
 /// Applies a [`TurboCommand`], and returns the notice that reports its result.
-fn apply_turbo(site: &Site, command: TurboCommand) -> ActionNotice {
-    let text = match site.source.order_turbo(command) {
+async fn apply_turbo(site: &Site, command: TurboCommand) -> ActionNotice {
+    let text = match site.process.ask(AdminCommand::Turbo, command).await {
         Ok(TurboStatus { enabled: false, .. }) => "Turbo is off: one instance serves.".to_owned(),
         Ok(TurboStatus { instances: 1, .. }) => "Turbo is on, with one instance.".to_owned(),
         Ok(TurboStatus { instances, .. }) => format!("Turbo is on, with {instances} instances."),
-        Err(refused) => return ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+        Err(error) => return unchanged(&error),
     };
     ActionNotice::Done(text)
+}
+
+fn unchanged(error: &AdminError) -> ActionNotice {
+    ActionNotice::Refused(format!("Nothing has changed: {error}."))
 }
 
 /// Redirect to the dashboard, which shows `reason` as the cause of a refusal.

@@ -36,7 +36,7 @@ pub(super) async fn refresh(site: &Site) {
     loop {
         let now = ticks.tick().await.into_std();
         if sampled_at.is_none_or(|at| now.saturating_duration_since(at) >= sample_interval) {
-            let status = site.source.status();
+            let status = site.process.status();
             let mut history = site.history.lock();
             history.note(clock::wall(), &status);
             sampled_at = Some(now);

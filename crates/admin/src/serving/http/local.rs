@@ -29,7 +29,7 @@ use super::connections::with_write_timeout;
 use super::refusal::Refusal;
 use super::site::Site;
 use super::{api, middleware, routes};
-use crate::{StatusSource, limits};
+use crate::{Administered, limits};
 
 /// The routes of the admin socket. Built once, since building them also generates the OpenAPI
 /// document.
@@ -68,8 +68,8 @@ pub(crate) async fn is_http(stream: &UnixStream) -> io::Result<bool> {
 ///
 /// # Errors
 /// When the connection fails, or takes too long.
-pub(crate) async fn answer(stream: UnixStream, source: Arc<dyn StatusSource>) -> io::Result<()> {
-    let routes = ROUTES.clone().with_state(Arc::new(Site::local(source)));
+pub(crate) async fn answer(stream: UnixStream, process: Arc<dyn Administered>) -> io::Result<()> {
+    let routes = ROUTES.clone().with_state(Arc::new(Site::local(process)));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_secs(limits::HTTP_HEAD_SECONDS_MAX))

@@ -4,6 +4,8 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
+use crate::{AdminError, AdminErrorKind};
+
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
 
 /// Why a request was refused.
@@ -34,6 +36,24 @@ impl Refusal {
         let detail = "the token is missing or wrong; send `Authorization: Bearer TOKEN` with the \
                       token that `rustbalance admin token` prints";
         Refusal::new(StatusCode::UNAUTHORIZED, detail)
+    }
+}
+
+impl From<AdminError> for Refusal {
+    fn from(error: AdminError) -> Refusal {
+        let status = match error.kind {
+            AdminErrorKind::Invalid => StatusCode::BAD_REQUEST,
+            AdminErrorKind::NotFound => StatusCode::NOT_FOUND,
+            AdminErrorKind::Write => StatusCode::INTERNAL_SERVER_ERROR,
+            AdminErrorKind::AddressTaken
+            | AdminErrorKind::Config
+            | AdminErrorKind::Key
+            | AdminErrorKind::Busy
+            | AdminErrorKind::NotYet
+            | AdminErrorKind::NotStored
+            | AdminErrorKind::Other => StatusCode::CONFLICT,
+        };
+        Refusal::new(status, error.to_string())
     }
 }
 

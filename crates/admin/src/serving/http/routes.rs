@@ -19,7 +19,7 @@ use super::pages::{self, PageView};
 use super::refusal::Refusal;
 use super::site::Site;
 use super::{actions, api, live};
-use crate::{limits, metrics};
+use crate::{AdminCommand, limits, metrics};
 
 /// The error text of a 405 answer.
 pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
@@ -86,9 +86,13 @@ async fn watch(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> 
 }
 
 /// `GET /circuits`
-async fn circuits(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
-    let listed = site.source.busiest_circuits(limits::LISTED_CIRCUITS_DEFAULT.into());
-    Html(pages::busiest_circuits(&listed, &browser.csrf).into_string())
+async fn circuits(
+    browser: Browser,
+    State(site): State<Arc<Site>>,
+) -> Result<Html<String>, Refusal> {
+    let count = limits::LISTED_CIRCUITS_DEFAULT;
+    let listed = site.process.ask(AdminCommand::ListCircuits, count).await?;
+    Ok(Html(pages::busiest_circuits(&listed, &browser.csrf).into_string()))
 }
 
 /// `GET /login`
@@ -143,7 +147,7 @@ async fn scrape_metrics(
     let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let open_metrics =
         accepts.into_iter().any(|accept| accept.contains("application/openmetrics-text"));
-    let (media_type, text) = metrics::render(&*site.source, open_metrics);
+    let (media_type, text) = metrics::render(site.process.status(), open_metrics);
     let headers = [(header::CONTENT_TYPE, media_type.as_str()), (header::VARY, "accept")];
     Ok((headers, text).into_response())
 }
@@ -151,9 +155,9 @@ async fn scrape_metrics(
 impl Site {
     /// Call `render` with a fresh snapshot of the dashboard's data.
     pub(super) fn with_view<T>(&self, render: impl FnOnce(&PageView<'_>) -> T) -> T {
-        let status = self.source.status();
-        let published = self.source.descriptors();
-        let events = self.source.events(0);
+        let status = self.process.status();
+        let published = self.process.descriptors();
+        let events = self.process.events(0);
         let history = self.history.lock();
         let view =
             PageView { status: &status, published: &published, history: &history, events: &events };
@@ -168,7 +172,7 @@ impl Site {
         match *cached {
             Some((at, ready)) if now.saturating_duration_since(at) < max_age => ready,
             _ => {
-                let ready = self.source.status().is_ready();
+                let ready = self.process.status().is_ready();
                 *cached = Some((now, ready));
                 ready
             }

@@ -14,13 +14,13 @@ use super::guesses::Guesses;
 use super::logins::Logins;
 use super::pages::History;
 use super::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError};
+use crate::Administered;
 use crate::limits;
-use crate::serving::StatusSource;
 
 /// The state that all requests share. Only the control core uses it.
 pub(super) struct Site {
     /// The running process: it provides the status, and applies commands.
-    pub(super) source: Arc<dyn StatusSource>,
+    pub(super) process: Arc<dyn Administered>,
     /// The listening address, which a request's `Host` header has to match.
     pub(super) address: SocketAddr,
     /// Further names that are accepted in the `Host` header.
@@ -46,9 +46,9 @@ pub(super) struct Site {
 impl Site {
     /// Returns the state for a request on the admin socket. Such a request needs no token, so the
     /// tokens are random values that no client knows.
-    pub(super) fn local(source: Arc<dyn StatusSource>) -> Site {
+    pub(super) fn local(process: Arc<dyn Administered>) -> Site {
         Site {
-            source,
+            process,
             address: SocketAddr::from(([127, 0, 0, 1], 0)),
             hosts: Vec::new(),
             admin_token: Token::random(),
@@ -67,13 +67,13 @@ impl Site {
     pub(super) fn new(
         address: SocketAddr,
         state_dir: &Path,
-        source: Arc<dyn StatusSource>,
+        process: Arc<dyn Administered>,
     ) -> Result<Site, TokenError> {
         Ok(Site {
             address,
             admin_token: Token::load_or_make(&state_dir.join(ADMIN_TOKEN))?,
             metrics_token: Token::load_or_make(&state_dir.join(METRICS_TOKEN))?,
-            ..Site::local(source)
+            ..Site::local(process)
         })
     }
 }

@@ -10,92 +10,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use rustbalance_types::sync::Mutex;
 use tokio::net::TcpListener;
 
 use super::connections::HttpListener;
 use super::site::Site;
 use super::token::Token;
 use super::{listen_for_onion, serve_on};
-use crate::serving::tests::sample;
-use crate::status::{EventStatus, FullStatus, TurboStatus, VerifiedStatus};
-use crate::{BackendRequest, CircuitId, StatusSource, TurboCommand, TurboRefused, VerdictRequest};
+use crate::serving::tests::SampleProcess;
 
 /// The token of `metrics_token_file`.
 const SHARED_TOKEN: &str = "shared-by-all-nodes-AAAAAAAAAAAAAAAAAAAAAAA";
-
-/// A service that remembers its commands.
-#[derive(Default)]
-struct Sample {
-    commands: Mutex<Vec<String>>,
-}
-
-impl Sample {
-    fn note(&self, command: String) {
-        self.commands.lock().push(command);
-    }
-}
-
-impl StatusSource for Sample {
-    fn status(&self) -> FullStatus {
-        sample()
-    }
-
-    fn order_turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
-        match command {
-            TurboCommand::Set(0 | 100..) => Err(TurboRefused::OutOfBounds { most: 99 }),
-            _ => {
-                self.note(format!("{command:?}"));
-                let mut turbo = TurboStatus::default();
-                turbo.enabled = true;
-                turbo.instances = 4;
-                Ok(turbo)
-            }
-        }
-    }
-
-    fn events(&self, after: u64) -> Vec<EventStatus> {
-        let event = |number| EventStatus {
-            number,
-            at: "2026-01-01T00:00:00Z".to_owned(),
-            level: "info".to_owned(),
-            service: None,
-            text: "something".to_owned(),
-        };
-        (after + 1..=3).map(event).collect()
-    }
-
-    fn order_backend(&self, request: &BackendRequest) -> usize {
-        let known = request.address == "127.0.0.1:8080";
-        if known {
-            self.note(format!("{:?} {:?} {:?}", request.order, request.service, request.port));
-        }
-        usize::from(known)
-    }
-
-    fn set_verdict(&self, request: &VerdictRequest) -> usize {
-        usize::from(request.circuit == CircuitId { instance: 1, serial: 42 })
-    }
-
-    fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
-        futures::future::ready(circuit == CircuitId { instance: 1, serial: 42 }).boxed()
-    }
-
-    fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
-        assert_ne!(service.as_deref(), Some("defect"), "as a defect of ours would");
-        let known = service.is_none_or(|name| name == "main").then(|| VerifiedStatus {
-            service: "main".to_owned(),
-            onion: "example.onion".to_owned(),
-            reason: None,
-            alarm: false,
-            nodes: Default::default(),
-            verification: None,
-        });
-        futures::future::ready(known.into_iter().collect()).boxed()
-    }
-}
 
 /// The server as a test sees it.
 struct Served {
@@ -108,7 +32,7 @@ struct Served {
     /// Where its onion service leads.
     onion_socket: PathBuf,
     /// What is behind it.
-    source: Arc<Sample>,
+    source: Arc<SampleProcess>,
 }
 
 /// What came back.
@@ -213,7 +137,7 @@ fn while_served<T: Send + 'static>(asking: impl FnOnce(&Served) -> T + Send + 's
     driver.expect("a driver").block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback is there");
         let address = listener.local_addr().expect("it is bound");
-        let source = Arc::new(Sample::default());
+        let source = Arc::new(SampleProcess::default());
         let site = Site::new(address, directory.path(), Arc::clone(&source) as _);
         let site = Arc::new(Site {
             hosts: vec!["proxy.example".to_owned()],

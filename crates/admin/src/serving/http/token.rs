@@ -105,7 +105,6 @@ impl Token {
 
     /// Read the token of `[admin] metrics_token_file`. The file's group may read it, because
     /// systemd's credentials and Kubernetes' secrets have such a mode.
-    #[doc(hidden)]
     pub fn load_shared(path: &Path) -> Result<Token, TokenError> {
         Token::load_checking_mode(path, 0o027)
     }

@@ -9,18 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::{families, render};
-use crate::StatusSource;
 use crate::serving::tests::sample;
 use crate::status::FullStatus;
-
-/// Says always the same.
-struct Says(FullStatus);
-
-impl StatusSource for Says {
-    fn status(&self) -> FullStatus {
-        self.0.clone()
-    }
-}
 
 /// What the configuration may contain and a label has to escape.
 const AWKWARD: &str = "unix:/run/a \"b\"\\c\nd{e=\"f\"} 1";
@@ -164,7 +154,7 @@ fn status(document: Value) -> FullStatus {
 
 /// A scrape in the text format 0.0.4, or as OpenMetrics.
 fn scrape(status: FullStatus, open_metrics: bool) -> String {
-    render(&Says(status), open_metrics).1
+    render(status, open_metrics).1
 }
 
 /// Each series of a scrape, with its labels, and its value.
@@ -333,8 +323,7 @@ fn what_is_not_known_is_left_out_and_a_state_is_exactly_one() {
 
 #[test]
 fn the_content_type_and_the_end_say_which_format_it_is() {
-    let source = Says(sample());
-    let (plain, open) = (render(&source, false), render(&source, true));
+    let (plain, open) = (render(sample(), false), render(sample(), true));
     assert_eq!(plain.0, "text/plain; version=0.0.4; charset=utf-8");
     assert_eq!(open.0, "application/openmetrics-text; version=1.0.0; charset=utf-8");
     assert!(open.1.ends_with("\n# EOF\n") && !plain.1.contains("# EOF"));

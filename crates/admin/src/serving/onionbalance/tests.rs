@@ -2,14 +2,14 @@
 
 use std::io::Read as _;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
 
 use rustbalance_status::Engine;
 
 use super::{answer, serve};
+use crate::PathState;
+use crate::serving::tests::SampleProcess;
 use crate::serving::tests::sample;
 use crate::status::FullStatus;
-use crate::{PathState, StatusSource};
 
 /// A service with a remote instance that was seen, one that was not, and one in this process.
 fn status() -> FullStatus {
@@ -72,15 +72,6 @@ fn before_the_first_publication_there_is_no_time() {
     );
 }
 
-/// Says always the same.
-struct Told;
-
-impl StatusSource for Told {
-    fn status(&self) -> FullStatus {
-        status()
-    }
-}
-
 /// Proves that each client that connects gets the answer without a request, as often as it
 /// connects, and that the connection ends then.
 #[test]
@@ -89,11 +80,11 @@ fn whoever_connects_is_told_and_the_connection_ends() {
     let path = directory.path().join("control");
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build();
     driver.expect("a driver").block_on(async {
-        let source: Arc<dyn StatusSource> = Arc::new(Told);
+        let process = SampleProcess::default();
         let mut served = std::pin::pin!(serve(
             &path,
             PathState::Free,
-            &source,
+            &process,
             tokio::sync::watch::channel(()).1
         ));
         // One poll binds the socket, or says why not.
@@ -108,7 +99,7 @@ fn whoever_connects_is_told_and_the_connection_ends() {
                 let mut told = Vec::new();
                 let mut stream = UnixStream::connect(&path).expect("it listens");
                 stream.read_to_end(&mut told).expect("it ends");
-                assert_eq!(told, answer(&status()));
+                assert_eq!(told, answer(&sample()));
             }
         });
         tokio::select! {

@@ -14,15 +14,15 @@ use crate::serving::upgrade::Succession;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// In the old process: reports [`DrainCommand::SuccessorEnded`] when it is dropped with the
+/// In the old process: calls [`Succession::successor_ended`] when it is dropped with the
 /// connection.
 pub(super) struct SuccessorWatch<'a> {
-    old: Option<&'a dyn Succession>,
+    old: &'a dyn Succession,
     has_asked_to_keep: bool,
 }
 
 impl SuccessorWatch<'_> {
-    pub(super) fn new(old: Option<&dyn Succession>) -> SuccessorWatch<'_> {
+    pub(super) fn new(old: &dyn Succession) -> SuccessorWatch<'_> {
         SuccessorWatch { old, has_asked_to_keep: false }
     }
 
@@ -33,8 +33,8 @@ impl SuccessorWatch<'_> {
 
 impl Drop for SuccessorWatch<'_> {
     fn drop(&mut self) {
-        if let Some(old) = self.old.filter(|_| self.has_asked_to_keep) {
-            old.command_drain(DrainCommand::SuccessorEnded);
+        if self.has_asked_to_keep {
+            self.old.successor_ended();
         }
     }
 }

@@ -1,5 +1,8 @@
 //! The old process's side, with successors that keep to the dialogue and with others.
 
+use std::io;
+use std::os::unix::net::UnixStream;
+
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_types::state_dir::StateDirError;
@@ -9,10 +12,11 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::{HandoverTerms, Reply, Succession, SuccessionError, SuccessorRequest, serve_handover};
+use crate::{AdminError, InheritedService, Revocation};
 
 /// Remembers what is asked of it.
 #[derive(Default)]
-struct Old {
+pub(crate) struct Old {
     /// What was called, in order.
     calls: Mutex<Vec<&'static str>>,
     /// How often it cannot go on.
@@ -31,7 +35,7 @@ impl Old {
 }
 
 impl Succession for Old {
-    fn offer(&self) -> Result<HandoverTerms, SuccessionError> {
+    fn offer(&self, _: Option<&str>) -> Result<HandoverTerms, SuccessionError> {
         self.note("offer");
         if self.refuses {
             Err(SuccessionError::Ending)
@@ -46,8 +50,8 @@ impl Succession for Old {
         }
     }
 
-    fn yield_state(&self) -> Result<(), SuccessionError> {
-        self.note("yield");
+    fn release_state_dir(&self) -> Result<(), SuccessionError> {
+        self.note("release");
         Ok(())
     }
 
@@ -63,8 +67,8 @@ impl Succession for Old {
         }
     }
 
-    fn go_on(&self) -> Result<(), SuccessionError> {
-        self.note("go on");
+    fn resume(&self) -> Result<(), SuccessionError> {
+        self.note("resume");
         let mut held = self.held.lock();
         match held.checked_sub(1) {
             Some(less) => {
@@ -74,6 +78,30 @@ impl Succession for Old {
             None => Ok(()),
         }
     }
+
+    fn shares_links(&self) -> bool {
+        false
+    }
+
+    fn send_links(&self, _: UnixStream) -> BoxFuture<'static, io::Result<()>> {
+        futures::future::ready(Ok(())).boxed()
+    }
+
+    fn export_services(&self, _: bool) -> Result<Vec<InheritedService>, AdminError> {
+        Ok(Vec::new())
+    }
+
+    fn keep_controllers_stream(&self, _: UnixStream) {}
+
+    fn end_predecessor(&self) -> BoxFuture<'static, ()> {
+        futures::future::ready(()).boxed()
+    }
+
+    fn follow(&self, _: Revocation) -> BoxFuture<'_, Option<bool>> {
+        futures::future::ready(None).boxed()
+    }
+
+    fn successor_ended(&self) {}
 }
 
 /// What the old process answers to these lines, after which the connection ends, and what was
@@ -109,18 +137,18 @@ fn the_old_process_leaves_once_the_new_one_has_published() {
     let old = Old { refuses_to_drain: true, ..Old::default() };
     let (answers, calls) = told(&old, &format!("{TAKE}{PUBLISHED}"));
     assert_eq!(answers, format!("{OFFERED}{YOURS}{{\"handover\":\"leaving\"}}\n"));
-    assert_eq!(calls, ["offer", "yield", "leave"]);
+    assert_eq!(calls, ["offer", "release", "leave"]);
 }
 
 #[test]
 fn a_successor_that_ends_changes_nothing() {
     let old = Old::default();
-    assert_eq!(told(&old, ""), (OFFERED.to_owned(), vec!["offer", "go on"]));
+    assert_eq!(told(&old, ""), (OFFERED.to_owned(), vec!["offer", "resume"]));
     // One that is still ending holds the directory for a moment.
     let old = Old { held: Mutex::new(2), ..Old::default() };
     let (answers, calls) = told(&old, TAKE);
     assert_eq!(answers, format!("{OFFERED}{YOURS}"));
-    assert_eq!(calls, ["offer", "yield", "go on", "go on", "go on"]);
+    assert_eq!(calls, ["offer", "release", "resume", "resume", "resume"]);
 }
 
 #[test]
@@ -134,11 +162,11 @@ fn a_successor_that_is_silent_and_alive_is_left_with_the_service() {
 fn what_comes_out_of_turn_takes_nothing() {
     for lines in [PUBLISHED, "{\"handover\":\"yours\"}\n", "nonsense\n"] {
         let old = Old::default();
-        assert_eq!(told(&old, lines), (OFFERED.to_owned(), vec!["offer", "go on"]), "{lines}");
+        assert_eq!(told(&old, lines), (OFFERED.to_owned(), vec!["offer", "resume"]), "{lines}");
     }
     let old = Old::default();
     let (_, calls) = told(&old, &format!("{TAKE}{TAKE}"));
-    assert_eq!(calls, ["offer", "yield", "go on"]);
+    assert_eq!(calls, ["offer", "release", "resume"]);
 }
 
 #[test]

@@ -226,7 +226,7 @@ fn join(text: &str, ticket: &Ticket, config: &FullConfig) -> anyhow::Result<()> 
     let own = status.members.iter().find(|node| Some(node.member) == status.member);
     let is_open = own.is_some_and(|node| node.keys == Some(KeysState::Open));
     let command = ClusterCommand::Join { ticket: SecretText::new(text.to_owned()) };
-    let answer = match client::order_cluster(&config.admin_socket(), &command) {
+    let answer = match command.send(&config.admin_socket()) {
         Ok(answer) => answer.text,
         Err(AskError::Refused { .. }) if is_open && has_joined(ticket, config) => None,
         Err(error) => bail!("{error}\nrepeat this command once that is corrected"),

@@ -9,8 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustbalance_admin::VaultRefused;
-use rustbalance_admin::seal::SealAnswer;
+use rustbalance_admin::{AdminError, AdminErrorKind, SealAnswer};
 use rustbalance_types::{no_follow, whole_file};
 use rustbalance_vault::error::SealedError;
 use rustbalance_vault::limits::SCRYPT_LOG_NEW;
@@ -72,7 +71,7 @@ impl Vault {
     ///
     /// # Errors
     /// If all keys are sealed already, and `passphrase` opens none of their files.
-    pub fn seal(&self, passphrase: Option<&Passphrase>) -> Result<SealAnswer, VaultRefused> {
+    pub fn seal(&self, passphrase: Option<&Passphrase>) -> Result<SealAnswer, AdminError> {
         let mut answer = SealAnswer::default();
         let failure = |name: &str, error| format!("service {name:?} is NOT SEALED: {error}");
         let mut plain = Vec::new();
@@ -112,13 +111,14 @@ impl Vault {
         &self,
         passphrase: Option<&Passphrase>,
         answer: &mut SealAnswer,
-    ) -> Result<(), VaultRefused> {
+    ) -> Result<(), AdminError> {
         let with_file = self.services_with_sealed_file();
         match passphrase {
             _ if with_file.is_empty() => {}
             None => answer.wants_passphrase = true,
             Some(passphrase) => self.check_passphrase(&with_file, passphrase).map_err(|error| {
-                VaultRefused(format!("no key is plain, and no passphrase was changed: {error}"))
+                let text = format!("no key is plain, and no passphrase was changed: {error}");
+                AdminError::new(AdminErrorKind::Key, text)
             })?,
         }
         answer.warnings.push("no key on this machine is plain; nothing was changed".to_owned());

@@ -1,5 +1,5 @@
 //! The old process's side of an upgrade. The admin socket's server turns each request of the new
-//! process into a call of [`Succession`] or [`LinkSuccession`]. This file passes the request to the
+//! process into a call of [`Succession`]. This file passes the request to the
 //! state machine, and performs the actions that the machine returns. It runs on the control thread.
 
 use std::collections::BTreeSet;
@@ -12,9 +12,9 @@ use crate::command::RunCommand;
 use crate::registry::{ServiceRegistry, ServiceShared};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_admin::revocations::{DrainCommand, OldProcess};
-use rustbalance_admin::services::{InheritedService, ServiceRefused};
-use rustbalance_admin::upgrade::{HandoverTerms, LinkSuccession, Succession, SuccessionError};
+use rustbalance_admin::revocations::OldProcess;
+use rustbalance_admin::upgrade::{HandoverTerms, Succession, SuccessionError};
+use rustbalance_admin::{AdminError, AdminErrorKind, DrainCommand, InheritedService, Revocation};
 use rustbalance_config::DASHBOARD_SERVICE;
 use rustbalance_link::handover;
 use rustbalance_onion::service::permit::Reason;
@@ -25,7 +25,7 @@ use rustbalance_vault::{ServiceKeys, control_port};
 use tokio::sync::watch;
 
 use super::links::LentLinks;
-use super::{old_streams, ration};
+use super::{old_streams, ration, revocations};
 use crate::added::ServiceDefinition;
 use crate::lifecycle::context::ProcessContext;
 use crate::lifecycle::machine::LifecycleMachine;
@@ -44,8 +44,8 @@ pub(crate) struct HandOverHandler {
     resumed: watch::Sender<()>,
 }
 
-impl LinkSuccession for HandOverHandler {
-    fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError> {
+impl Succession for HandOverHandler {
+    fn offer(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError> {
         let Components { change_lock, registry, stacks, .. } = &self.process.components;
         // Wait for a change that is in progress.
         let _no_change = change_lock.lock();
@@ -85,15 +85,22 @@ impl LinkSuccession for HandOverHandler {
             async { Err(io::Error::other("no links were offered")) }.boxed()
         }
     }
-}
 
-impl Succession for HandOverHandler {
-    fn offer(&self) -> Result<HandoverTerms, SuccessionError> {
-        self.offer_with_links(None)
-    }
-
-    fn links(&self) -> Option<&dyn LinkSuccession> {
-        Some(self)
+    fn export_services(&self, is_bound: bool) -> Result<Vec<InheritedService>, AdminError> {
+        let refused = |text: &str| AdminError::new(AdminErrorKind::Other, text);
+        if !self.process.lifecycle.state().is_handing_over() {
+            return Err(refused("only the new process of an upgrade gets the added services"));
+        }
+        let encode = |(definition, keys): (ServiceDefinition, Arc<ServiceKeys>)| {
+            let ServiceKeys::Master(key) = &*keys else { return None };
+            let definition = serde_json::to_value(definition).ok()?;
+            Some(InheritedService { definition, key: control_port::print(key) })
+        };
+        let services: Option<Vec<_>> =
+            self.process.components.added.export(is_bound).into_iter().map(encode).collect();
+        let services = services.ok_or_else(|| refused("an added service cannot be sent"))?;
+        self.exported.lock().insert(is_bound);
+        Ok(services)
     }
 
     fn keep_controllers_stream(&self, stream: UnixStream) {
@@ -107,11 +114,15 @@ impl Succession for HandOverHandler {
             .boxed()
     }
 
-    fn command_drain(&self, command: DrainCommand) -> Option<bool> {
-        old_streams::obey(&self.process, command)
+    fn follow(&self, revocation: Revocation) -> BoxFuture<'_, Option<bool>> {
+        revocations::follow(&self.process, revocation).boxed()
     }
 
-    fn yield_state(&self) -> Result<(), SuccessionError> {
+    fn successor_ended(&self) {
+        old_streams::obey(&self.process, DrainCommand::SuccessorEnded);
+    }
+
+    fn release_state_dir(&self) -> Result<(), SuccessionError> {
         self.apply(HandOverEvent::StateDirRequested)
     }
 
@@ -131,7 +142,7 @@ impl Succession for HandOverHandler {
         .boxed()
     }
 
-    fn go_on(&self) -> Result<(), SuccessionError> {
+    fn resume(&self) -> Result<(), SuccessionError> {
         // Resume only with the state directory's lock: the new process may publish for as long as
         // it holds that lock.
         self.process.state_dir.lock()?;
@@ -162,28 +173,6 @@ impl HandOverHandler {
         self.resumed.subscribe()
     }
 
-    /// Returns added services with their keys, for the new process. With `is_bound`, these are the
-    /// services that end with a controller's connection; otherwise they are all the others.
-    pub(crate) fn export_services(
-        &self,
-        is_bound: bool,
-    ) -> Result<Vec<InheritedService>, ServiceRefused> {
-        let refused = |text: &str| ServiceRefused(text.to_owned());
-        if !self.process.lifecycle.state().is_handing_over() {
-            return Err(refused("only the new process of an upgrade gets the added services"));
-        }
-        let encode = |(definition, keys): (ServiceDefinition, Arc<ServiceKeys>)| {
-            let ServiceKeys::Master(key) = &*keys else { return None };
-            let definition = serde_json::to_value(definition).ok()?;
-            Some(InheritedService { definition, key: control_port::print(key) })
-        };
-        let services: Option<Vec<_>> =
-            self.process.components.added.export(is_bound).into_iter().map(encode).collect();
-        let services = services.ok_or_else(|| refused("an added service cannot be sent"))?;
-        self.exported.lock().insert(is_bound);
-        Ok(services)
-    }
-
     fn ask_machine_for_offer(&self, can_share_links: bool) -> Result<(), OfferRefusal> {
         let Components { vault, registry, .. } = &self.process.components;
         // While this guard lives, the operator cannot lock the keys.
@@ -206,7 +195,7 @@ impl HandOverHandler {
                 HandOverAction::UnlockStateDir => self.process.state_dir.give_up()?,
                 HandOverAction::Retire => self.retire(),
                 HandOverAction::StopDialling => self.stop_dialling(),
-                HandOverAction::Resume => self.resume(),
+                HandOverAction::Resume => self.resume_serving(),
             }
         }
         Ok(())
@@ -242,7 +231,7 @@ impl HandOverHandler {
         }
     }
 
-    fn resume(&self) {
+    fn resume_serving(&self) {
         let Components { cluster, listeners, registry, .. } = &self.process.components;
         // Close the circuits that the new process has built on this process's links.
         handover::remove_guests();

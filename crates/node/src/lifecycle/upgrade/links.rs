@@ -60,7 +60,7 @@ pub(super) fn find_old_process(
     sources: &[Ipv4Addr],
 ) -> Result<Option<Predecessor>, AskError> {
     let settings = link_settings(arti, stacks, sources);
-    let found = Predecessor::find_with_links(path, settings.as_deref())?;
+    let found = Predecessor::find(path, settings.as_deref())?;
     // An error is ignored here: it recurs when this process asks for the links to use them.
     let offers = found.as_ref().and_then(|old| old.ask_for_links().ok()?);
     let refusal = offers.and_then(|offers| link_terms(arti, sources).check_offers(&offers).ok()?);
@@ -70,7 +70,7 @@ pub(super) fn find_old_process(
     let deadline = clock::now() + Duration::from_millis(limits::HANDOVER_REPEAT_MS_MAX);
     loop {
         std::thread::sleep(POLL_INTERVAL);
-        match Predecessor::find_with_links(path, Some(reason)) {
+        match Predecessor::find(path, Some(reason)) {
             // The old process may not have noticed the end of the first dialogue yet.
             Err(AskError::Refused { .. }) if clock::now() < deadline => {}
             found => return found,

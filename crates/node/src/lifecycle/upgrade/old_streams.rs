@@ -19,7 +19,8 @@ use std::time::Duration;
 use crate::command::RunCommand;
 use crate::keys::vault::{KeyRemoval, OtherKeyHolder};
 use crate::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_admin::revocations::{DrainCommand, OldProcess, Unreached};
+use rustbalance_admin::DrainCommand;
+use rustbalance_admin::revocations::{OldProcess, Unreached};
 use rustbalance_proxy::{ProxySettings, ServiceProxy};
 use tokio::time::{sleep, timeout};
 

@@ -10,9 +10,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::registry::ServiceRegistry;
+use rustbalance_admin::Revocation;
+use rustbalance_admin::limits::VERDICT_SECONDS_MAX;
 use rustbalance_admin::revocations::{OldProcess, Unreached};
 
-use crate::limits;
+use super::old_streams;
+use crate::lifecycle::context::ProcessContext;
+use crate::wiring::Components;
+use crate::{admission, backends, circuits, limits};
+
+/// In the old process: carries out a command that the new process has forwarded. Returns whether
+/// its address, backend or circuit was found; `None` if it is malformed or out of turn.
+pub(super) async fn follow(process: &ProcessContext, revocation: Revocation) -> Option<bool> {
+    let Components { registry, listeners, change_lock, .. } = &process.components;
+    Some(match revocation {
+        Revocation::Clients { onion, update } => {
+            let update = serde_json::from_value(update).ok()?;
+            // During a reload the service runs in two generations; use the newest.
+            let Some(newest) = registry.generations(&onion).pop() else { return Some(false) };
+            newest.service.import_clients(&update);
+            true
+        }
+        Revocation::Verdict { circuit, verdict, seconds } => {
+            let lifetime = Duration::from_secs(seconds.min(VERDICT_SECONDS_MAX));
+            circuits::set_verdict(registry, listeners, circuit.parse().ok()?, verdict, lifetime) > 0
+        }
+        Revocation::Close { circuit } => {
+            circuits::close(registry, listeners, circuit.parse().ok()?).await
+        }
+        Revocation::Backend(request) => backends::command(registry, &request) > 0,
+        Revocation::Admission(request) => {
+            admission::command(registry, change_lock, &request).is_ok()
+        }
+        Revocation::Drain(command) => old_streams::obey(process, command)?,
+    })
+}
 
 /// Send the authorized clients of an onion address to the old process, if the service is private.
 pub(crate) async fn send_clients(
@@ -26,7 +58,7 @@ pub(crate) async fn send_clients(
     let Some(update) = update else { return Ok(()) };
     let update = serde_json::to_value(update);
     let update = update.map_err(|error| Unreached::Connection(error.to_string()))?;
-    old_process.send_clients(onion.to_owned(), update).await
+    old_process.send(Revocation::Clients { onion: onion.to_owned(), update }).await.map(drop)
 }
 
 /// Send the authorized clients of each onion address to the old process: once at first, and again

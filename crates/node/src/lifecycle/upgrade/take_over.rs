@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::clients;
 use futures::future::join_all;
-use rustbalance_admin::revocations::{DrainCommand, OldProcess};
+use rustbalance_admin::DrainCommand;
+use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::upgrade::{Predecessor, Successor};
 use rustbalance_tor::{GuardShare, network};
 use rustbalance_types::{circuit_number, clock};

@@ -58,6 +58,7 @@ PUT /api/v1/turbo | {"enabled":false,"instances":4} | 200 | instances | 4
 POST /api/v1/turbo/reset |  | 200 | instances | 4
 PUT /api/v1/turbo | {"instances":100} | 400 | detail | "there can be 1 to 99 instances"
 PUT /api/v1/turbo | {"enabled":false,"instances":0} | 400 | status | 400
+PUT /api/v1/turbo | {"instances":99} | 500 | detail | "disk full"
 PUT /api/v1/turbo | {} | 400 | status | 400
 PUT /api/v1/turbo | nonsense | 400 | title | "Bad Request"
 PUT /api/v1/turbo | [true] | 400 | detail | "the body is not a JSON object"
@@ -65,8 +66,8 @@ POST /api/v1/hydra/swap | {"instance":7} | 404 | status | 404
 POST /api/v1/backends/order | {"address":"127.0.0.1:8080","order":"drain"} | 200 | changed | 1
 POST /api/v1/backends/order | {"address":"a","order":"drain"} | 404 | status | 404
 POST /api/v1/backends/order | {"address":"a","order":"explode"} | 400 | status | 400
-POST VERDICT | {"circuit":"1/42","verdict":"banned","seconds":9} | 200 | done | true
-POST VERDICT | {"circuit":"1/43","verdict":"banned","seconds":9} | 404 | status | 404
+POST VERDICT | {"circuit":"1/42","verdict":"banned","seconds":600} | 200 | done | true
+POST VERDICT | {"circuit":"1/43","verdict":"banned","seconds":600} | 404 | status | 404
 POST VERDICT | {"circuit":"1/42","verdict":"banned","seconds":86401} | 400 | status | 400
 POST /api/v1/circuits/close | {"circuit":"1/42"} | 200 | done | true
 POST /api/v1/circuits/close | {"circuit":"1/43"} | 404 | detail | "there is no open circuit 1/43"

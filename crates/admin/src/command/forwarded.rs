@@ -1,10 +1,46 @@
-//! The commands with which the new process of an upgrade directs the old process's drain.
+//! The commands that the new process of an upgrade sends to the old one.
 //!
 //! An old process keeps its streams beyond `drain_s` only after [`DrainCommand::KeepStreams`], and
 //! only while that connection is open. So it never serves for long without a new process that
 //! passes the operator's commands on.
 
 use serde::{Deserialize, Serialize};
+
+use crate::traffic::AdmissionRequest;
+use crate::{BackendRequest, Verdict};
+
+/// A request line from the new process.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Revocation {
+    /// Revoke each authorized client of a service that is not in `update`.
+    Clients {
+        /// The service's address.
+        onion: String,
+        /// The clients, as the crate `onion` exports them.
+        update: serde_json::Value,
+    },
+    /// Set the verdict on a circuit.
+    Verdict {
+        /// The circuit's id.
+        circuit: String,
+        /// The verdict.
+        verdict: Verdict,
+        /// How long it holds.
+        seconds: u64,
+    },
+    /// Close a circuit.
+    Close {
+        /// The circuit's id.
+        circuit: String,
+    },
+    /// Take backends out of service, or put them back.
+    Backend(BackendRequest),
+    /// Tighten or reset the admission.
+    Admission(AdmissionRequest),
+    /// Keep, change or end the streams.
+    Drain(DrainCommand),
+}
 
 /// A command of the new process about the old process's drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 //! services: a foreign one could have this process build circuits to relays of its choice.
 //!
 //! ```text
-//!   a connection's task --- ProbeJob ---> ProbeQueue::run, beside the admin socket's listener
+//!   a connection's task --- ProbeJob ---> ProbeQueue::run
 //!                       <-- its report --
 //! ```
 //!
@@ -12,10 +12,10 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::OnceLock;
 
-use futures::future::{BoxFuture, LocalBoxFuture};
+use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use rustbalance_admin::probe::ProbeRefused;
+use rustbalance_admin::{AdminError, AdminErrorKind, ProbeCommand};
 use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
 use rustbalance_types::clock;
 use rustbalance_types::secret::SecretBytes;
@@ -33,7 +33,7 @@ const FOREIGN: &str = "this process does not serve that address, and keeps its g
 struct ProbeJob {
     target: ProbeTarget,
     client_key: Option<SecretBytes<32>>,
-    reply: oneshot::Sender<Result<ProbeReport, ProbeRefused>>,
+    reply: oneshot::Sender<Result<ProbeReport, AdminError>>,
 }
 
 /// The requests for probes. [`ProbeQueue::run`] sets the sender, and the connections use it.
@@ -41,20 +41,20 @@ struct ProbeJob {
 pub(super) struct ProbeQueue(OnceLock<mpsc::Sender<ProbeJob>>);
 
 impl ProbeQueue {
-    /// Queues a probe; the future returns its report.
-    pub(super) fn request(
-        &self,
-        target: ProbeTarget,
-        client_key: Option<SecretBytes<32>>,
-    ) -> BoxFuture<'static, Result<ProbeReport, ProbeRefused>> {
+    /// Queues a probe, and waits for its report.
+    pub(super) async fn request(&self, request: ProbeCommand) -> Result<ProbeReport, AdminError> {
+        let ProbeCommand { target, client_key } = request;
+        let target = serde_json::from_value(target)
+            .map_err(|error| AdminError::new(AdminErrorKind::Invalid, error))?;
         let (reply, answer) = oneshot::channel();
         let job = ProbeJob { target, client_key, reply };
         if let Some(jobs) = self.0.get() {
             // A job that is dropped closes `reply`, and so is refused below.
             let _ = jobs.try_send(job);
         }
-        let refused = || Err(ProbeRefused("this process makes no probe now".to_owned()));
-        async move { answer.await.unwrap_or_else(|_| refused()) }.boxed()
+        answer
+            .await
+            .map_err(|_| AdminError::new(AdminErrorKind::Busy, "this process makes no probe now"))?
     }
 
     /// Makes the requested probes, for as long as the future is polled. Call it once.
@@ -71,15 +71,16 @@ impl ProbeQueue {
             };
             let onion = job.target.address.onion.to_string();
             let refusal = if components.registry.generations(&onion).is_empty() {
-                FOREIGN.to_owned()
+                AdminError::new(AdminErrorKind::NotFound, FOREIGN)
             } else if running.len() >= limits::ADMIN_PROBES_MAX {
-                format!("{} probes are running; try again later", running.len())
+                let text = format!("{} probes are running; try again later", running.len());
+                AdminError::new(AdminErrorKind::NotYet, text)
             } else {
                 running.push(answer(components, job).boxed_local());
                 continue;
             };
             // The connection may have ended.
-            let _ = job.reply.send(Err(ProbeRefused(refusal)));
+            let _ = job.reply.send(Err(refusal));
         }
     }
 }
@@ -91,7 +92,8 @@ async fn answer(components: &Components, job: ProbeJob) {
     let probing = AssertUnwindSafe(visit(components, &target, client_key).boxed_local());
     let report = probing.catch_unwind().await;
     // The connection may have ended.
-    let _ = reply.send(report.map_err(|_| ProbeRefused("the probe has panicked".to_owned())));
+    let _ = reply
+        .send(report.map_err(|_| AdminError::new(AdminErrorKind::Other, "the probe has panicked")));
 }
 
 async fn visit(

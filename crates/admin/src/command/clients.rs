@@ -62,11 +62,3 @@ pub struct AuthorizedClient {
     /// The client's public key, as in a file `.auth`.
     pub key: String,
 }
-
-/// Why a command about clients has failed, as a message for the operator.
-///
-/// Nothing has changed, with one exception. After an upgrade, a removal is also forwarded to the
-/// old process while that still runs. If only the forwarding has failed, the message says so.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct ClientsRefused(pub String);
