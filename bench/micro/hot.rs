@@ -204,7 +204,7 @@ fn backend() -> std::net::SocketAddr {
 
 /// The copy loop, from a TCP backend to a client that is always ready.
 fn relay(criterion: &mut Criterion) {
-    let plane = ServiceProxy::new(vec![PortConfig::new(
+    let proxy = ServiceProxy::new(vec![PortConfig::new(
         80,
         PortTarget::backends([BackendAddress::Tcp(backend())]),
     )]);
@@ -212,12 +212,12 @@ fn relay(criterion: &mut Criterion) {
     group.throughput(Throughput::Bytes(BODY_BYTES as u64)).sample_size(20);
     group.bench_function("a body of 4 MiB from a backend", |bencher| {
         bencher.iter_custom(|turns| {
-            let plane = Arc::clone(&plane);
+            let proxy = Arc::clone(&proxy);
             on_a_core(async move {
                 let counters = Arc::new(InstanceCounters::default());
                 let started = clock::now();
                 for _ in 0..turns {
-                    Arc::clone(&plane).serve(Asking, &counters, 0).await;
+                    Arc::clone(&proxy).serve(Asking, &counters, 0).await;
                 }
                 let elapsed = clock::since(started);
                 assert_eq!(counters.bytes_out_total(), turns * BODY_BYTES as u64);

@@ -12,11 +12,11 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use rustbalance_circuit::cell::{self, BODY_AT, COMMAND_AT, Cell};
-use rustbalance_circuit::crypto::Backend;
+use rustbalance_circuit::crypto::CipherBackend;
 use rustbalance_circuit::handshake::{HandshakeKind, RelayKeys};
 use rustbalance_circuit::message::{DATA_BYTES_MAX, command};
 use rustbalance_circuit::{
-    CircuitKey, ClientArrival, CloseCause, Event, Hop, LinkKey, NativeEngine, Parameters,
+    CircuitKey, ClientArrival, CloseCause, EngineEvent, Hop, LinkKey, NativeEngine, Parameters,
     Rendezvous, StreamError, StreamKey, VegasParameters,
 };
 use rustbalance_types::clock;
@@ -120,7 +120,7 @@ pub fn cells(mut input: &[u8]) -> Vec<Milestone> {
 
 impl FuzzedEngine {
     fn new() -> Self {
-        let mut engine = NativeEngine::new(Backend::detect(), [0; 32], MEMORY_BYTES_MAX);
+        let mut engine = NativeEngine::new(CipherBackend::detect(), [0; 32], MEMORY_BYTES_MAX);
         Self {
             link: engine.add_link(),
             engine,
@@ -333,22 +333,22 @@ impl FuzzedEngine {
         }
         while let Some(event) = self.engine.poll_event() {
             match event {
-                Event::Extended(key) => {
+                EngineEvent::Extended(key) => {
                     let far = self.far_side(key);
                     far.extended += 1;
                     assert!(far.extended <= far.relays.len(), "a hop without a right reply");
                 }
-                Event::Established(key) => {
+                EngineEvent::Established(key) => {
                     assert!(!std::mem::replace(&mut self.far_side(key).is_established, true));
                 }
-                Event::Closed(key, cause) => {
+                EngineEvent::Closed(key, cause) => {
                     let far = self.far_side(key);
                     far.is_closed = true;
                     assert!(cause != CloseCause::Digest || far.has_forged_cell);
                     assert!(cause != CloseCause::Handshake || far.has_forged_reply);
                     self.note(Milestone::Closed(cause));
                 }
-                Event::Begin { stream: key, .. } => {
+                EngineEvent::Begin { stream: key, .. } => {
                     self.streams.push(FuzzedStream {
                         key,
                         reader_waits: false,
@@ -358,8 +358,8 @@ impl FuzzedEngine {
                 _ => {}
             }
             for stream in &mut self.streams {
-                stream.reader_waits &= event != Event::Readable(stream.key);
-                stream.writer_waits &= event != Event::Writable(stream.key);
+                stream.reader_waits &= event != EngineEvent::Readable(stream.key);
+                stream.writer_waits &= event != EngineEvent::Writable(stream.key);
             }
         }
     }

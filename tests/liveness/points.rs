@@ -81,7 +81,7 @@ impl Points {
             simulation::note_outage(service);
         }
         self.is_in_outage = is_offline;
-        if service.local_instances()[0].role() == Role::Closed {
+        if service.table.local_instances()[0].role() == Role::Closed {
             self.kept.clear();
         } else if service.owns_points() {
             self.fill_slots(service, machine);

@@ -21,6 +21,7 @@ use rustbalance_node::keys::vault::Vault;
 use rustbalance_node::listeners::Listeners;
 use rustbalance_node::registry::{Common, ServiceRegistry, ServiceShared};
 use rustbalance_node::serving::StackFaults;
+use rustbalance_onion::PublisherOptions;
 use rustbalance_onion::{Instances, Publisher, simulation};
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_proxy::status::BackendCommand;
@@ -147,12 +148,12 @@ impl Process {
 
     async fn run_service(&self, shared: Arc<ServiceShared>) {
         let part = shared.take_control_part().expect("a service runs once");
-        shared.service.local_instances()[0].set_alive(true);
+        shared.service.table.local_instances()[0].set_alive(true);
         self.hydra.assign_first_roles(&shared);
         let service = Arc::clone(&shared.service);
+        let options = PublisherOptions { fence: self.cluster.fence(&shared), ..Default::default() };
         let (publisher, mut status) =
-            Publisher::new(service, shared.keys.subscribe(), part.revisions);
-        let publisher = publisher.beside(self.cluster.fence(&shared));
+            Publisher::new(service, shared.keys.subscribe(), part.revisions, options);
         let forward_status = async {
             while status.changed().await.is_ok() {
                 shared.publisher.send_replace(status.borrow_and_update().clone());
@@ -200,7 +201,7 @@ impl Process {
             if std::mem::replace(&mut before[0], lacks_backend) != lacks_backend {
                 let order =
                     if lacks_backend { BackendCommand::Drain } else { BackendCommand::Ready };
-                assert_eq!(shared.proxy.set_order(BACKEND, None, order), 1);
+                assert_eq!(shared.proxy.set_backend_command(BACKEND, None, order), 1);
             }
             if std::mem::replace(&mut before[1], is_locked) != is_locked {
                 shared.set_keys(Arc::clone(if is_locked { &locked } else { &open_keys }));
@@ -218,7 +219,7 @@ impl Process {
         loop {
             for cookie in world::with(|world| std::mem::take(&mut world.machines[me].introductions))
             {
-                shared.service.local_instances()[0].counters.note_introduction();
+                shared.service.table.local_instances()[0].counters.note_introduction();
                 simulation::introduce(&shared.service, cookie, &relay);
             }
             has_introductions.notified().await;
@@ -228,7 +229,7 @@ impl Process {
     async fn serve_clients(&self, shared: &ServiceShared) {
         loop {
             let cookie = simulation::next_client(&shared.service).await;
-            shared.service.local_instances()[0].counters.note_rendezvous();
+            shared.service.table.local_instances()[0].counters.note_rendezvous();
             world::with(|world| tor::join_client(world, self.machine, cookie));
         }
     }
@@ -236,7 +237,7 @@ impl Process {
 
 /// Counts the introductions of one poll of a flood.
 fn flood(shared: &ServiceShared) {
-    let counters = &shared.service.local_instances()[0].counters;
+    let counters = &shared.service.table.local_instances()[0].counters;
     for _ in 0..500 {
         counters.note_introduction();
         counters.note_queue_full();

@@ -131,7 +131,7 @@ fn the_cap_on_cells_in_flight_is_taken_from_the_consensus() {
 
 /// The network of a process without `[arti]` tables. No socket is opened.
 fn default_network() -> NetworkConfig {
-    let settings = ArtiSettings::check(&toml::Table::new(), "/nonexistent".as_ref());
+    let settings = ArtiSettings::check(&toml::Table::new(), "/nonexistent".as_ref(), None);
     let settings = settings.expect("the defaults are valid");
     settings.config().dir_mgr_config().expect("the defaults are complete").network
 }

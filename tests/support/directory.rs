@@ -126,7 +126,7 @@ impl Directory {
         made.expect("the place is writable");
         let tables: toml::Table = (self.arti_tables() + more_tables).parse().expect("it is TOML");
         let tables = tables["arti"].as_table().expect("it is a table");
-        let settings = ArtiSettings::check(tables, state_dir).expect("arti takes them");
+        let settings = ArtiSettings::check(tables, state_dir, None).expect("arti takes them");
         let config = settings.config().dir_mgr_config().expect("it is complete");
         DirMgrStore::new(&config, CoreRuntime, false).expect("arti makes its tables");
         let digest = hex(&Sha3_256::digest(&self.consensus));

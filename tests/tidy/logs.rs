@@ -40,13 +40,9 @@ pub fn check(tree: &Tree) -> Findings {
                 let words = file.code[from..to].split(|c: char| !c.is_alphanumeric() && c != '_');
                 words.into_iter().any(|one| one == word)
             };
-            if file.code[from..to].contains("redacted(") {
-                continue;
-            }
             for word in IDENTIFYING.iter().filter(|word| in_text(word) || as_value(word)) {
                 findings.push(format!(
-                    "{}: a line at info or above names `{word}`: wrap it in `redacted(..)`, or log \
-                     it at debug",
+                    "{}: a line at info or above names `{word}`: log it at debug",
                     file.place(at)
                 ));
             }
@@ -87,7 +83,6 @@ mod tests {
         }
         for good in [
             "tracing::debug!(%onion, \"it comes\");",
-            "tracing::info!(\"the onion of {}\", redacted(onion));",
             "tracing::warn!(circuits = 3, \"circuits of a relay close\"); let onion = peer;",
         ] {
             assert_eq!(findings(good), 0, "{good}");

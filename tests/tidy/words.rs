@@ -82,7 +82,7 @@ const BANNED_OUTSIDE_OF_TESTS: &[Ban] = &[
     ban("clock::since", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
     ban("clock::unix_time", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
     ban("clock::unix_ms", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
-    ban(".say()", PUBLISHER, MAY_READ_CLOCKS, "use `say_at` with the time that you were told"),
+    ban(".allow()", PUBLISHER, MAY_READ_CLOCKS, "use `allow_at` with the time that you were told"),
     ban("rand::rng", PUBLISHER, MAY_READ_CLOCKS, "take `rng: &mut dyn CryptoRng`"),
 ];
 

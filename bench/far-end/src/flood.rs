@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, Update as _, XofReader as _};
-use rustbalance_circuit::crypto::Backend;
+use rustbalance_circuit::crypto::CipherBackend;
 use rustbalance_circuit::handshake::{EncryptedIntroduction, Introduced, IntroductionKeys};
 use serde::Deserialize;
 use tor_hscrypto::ops::hs_mac;
@@ -120,7 +120,7 @@ impl FloodMessage {
 pub fn agreement_time(span: Duration) -> Duration {
     let keys = IntroductionKeys { auth_key: &[1; 32], secret: &[2; 32], public: &[3; 32] };
     let messages = [EncryptedIntroduction { point: keys, header: &[], encrypted: &[9; 64] }];
-    let backend = Backend::detect();
+    let backend = CipherBackend::detect();
     let begun = Instant::now();
     let mut count = 0;
     while count == 0 || begun.elapsed() < span {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use rustbalance_circuit::cell::CELL_BYTES;
-use rustbalance_circuit::crypto::{Backend, RelayLayer, Run, Tag, VirtualHop, seal};
+use rustbalance_circuit::crypto::{CipherBackend, RelayLayer, Run, Tag, VirtualHop, seal};
 use rustbalance_circuit::message::{DATA_AT, DATA_BYTES_MAX};
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ pub fn measure(span: Duration) -> Result<Value> {
 /// One copy into cells, the client's layer and one relay's: the case `tor1/4/out` of
 /// `crates/circuit/benches/floor.rs` with one relay.
 fn cells(span: Duration) -> Result<f64> {
-    let backend = Backend::detect();
+    let backend = CipherBackend::detect();
     let run = |index: usize| Run {
         hop: Box::new(VirtualHop::new(backend, &[index as u8; 128])),
         cells: index * RUN_CELLS..(index + 1) * RUN_CELLS,

@@ -5,7 +5,7 @@
 //! ```
 
 use rustbalance_circuit::cell::{self, CELL_BYTES, Cell};
-use rustbalance_circuit::crypto::{Backend, RelayLayer};
+use rustbalance_circuit::crypto::{CipherBackend, RelayLayer};
 use rustbalance_circuit::message::{Message, command};
 
 use crate::cgo::{Cgo, RIGHT_AT, SEED_BYTES};
@@ -23,7 +23,7 @@ pub enum Layer {
 
 impl Layer {
     pub fn tor1(keys: &[u8]) -> Layer {
-        Layer::Tor1(RelayLayer::tor1(Backend::detect(), &mirrored(keys, 20)))
+        Layer::Tor1(RelayLayer::tor1(CipherBackend::detect(), &mirrored(keys, 20)))
     }
 
     pub fn cgo(keys: &[u8]) -> Layer {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustbalance_circuit::cell::{self, Cell};
-use rustbalance_circuit::crypto::{Backend, Run, Tag, VirtualHop, open, seal};
+use rustbalance_circuit::crypto::{CipherBackend, Run, Tag, VirtualHop, open, seal};
 use rustbalance_circuit::message::{DATA_BYTES_MAX, Message, command};
 use serde::Deserialize;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
@@ -205,7 +205,7 @@ impl Users {
     ) -> Result<usize> {
         let (state, began) = self.introduced.remove(&cookie).context("no user has this cookie")?;
         let keys = state.client_receive_rend(handshake)?.expand(128)?;
-        let hop = Some(Box::new(VirtualHop::new(Backend::detect(), &mirrored(&keys, 32))));
+        let hop = Some(Box::new(VirtualHop::new(CipherBackend::detect(), &mirrored(&keys, 32))));
         let number = self.joined.len();
         self.joined.push(User {
             link,

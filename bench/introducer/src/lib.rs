@@ -168,7 +168,7 @@ async fn run(plan: IntroductionPlan, (over, sent, failed): Shared) {
     say("it has no directory yet");
     let tables: toml::Table = tables.parse().expect("the lab writes TOML");
     let arti = tables["arti"].as_table().expect("it is a table");
-    let settings = ArtiSettings::check(arti, &dir).expect("the tables are arti's");
+    let settings = ArtiSettings::check(arti, &dir, None).expect("the tables are arti's");
     let stack = TorStack::new(&settings, GuardPlan::new(1, 0), None).expect("a stack can be made");
     stack.bootstrap().await.expect("the lab has a directory");
     let pool = stack.circuit_pool().expect("the core runs");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use criterion::Criterion;
 use rustbalance_circuit::cell::{CELL_BYTES, Cell};
-use rustbalance_circuit::crypto::{Backend, RelayLayer, Run, Tag, VirtualHop, open, seal};
+use rustbalance_circuit::crypto::{CipherBackend, RelayLayer, Run, Tag, VirtualHop, open, seal};
 use rustbalance_types::clock;
 
 /// Bytes of payload in a full DATA cell of the virtual hop.
@@ -31,7 +31,7 @@ struct Circuits {
 }
 
 impl Circuits {
-    fn new(backend: Backend, protocol: &str, count: usize) -> Self {
+    fn new(backend: CipherBackend, protocol: &str, count: usize) -> Self {
         let layer = |hop| match protocol {
             "cgo" => RelayLayer::cgo(backend, &[hop; 160]),
             _ => RelayLayer::tor1(backend, &[hop; 72]),
@@ -95,7 +95,7 @@ fn main() {
         .nresamples(2000)
         .configure_from_args();
     let directions: [(_, Direction); 2] = [("out", Circuits::send), ("in", Circuits::receive)];
-    for backend in Backend::available() {
+    for backend in CipherBackend::available() {
         for (protocol, count) in [("tor1", 1), ("tor1", 8), ("cgo", 1), ("cgo", 4), ("cgo", 8)] {
             for (name, direction) in directions {
                 let mut circuits = Circuits::new(backend, protocol, count);

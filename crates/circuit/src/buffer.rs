@@ -1,7 +1,7 @@
 //! Queues of plaintext bytes, for a stream's unread data and a circuit's unsent cells.
 //!
-//! A [`Buffer`] holds memory only while it is not empty, and wipes bytes once they are consumed.
-//! All buffers of one circuit engine take their vectors from the same [`Memory`].
+//! A [`StreamBuffer`] holds memory only while it is not empty, and wipes bytes once they are
+//! consumed. All buffers of one circuit engine take their vectors from the same [`BufferMemory`].
 
 use rustbalance_types::copy;
 
@@ -9,7 +9,7 @@ use crate::limits;
 
 /// A FIFO queue of bytes.
 #[derive(Default)]
-pub(crate) struct Buffer {
+pub(crate) struct StreamBuffer {
     /// The bytes from `start` on are queued; the bytes before `start` are zero.
     bytes: Vec<u8>,
     /// The index of the first queued byte.
@@ -18,7 +18,7 @@ pub(crate) struct Buffer {
 
 /// Counts the memory that a circuit engine uses, and keeps empty vectors for reuse.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct BufferMemory {
     /// Bytes in use by the buffers, and by the circuits' tables of streams.
     pub(crate) used_bytes: usize,
     /// Empty vectors that are kept for reuse.
@@ -31,7 +31,7 @@ pub(crate) fn wipe(bytes: &mut [u8]) {
     std::hint::black_box(bytes);
 }
 
-impl Buffer {
+impl StreamBuffer {
     /// Returns the queued bytes.
     pub(crate) fn as_slice(&self) -> &[u8] {
         &self.bytes[self.start..]
@@ -48,7 +48,7 @@ impl Buffer {
     }
 
     /// Make room for `more` bytes, which the caller appends to the returned vector.
-    pub(crate) fn reserve(&mut self, more: usize, memory: &mut Memory) -> &mut Vec<u8> {
+    pub(crate) fn reserve(&mut self, more: usize, memory: &mut BufferMemory) -> &mut Vec<u8> {
         if self.bytes.capacity() - self.bytes.len() < more {
             self.grow(more, memory);
         }
@@ -56,17 +56,17 @@ impl Buffer {
     }
 
     /// Remove the first `length` bytes.
-    pub(crate) fn consume(&mut self, length: usize, memory: &mut Memory) {
+    pub(crate) fn consume(&mut self, length: usize, memory: &mut BufferMemory) {
         wipe(&mut self.bytes[self.start..self.start + length]);
         self.start += length;
         if self.start == self.bytes.len() {
             self.start = 0;
-            memory.give_back(std::mem::take(&mut self.bytes));
+            memory.recycle(std::mem::take(&mut self.bytes));
         }
     }
 
     /// Remove all bytes after the first `length`.
-    pub(crate) fn truncate(&mut self, length: usize, memory: &mut Memory) {
+    pub(crate) fn truncate(&mut self, length: usize, memory: &mut BufferMemory) {
         wipe(&mut self.bytes[self.start + length..]);
         self.bytes.truncate(self.start + length);
         self.consume(0, memory);
@@ -74,20 +74,20 @@ impl Buffer {
 
     /// Move the whole vector out without a copy, which leaves the buffer empty. Returns `None` if
     /// the vector begins with bytes that were already consumed.
-    pub(crate) fn take_whole(&mut self, memory: &mut Memory) -> Option<Vec<u8>> {
+    pub(crate) fn take_whole(&mut self, memory: &mut BufferMemory) -> Option<Vec<u8>> {
         let bytes = (self.start == 0).then(|| std::mem::take(&mut self.bytes))?;
         memory.used_bytes -= bytes.capacity();
         Some(bytes)
     }
 
     /// Remove all bytes.
-    pub(crate) fn clear(&mut self, memory: &mut Memory) {
+    pub(crate) fn clear(&mut self, memory: &mut BufferMemory) {
         self.consume(self.as_slice().len(), memory);
     }
 
     /// Make room for `more` bytes: move the queued bytes to the start of this vector, or to a new
     /// vector. `Vec` must never reallocate by itself, which would leave an unwiped copy behind.
-    fn grow(&mut self, more: usize, memory: &mut Memory) {
+    fn grow(&mut self, more: usize, memory: &mut BufferMemory) {
         let queued = self.as_slice().len();
         // Reuse this vector if the queued bytes fit into the consumed part before `start`, and if
         // the move leaves room for `more` bytes.
@@ -97,8 +97,8 @@ impl Buffer {
             wipe(used);
             return self.bytes.truncate(queued);
         }
-        // `Memory::allocate` rounds up to a power of two. Together with this headroom, a small
-        // vector grows fourfold, which saves copies, and a large vector doubles.
+        // `BufferMemory::allocate` rounds up to a power of two. Together with this headroom, a
+        // small vector grows fourfold, which saves copies, and a large vector doubles.
         let headroom = if queued < limits::SMALL_BUFFER_BYTES { queued } else { queued / 2 };
         let mut bytes = memory.allocate(queued + headroom + more);
         copy::append(&mut bytes, self.as_slice());
@@ -107,13 +107,13 @@ impl Buffer {
     }
 }
 
-impl Drop for Buffer {
+impl Drop for StreamBuffer {
     fn drop(&mut self) {
         wipe(self.as_mut_slice());
     }
 }
 
-impl Memory {
+impl BufferMemory {
     /// Returns an empty vector with a capacity of at least `length` bytes, and less than twice
     /// that.
     fn allocate(&mut self, length: usize) -> Vec<u8> {
@@ -126,7 +126,7 @@ impl Memory {
 
     /// Stop counting a wiped vector as used, and keep it for reuse unless it is too large. If
     /// `spare` is full, its oldest vector is freed.
-    fn give_back(&mut self, mut bytes: Vec<u8>) {
+    fn recycle(&mut self, mut bytes: Vec<u8>) {
         self.used_bytes -= bytes.capacity();
         if (1..=limits::SPARE_BUFFER_BYTES_MAX).contains(&bytes.capacity()) {
             if self.spare.len() == limits::SPARE_BUFFERS_MAX {
@@ -150,12 +150,12 @@ mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
 
-    use super::{Buffer, Memory};
+    use super::{BufferMemory, StreamBuffer};
 
     #[test]
     fn bytes_leave_in_order_wiped_and_their_memory_is_counted() {
-        let mut buffer = Buffer::default();
-        let mut memory = Memory::default();
+        let mut buffer = StreamBuffer::default();
+        let mut memory = BufferMemory::default();
         let mut model = VecDeque::new();
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..2000 {

@@ -18,7 +18,7 @@ pub const BODY_BYTES: usize = CELL_BYTES - BODY_AT;
 pub type Cell = [u8; CELL_BYTES];
 
 /// The reason in a DESTROY cell with which a relay says that it lacks memory, sockets or CPU time.
-pub const RESOURCELIMIT: u8 = 5;
+pub(crate) const RESOURCELIMIT: u8 = 5;
 
 /// The commands of cells.
 pub mod command {

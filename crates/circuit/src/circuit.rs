@@ -12,16 +12,16 @@ use bytes::Bytes;
 use rand::{Rng, RngExt as _};
 
 use crate::answer::{Answer, ClientArrival};
-use crate::buffer::Memory;
+use crate::buffer::BufferMemory;
 use crate::cell::{self, COMMAND_AT, Cell};
-use crate::congestion::Window;
+use crate::congestion::CircuitWindow;
 use crate::crypto::{RelayLayer, VirtualHop};
 use crate::event::{LinkKey, StreamKey};
 use crate::handshake::{Binding, Handshake};
 use crate::limits;
 use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
 use crate::queue::CellQueue;
-use crate::stream::{EndedFlow, Stream};
+use crate::stream::{EndedFlow, StreamState};
 
 /// Memory of an entry in a circuit's stream table, including the B-tree's overhead.
 pub(crate) const SLOT_BYTES: usize = 64;
@@ -88,7 +88,7 @@ pub(crate) struct Client {
     /// The virtual hop's keys; `None` while the engine has moved them out to process a batch.
     pub(crate) hop: Option<Box<VirtualHop>>,
     /// The virtual hop's congestion window.
-    pub(crate) window: Window,
+    pub(crate) window: CircuitWindow,
     /// Cells that wait for the link.
     queue: CellQueue,
     pub(crate) answer: Answer,
@@ -145,7 +145,7 @@ impl Client {
     pub(crate) fn new(
         circuit_id: u32,
         hop: VirtualHop,
-        window: Window,
+        window: CircuitWindow,
         streams_max: u32,
         arrival: ClientArrival,
         now: Instant,
@@ -193,14 +193,19 @@ impl Client {
     }
 
     /// Queue a message other than DATA.
-    pub(crate) fn queue_message(&mut self, message: &Message<'_>, memory: &mut Memory) {
+    pub(crate) fn queue_message(&mut self, message: &Message<'_>, memory: &mut BufferMemory) {
         self.queue.push(message, memory);
         self.last_data_cell = (0, 0);
     }
 
     /// Queue a stream's CONNECTED. If it `may_pass`, it goes before the cells of other streams,
     /// because arti's client waits only 10 s for it. It never passes a cell with its own stream ID.
-    pub(crate) fn queue_connected(&mut self, stream: u16, may_pass: bool, memory: &mut Memory) {
+    pub(crate) fn queue_connected(
+        &mut self,
+        stream: u16,
+        may_pass: bool,
+        memory: &mut BufferMemory,
+    ) {
         let connected = Message { command: command::CONNECTED, stream, data: &[] };
         if may_pass
             && self.queued_cells() <= limits::SEARCHED_CELLS_MAX
@@ -214,7 +219,7 @@ impl Client {
 
     /// Drop the queued DATA of a stream that the client has ended, and whose slot is free. Returns
     /// whether the client has missed any cell, be it only CONNECTED.
-    pub(crate) fn drop_data(&mut self, stream: u16, memory: &mut Memory) -> bool {
+    pub(crate) fn drop_data(&mut self, stream: u16, memory: &mut BufferMemory) -> bool {
         let is_missed =
             |command, id| id == stream && matches!(command, command::DATA | command::CONNECTED);
         if self.queued_cells() > limits::SEARCHED_CELLS_MAX || !self.queue.has_cell(is_missed) {
@@ -243,7 +248,7 @@ impl Client {
 
     /// Queue the SENDMEs that are due for received cells, unless a stream has too many unread
     /// bytes.
-    pub(crate) fn queue_sendmes(&mut self, memory: &mut Memory) {
+    pub(crate) fn queue_sendmes(&mut self, memory: &mut BufferMemory) {
         while self.overfull_streams == 0
             && let Some(tag) = self.window.take_owed_tag()
         {
@@ -258,7 +263,7 @@ impl Client {
 
     /// Update `overfull_streams` after `stream`'s unread bytes or state have changed, and queue the
     /// circuit's SENDMEs if no stream holds them back any more.
-    pub(crate) fn update_overfull(&mut self, stream: &mut Stream, memory: &mut Memory) {
+    pub(crate) fn update_overfull(&mut self, stream: &mut StreamState, memory: &mut BufferMemory) {
         let is_overfull = stream.is_overfull();
         // `holds_sendmes` records whether `overfull_streams` counts this stream.
         let was_overfull = std::mem::replace(&mut stream.holds_sendmes, is_overfull);
@@ -269,7 +274,11 @@ impl Client {
 
     /// Queue the flow-control messages that are due after `stream`'s number of unread bytes has
     /// changed: SENDME, XON or XOFF.
-    pub(crate) fn queue_flow_control(&mut self, stream: &mut Stream, memory: &mut Memory) {
+    pub(crate) fn queue_flow_control(
+        &mut self,
+        stream: &mut StreamState,
+        memory: &mut BufferMemory,
+    ) {
         self.update_overfull(stream, memory);
         while let Some((command, data)) = stream.next_signal() {
             self.queue_message(&Message { command, stream: stream.id, data }, memory);
@@ -288,7 +297,7 @@ impl Client {
         bytes: &[u8],
         owner: Option<&Bytes>,
         cells_max: usize,
-        memory: &mut Memory,
+        memory: &mut BufferMemory,
         rng: &mut impl Rng,
     ) -> (usize, usize) {
         let mut rest = &bytes[self.fill_last_cell(stream, bytes)..];
@@ -336,7 +345,7 @@ impl Client {
         &mut self,
         cells_max: usize,
         batch: &mut Vec<u8>,
-        memory: &mut Memory,
+        memory: &mut BufferMemory,
         rng: &mut impl Rng,
     ) {
         self.answer.note_sent(cells_max.min(self.queued_cells()) as u32);
@@ -347,7 +356,13 @@ impl Client {
     }
 
     /// Set the state of a stream ID.
-    pub(crate) fn set_slot(&mut self, id: u16, slot: Slot, memory: &mut Memory, now: Instant) {
+    pub(crate) fn set_slot(
+        &mut self,
+        id: u16,
+        slot: Slot,
+        memory: &mut BufferMemory,
+        now: Instant,
+    ) {
         if self.slots.len() >= self.sweep_at_len {
             self.remove_expired_slots(memory, now);
         }
@@ -355,12 +370,12 @@ impl Client {
     }
 
     /// Free a stream ID.
-    pub(crate) fn remove_slot(&mut self, id: u16, memory: &mut Memory) {
+    pub(crate) fn remove_slot(&mut self, id: u16, memory: &mut BufferMemory) {
         memory.used_bytes -= self.slots.remove(&id).map_or(0, |_| SLOT_BYTES);
     }
 
     /// Remove expired slots, and free unused capacity.
-    pub(crate) fn trim(&mut self, memory: &mut Memory, now: Instant) {
+    pub(crate) fn trim(&mut self, memory: &mut BufferMemory, now: Instant) {
         self.remove_expired_slots(memory, now);
         self.blocked_writers.shrink_to_fit();
         self.window.trim();
@@ -368,7 +383,10 @@ impl Client {
     }
 
     /// Release the client's memory; returns the streams that were open.
-    pub(crate) fn close(self, memory: &mut Memory) -> impl Iterator<Item = StreamKey> + use<> {
+    pub(crate) fn close(
+        self,
+        memory: &mut BufferMemory,
+    ) -> impl Iterator<Item = StreamKey> + use<> {
         self.queue.close(memory);
         memory.used_bytes -= self.slots.len() * SLOT_BYTES;
         self.slots.into_values().filter_map(|slot| match slot {
@@ -379,7 +397,7 @@ impl Client {
 
     /// Remove the slots of half-closed streams whose time has expired, unless the client still
     /// owes a message for them.
-    fn remove_expired_slots(&mut self, memory: &mut Memory, now: Instant) {
+    fn remove_expired_slots(&mut self, memory: &mut BufferMemory, now: Instant) {
         let before = self.slots.len();
         self.slots.retain(|_, slot| match slot {
             Slot::Open(_) => true,

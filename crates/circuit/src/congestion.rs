@@ -1,5 +1,6 @@
 //! Circuit-level flow control between the service and a client (tor-spec, "Flow control"): the send
-//! window, and the SENDMEs in both directions. Each joined rendezvous circuit has one [`Window`].
+//! window, and the SENDMEs in both directions. Each joined rendezvous circuit has one
+//! [`CircuitWindow`].
 //!
 //! Only DATA cells count. After a fixed number of cells, the receiver sends a SENDME. The SENDME
 //! carries the authentication tag of the last cell, which proves that the receiver has read these
@@ -12,7 +13,7 @@ use std::time::Instant;
 
 use subtle::ConstantTimeEq as _;
 
-use self::vegas::{Signals, Vegas};
+use self::vegas::{CongestionSignals, Vegas};
 use crate::crypto::Tag;
 use crate::event::CloseCause;
 use crate::limits;
@@ -22,7 +23,7 @@ use crate::parameters::{Parameters, VegasParameters};
 const FIXED_INCREMENT: u32 = 100;
 
 /// The flow-control state of one circuit, for both directions.
-pub(crate) struct Window {
+pub(crate) struct CircuitWindow {
     /// The congestion controller; `None` for a fixed window.
     vegas: Option<Vegas>,
     /// The window size in cells, if the circuit has no congestion control.
@@ -50,10 +51,10 @@ pub(crate) struct Window {
     pub(crate) is_limiting: bool,
 }
 
-impl Window {
+impl CircuitWindow {
     /// Returns the window of a circuit that has carried no cell yet.
-    pub(crate) fn new(parameters: &Parameters) -> Window {
-        Window {
+    pub(crate) fn new(parameters: &Parameters) -> CircuitWindow {
+        CircuitWindow {
             vegas: parameters.vegas.map(Vegas::new),
             fixed_window: parameters.fixed_window,
             increment: parameters.vegas.map_or(FIXED_INCREMENT, |vegas| vegas.sendme_inc.max(1)),
@@ -124,7 +125,7 @@ impl Window {
             return Err(CloseCause::Sendme);
         }
         if let Some(vegas) = &mut self.vegas {
-            vegas.acknowledge(&Signals {
+            vegas.acknowledge(&CongestionSignals {
                 round_trip: now.saturating_duration_since(sent_at),
                 used_cells: if self.is_limiting { vegas.window() } else { self.in_flight },
                 is_blocked,

@@ -26,7 +26,7 @@ mod x86;
 
 use subtle::{Choice, ConstantTimeEq as _};
 
-pub use backend::Backend;
+pub use backend::CipherBackend;
 pub(crate) use hashes::{HashBatch, HashFunction};
 pub use relay_layer::RelayLayer;
 pub use self_check::BackendMismatch;

@@ -1,13 +1,13 @@
 //! The circuit engine, which holds the circuits of one core and does no I/O itself.
 //!
 //! The caller begins a circuit with [`NativeEngine::create`] and adds relays with
-//! [`NativeEngine::extend`]; [`Event::Extended`] reports each completed hop. The circuit then gets
-//! one of two uses:
+//! [`NativeEngine::extend`]; [`EngineEvent::Extended`] reports each completed hop. The circuit then
+//! gets one of two uses:
 //!
-//! * [`NativeEngine::join_client`] makes it a rendezvous circuit. [`Event::Begin`] reports each
-//!   stream, which the caller accepts, reads, writes and ends.
+//! * [`NativeEngine::join_client`] makes it a rendezvous circuit. [`EngineEvent::Begin`] reports
+//!   each stream, which the caller accepts, reads, writes and ends.
 //! * [`NativeEngine::establish`] makes its last relay an introduction point. After
-//!   [`Event::Established`], [`NativeEngine::poll_introduction`] returns the introductions.
+//!   [`EngineEvent::Established`], [`NativeEngine::poll_introduction`] returns the introductions.
 //!
 //! After any call, the caller takes the events with [`NativeEngine::poll_event`]. For each link for
 //! which [`NativeEngine::has_cells`] is true, it takes a batch of cells with
@@ -37,18 +37,18 @@ use rand::rngs::StdRng;
 
 pub use self::build::{BuildError, Rendezvous};
 use self::bulk::BulkQueue;
-pub use self::outbound::{Backlog, LinkBatch};
+pub use self::outbound::{BatchSize, LinkBatch};
 use self::overload::{BuildAllowance, LinkReview};
-use self::table::Table;
-use crate::buffer::Memory;
+use self::table::EngineTable;
+use crate::buffer::BufferMemory;
 use crate::cell::{self, Cell};
 use crate::circuit::{Circuit, Client, PendingHandshake};
-use crate::crypto::{Backend, Run, Tag};
-use crate::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
+use crate::crypto::{CipherBackend, Run, Tag};
+use crate::event::{CircuitKey, CloseCause, EngineEvent, LinkKey, StreamError, StreamKey};
 use crate::handshake::{HandshakeKind, HandshakeReply, RelayKeys};
 use crate::limits;
 use crate::pressure::LinkPressure;
-use crate::stream::Stream;
+use crate::stream::StreamState;
 
 /// A relay to add to a circuit.
 #[derive(Clone)]
@@ -66,29 +66,29 @@ pub struct Hop {
 /// Builds circuits, and carries their streams.
 pub struct NativeEngine {
     /// The instruction set for the cryptography.
-    backend: Backend,
+    backend: CipherBackend,
     /// Random numbers for circuit IDs, handshakes and padding.
     rng: StdRng,
     /// The open links.
-    links: Table<Link>,
+    links: EngineTable<EngineLink>,
     /// Links for which cells were queued since [`NativeEngine::poll_link`] last returned them.
     sendable: VecDeque<LinkKey>,
     /// The open circuits.
-    circuits: Table<Circuit>,
+    circuits: EngineTable<Circuit>,
     /// The streams of all circuits.
-    streams: Table<Stream>,
+    streams: EngineTable<StreamState>,
     /// The circuits whose handshakes begin before the next batch, each with its link and next hop.
     queued_handshakes: Vec<(CircuitKey, LinkKey, Hop)>,
     /// The replies to handshakes in the cells that are being received.
     replies: Vec<(CircuitKey, HandshakeReply)>,
     /// Events that the caller has not polled yet.
-    events: VecDeque<Event>,
+    events: VecDeque<EngineEvent>,
     /// The data of each INTRODUCE2 that the caller has not taken.
     introductions: VecDeque<(CircuitKey, Vec<u8>)>,
     /// Timers that wake blocked writers.
-    timers: BTreeSet<(Instant, Timer)>,
+    timers: BTreeSet<(Instant, TimerTarget)>,
     /// Counts the bytes that buffers use, and keeps empty buffers for reuse.
-    memory: Memory,
+    memory: BufferMemory,
     /// When buffers use more bytes than this, circuits are closed.
     memory_bytes_max: usize,
     /// Scratch vectors that every batch reuses.
@@ -103,7 +103,7 @@ pub struct NativeEngine {
 
 /// One engine's state for a link, which other engines may use too.
 #[derive(Default)]
-struct Link {
+struct EngineLink {
     /// This engine's circuits on the link, by circuit ID.
     circuits: HashMap<u32, CircuitKey>,
     /// Cells that build or end a circuit, ready to send; at most two for each circuit. They are
@@ -124,7 +124,7 @@ struct Link {
     review: LinkReview,
 }
 
-impl Link {
+impl EngineLink {
     /// Returns the number of control cells that the next batch can have.
     fn control_cell_count(&self) -> usize {
         self.control_cells.len() + self.queued_handshakes
@@ -141,7 +141,7 @@ impl Link {
 
 /// The stream or circuit that a timer wakes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
+enum TimerTarget {
     /// Wakes a stream whose write was blocked by a rate limit. The client sets that limit with XON.
     Rate(StreamKey),
     /// Wakes the streams of a circuit whose writes are blocked.
@@ -170,20 +170,20 @@ struct Batch {
 
 impl NativeEngine {
     /// Returns an engine without links. `seed` has to be secret and random.
-    pub fn new(backend: Backend, seed: [u8; 32], memory_bytes_max: usize) -> NativeEngine {
+    pub fn new(backend: CipherBackend, seed: [u8; 32], memory_bytes_max: usize) -> NativeEngine {
         NativeEngine {
             backend,
             rng: StdRng::from_seed(seed),
-            links: Table::new(),
+            links: EngineTable::new(),
             sendable: VecDeque::new(),
-            circuits: Table::new(),
-            streams: Table::new(),
+            circuits: EngineTable::new(),
+            streams: EngineTable::new(),
             queued_handshakes: Vec::new(),
             replies: Vec::new(),
             events: VecDeque::new(),
             introductions: VecDeque::new(),
             timers: BTreeSet::new(),
-            memory: Memory::default(),
+            memory: BufferMemory::default(),
             memory_bytes_max,
             batch: Batch::default(),
             received_at: None,
@@ -200,7 +200,7 @@ impl NativeEngine {
 
     /// Add such a link that other engines may use too. All of them must pass the same `pressure`.
     pub fn add_shared_link(&mut self, pressure: Arc<LinkPressure>) -> LinkKey {
-        LinkKey(self.links.insert(Link { pressure, ..Link::default() }))
+        LinkKey(self.links.insert(EngineLink { pressure, ..EngineLink::default() }))
     }
 
     /// Remove a link that has closed, and close its circuits.
@@ -221,12 +221,13 @@ impl NativeEngine {
     }
 
     /// Returns the next event.
-    pub fn poll_event(&mut self) -> Option<Event> {
+    pub fn poll_event(&mut self) -> Option<EngineEvent> {
         self.events.pop_front()
     }
 
     /// Returns the data of the next INTRODUCE2, with its circuit. Call this before
-    /// [`NativeEngine::poll_event`], because [`Event::Closed`] makes the circuit's key invalid.
+    /// [`NativeEngine::poll_event`], because [`EngineEvent::Closed`] makes the circuit's key
+    /// invalid.
     pub fn poll_introduction(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
         self.introductions.pop_front()
     }
@@ -240,12 +241,12 @@ impl NativeEngine {
     pub fn handle_timeout(&mut self, now: Instant) {
         while self.next_deadline().is_some_and(|at| at <= now) {
             match self.timers.pop_first() {
-                Some((_, Timer::Rate(key))) => {
+                Some((_, TimerTarget::Rate(key))) => {
                     let Some(stream) = self.streams.get_mut(key.0) else { continue };
                     stream.has_timer = false;
                     wake_writer(key, stream, &mut self.events);
                 }
-                Some((_, Timer::Writers(key))) => {
+                Some((_, TimerTarget::Writers(key))) => {
                     let Some(client) = client(&mut self.circuits, key) else { continue };
                     client.has_writers_timer = false;
                     self.wake_writers(key, now);
@@ -312,7 +313,7 @@ impl NativeEngine {
                 self.discard_unread(key, cause);
             }
         }
-        self.events.push_back(Event::Closed(key, cause));
+        self.events.push_back(EngineEvent::Closed(key, cause));
     }
 
     /// Drop a stream's unread bytes; its reader gets an error instead.
@@ -353,27 +354,32 @@ impl NativeEngine {
 }
 
 /// Returns a circuit's client; `None` if the circuit has closed or has no client.
-fn client(circuits: &mut Table<Circuit>, key: CircuitKey) -> Option<&mut Client> {
+fn client(circuits: &mut EngineTable<Circuit>, key: CircuitKey) -> Option<&mut Client> {
     circuits.get_mut(key.0)?.client.as_deref_mut()
 }
 
 /// Mark a stream as ended in both directions, and wake its reader and its writer.
-fn mark_ended(key: StreamKey, stream: &mut Stream, end: StreamError, events: &mut VecDeque<Event>) {
+fn mark_ended(
+    key: StreamKey,
+    stream: &mut StreamState,
+    end: StreamError,
+    events: &mut VecDeque<EngineEvent>,
+) {
     stream.end = Some(end);
     wake_reader(key, stream, events);
     wake_writer(key, stream, events);
 }
 
-/// Emit [`Event::Readable`], if a read was blocked.
-fn wake_reader(key: StreamKey, stream: &mut Stream, events: &mut VecDeque<Event>) {
+/// Emit [`EngineEvent::Readable`], if a read was blocked.
+fn wake_reader(key: StreamKey, stream: &mut StreamState, events: &mut VecDeque<EngineEvent>) {
     if std::mem::take(&mut stream.reader_waits) {
-        events.push_back(Event::Readable(key));
+        events.push_back(EngineEvent::Readable(key));
     }
 }
 
-/// Emit [`Event::Writable`], if a write was blocked.
-fn wake_writer(key: StreamKey, stream: &mut Stream, events: &mut VecDeque<Event>) {
+/// Emit [`EngineEvent::Writable`], if a write was blocked.
+fn wake_writer(key: StreamKey, stream: &mut StreamState, events: &mut VecDeque<EngineEvent>) {
     if std::mem::take(&mut stream.writer_waits) {
-        events.push_back(Event::Writable(key));
+        events.push_back(EngineEvent::Writable(key));
     }
 }

@@ -26,20 +26,20 @@ impl Delivery {
 
 /// Identifies a link within one engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LinkKey(pub(crate) Key);
+pub struct LinkKey(pub(crate) TableKey);
 
-/// Identifies a circuit within one engine. After [`Event::Closed`] the key is invalid.
+/// Identifies a circuit within one engine. After [`EngineEvent::Closed`] the key is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CircuitKey(pub(crate) Key);
+pub struct CircuitKey(pub(crate) TableKey);
 
 /// Identifies a stream within one engine. The key stays valid until the caller ends the stream,
 /// even after the circuit has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StreamKey(pub(crate) Key);
+pub struct StreamKey(pub(crate) TableKey);
 
 /// A generational index into a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub(crate) struct TableKey {
     /// The index in the table.
     pub(crate) index: u32,
     /// Distinguishes the values that have had this index; the table increments it at each
@@ -63,7 +63,7 @@ impl StreamKey {
 
 /// An event that an engine reports to its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum EngineEvent {
     /// The circuit was extended by the requested hop.
     Extended(CircuitKey),
     /// The last relay has become an introduction point.
@@ -173,7 +173,7 @@ impl CloseCause {
 /// Why a read or a write on a stream failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
-    /// The call would block: [`Event::Readable`] or [`Event::Writable`] follows.
+    /// The call would block: [`EngineEvent::Readable`] or [`EngineEvent::Writable`] follows.
     #[error("the stream has to wait")]
     Blocked,
     /// The client has sent END, with this reason.

@@ -24,9 +24,9 @@ pub(crate) use self::ntor::answer_ntor;
 use self::ntor_v3::NtorV3;
 pub use self::relay_keys::RelayKeys;
 pub(crate) use self::x25519::public_key;
-use self::x25519::{Exchange, Secret};
+use self::x25519::{Exchange, KeyBytes};
 use crate::cell::BODY_BYTES;
-use crate::crypto::{Backend, KeyPair, RelayLayer, bytes_at};
+use crate::crypto::{CipherBackend, KeyPair, RelayLayer, bytes_at};
 
 /// `htype` of ntor.
 const TYPE_NTOR: u16 = 2;
@@ -68,7 +68,7 @@ pub enum HandshakeKind {
 /// A handshake that waits for its reply. Its secrets are wiped when it is dropped.
 pub struct Handshake {
     kind: HandshakeKind,
-    state: State,
+    state: HandshakeState,
 }
 
 /// A handshake that has begun, and `htype | hlen | hdata` of its CREATE2 or EXTEND2.
@@ -83,7 +83,7 @@ pub(crate) struct HandshakeReply {
     pub(crate) data: Vec<u8>,
 }
 
-enum State {
+enum HandshakeState {
     Ntor(Ntor),
     NtorV3(NtorV3),
 }
@@ -93,16 +93,16 @@ impl Handshake {
     ///
     /// # Errors
     /// [`HandshakeError::WeakKey`]; `request` is unchanged then.
-    pub fn begin(
+    pub(crate) fn begin(
         kind: HandshakeKind,
         relay: &RelayKeys,
         rng: &mut impl rand::CryptoRng,
         request: &mut Vec<u8>,
     ) -> Result<Self, HandshakeError> {
-        let mut secret = Secret::default();
+        let mut secret = KeyBytes::default();
         rng.fill_bytes(&mut *secret);
         Ok(Self::with_exchange(
-            Backend::detect(),
+            CipherBackend::detect(),
             kind,
             relay,
             Exchange::new(secret, &relay.ntor_key)?,
@@ -112,7 +112,7 @@ impl Handshake {
 
     /// [`Self::begin`] for several relays, whose key agreements are computed together.
     pub(crate) fn begin_all(
-        backend: Backend,
+        backend: CipherBackend,
         relays: &[(HandshakeKind, &RelayKeys)],
         rng: &mut impl rand::CryptoRng,
     ) -> Vec<Result<HandshakeRequest, HandshakeError>> {
@@ -136,7 +136,7 @@ impl Handshake {
     }
 
     fn with_exchange(
-        backend: Backend,
+        backend: CipherBackend,
         kind: HandshakeKind,
         relay: &RelayKeys,
         exchange: Exchange,
@@ -147,8 +147,8 @@ impl Handshake {
         request.extend([0; 2]);
         let data_at = request.len();
         let state = match kind.extensions() {
-            None => State::Ntor(Ntor::begin(exchange, relay, request)),
-            Some(message) => State::NtorV3(NtorV3::begin(
+            None => HandshakeState::Ntor(Ntor::begin(exchange, relay, request)),
+            Some(message) => HandshakeState::NtorV3(NtorV3::begin(
                 backend,
                 exchange,
                 relay,
@@ -169,7 +169,7 @@ impl Handshake {
     /// When the reply is not authentic, or grants something other than what was asked for.
     pub fn finish(
         &self,
-        backend: Backend,
+        backend: CipherBackend,
         reply: &[u8],
         sendme_inc: u8,
     ) -> Result<(RelayLayer, Binding), HandshakeError> {
@@ -180,7 +180,7 @@ impl Handshake {
     /// [`Self::finish`] for several replies, whose key agreements are computed together.
     /// `on_finished` gets each reply's index and result.
     pub(crate) fn finish_all(
-        backend: Backend,
+        backend: CipherBackend,
         replies: &[&HandshakeReply],
         mut on_finished: impl FnMut(usize, Result<(RelayLayer, Binding), HandshakeError>),
     ) {
@@ -196,8 +196,8 @@ impl Handshake {
     /// `reply`. If `reply` is too short, a key of small order is used, so that the handshake fails.
     fn pair_for<'a>(&'a self, reply: &'a [u8]) -> KeyPair<'a> {
         let exchange = match &self.state {
-            State::Ntor(state) => &state.exchange,
-            State::NtorV3(state) => &state.exchange,
+            HandshakeState::Ntor(state) => &state.exchange,
+            HandshakeState::NtorV3(state) => &state.exchange,
         };
         exchange.pair_with(reply.first_chunk().unwrap_or(&[0; 32]))
     }
@@ -206,10 +206,10 @@ impl Handshake {
     /// for the keys from [`Self::pair_for`].
     fn finish_with(
         &self,
-        backend: Backend,
+        backend: CipherBackend,
         reply: &[u8],
         sendme_inc: u8,
-        shared: Result<Secret, HandshakeError>,
+        shared: Result<KeyBytes, HandshakeError>,
     ) -> Result<(RelayLayer, Binding), HandshakeError> {
         if reply.len() > BODY_BYTES {
             return Err(HandshakeError::Malformed);
@@ -221,8 +221,8 @@ impl Handshake {
         let is_cgo = self.kind == HandshakeKind::NtorV3Cgo;
         let material = if is_cgo { &mut keys[..] } else { &mut keys[..tor1_bytes] };
         match &self.state {
-            State::Ntor(state) => state.finish(reply, &shared, material)?,
-            State::NtorV3(state) => {
+            HandshakeState::Ntor(state) => state.finish(reply, &shared, material)?,
+            HandshakeState::NtorV3(state) => {
                 let extensions = state.finish(backend, reply, &shared, material)?;
                 self.kind.check_extensions(&extensions, sendme_inc)?;
             }

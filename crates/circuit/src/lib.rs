@@ -13,6 +13,8 @@
 //! the protocol, the engine closes only that circuit, with a [`CloseCause`].
 //! `rustbalance_tor::engine` drives the engine and does its I/O.
 
+#![warn(unreachable_pub)]
+
 mod answer;
 mod buffer;
 pub mod cell;
@@ -31,7 +33,9 @@ pub mod speed;
 mod stream;
 
 pub use self::answer::{CircuitPreference, ClientArrival};
-pub use self::engine::{Backlog, BuildError, Hop, LinkBatch, NativeEngine, Rendezvous};
-pub use self::event::{CircuitKey, CloseCause, Delivery, Event, LinkKey, StreamError, StreamKey};
+pub use self::engine::{BatchSize, BuildError, Hop, LinkBatch, NativeEngine, Rendezvous};
+pub use self::event::{
+    CircuitKey, CloseCause, Delivery, EngineEvent, LinkKey, StreamError, StreamKey,
+};
 pub use self::parameters::{Parameters, VegasParameters};
 pub use self::pressure::{LinkCondition, LinkPressure};

@@ -23,7 +23,7 @@ const CGO_COMMAND_AT: usize = BODY_AT + 16;
 /// Offset of the data in a CGO cell.
 const CGO_DATA_AT: usize = CGO_COMMAND_AT + 3;
 /// Most bytes of data in a message to any relay.
-pub const RELAY_DATA_BYTES_MAX: usize = CELL_BYTES - CGO_DATA_AT;
+pub(crate) const RELAY_DATA_BYTES_MAX: usize = CELL_BYTES - CGO_DATA_AT;
 /// Zero bytes between data and random padding.
 pub(crate) const PADDING_GAP_BYTES: usize = 4;
 

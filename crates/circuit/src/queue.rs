@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use bytes::{Buf as _, Bytes};
 use rand::Rng;
 
-use crate::buffer::{Buffer, Memory};
+use crate::buffer::{BufferMemory, StreamBuffer};
 use crate::cell::{CELL_BYTES, Cell};
 use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
 
@@ -25,7 +25,7 @@ pub(crate) struct CellQueue {
     /// The circuit ID for the cells' headers.
     circuit_id: u32,
     /// Whole cells that were copied into the queue.
-    copied: Buffer,
+    copied: StreamBuffer,
     /// Cells whose bytes are still in their writers' buffers.
     shared: VecDeque<SharedCells>,
     /// The number of cells in `copied` and `shared` together.
@@ -38,13 +38,13 @@ struct SharedCells {
     copied_before: usize,
     stream: u16,
     data: Bytes,
-    /// The bytes that are charged to the engine's [`Memory`] until these cells are sent.
+    /// The bytes that are charged to the engine's [`BufferMemory`] until these cells are sent.
     memory_bytes: usize,
 }
 
 impl CellQueue {
     pub(crate) fn new(circuit_id: u32) -> CellQueue {
-        CellQueue { circuit_id, copied: Buffer::default(), shared: VecDeque::new(), cells: 0 }
+        CellQueue { circuit_id, copied: StreamBuffer::default(), shared: VecDeque::new(), cells: 0 }
     }
 
     pub(crate) fn cells(&self) -> usize {
@@ -56,12 +56,12 @@ impl CellQueue {
     }
 
     /// Make room to copy this many cells.
-    pub(crate) fn reserve(&mut self, cells: usize, memory: &mut Memory) {
+    pub(crate) fn reserve(&mut self, cells: usize, memory: &mut BufferMemory) {
         self.copied.reserve(cells * CELL_BYTES, memory);
     }
 
     /// Append a cell with a message, and zeros after its data.
-    pub(crate) fn push(&mut self, message: &Message<'_>, memory: &mut Memory) {
+    pub(crate) fn push(&mut self, message: &Message<'_>, memory: &mut BufferMemory) {
         let copied = self.copied.reserve(CELL_BYTES, memory);
         let end = copied.len() + CELL_BYTES;
         copied.extend_from_slice(&message.header(self.circuit_id));
@@ -71,7 +71,7 @@ impl CellQueue {
     }
 
     /// Put a cell with a message before all others.
-    pub(crate) fn push_front(&mut self, message: &Message<'_>, memory: &mut Memory) {
+    pub(crate) fn push_front(&mut self, message: &Message<'_>, memory: &mut BufferMemory) {
         self.push(message, memory);
         self.copied.as_mut_slice().rotate_right(CELL_BYTES);
         if let Some(first) = self.shared.front_mut() {
@@ -103,7 +103,7 @@ impl CellQueue {
         &mut self,
         spared: usize,
         is_ended: impl Fn(u16) -> bool,
-        memory: &mut Memory,
+        memory: &mut BufferMemory,
     ) -> usize {
         let is_removed =
             |message: Message<'_>| message.command == command::DATA && is_ended(message.stream);
@@ -153,7 +153,7 @@ impl CellQueue {
 
     /// Charge `bytes` to `memory` for the writer's buffer, which the queue keeps alive. The charge
     /// is released when the shared cells that were pushed last are sent.
-    pub(crate) fn charge_shared(&mut self, bytes: usize, memory: &mut Memory) {
+    pub(crate) fn charge_shared(&mut self, bytes: usize, memory: &mut BufferMemory) {
         if let Some(last) = self.shared.back_mut() {
             last.memory_bytes += bytes;
             memory.used_bytes += bytes;
@@ -170,7 +170,7 @@ impl CellQueue {
         &mut self,
         cells_max: usize,
         batch: &mut Vec<u8>,
-        memory: &mut Memory,
+        memory: &mut BufferMemory,
         rng: &mut impl Rng,
     ) {
         let mut remaining = cells_max.min(self.cells);
@@ -191,7 +191,7 @@ impl CellQueue {
     }
 
     /// Drop all cells.
-    pub(crate) fn close(mut self, memory: &mut Memory) {
+    pub(crate) fn close(mut self, memory: &mut BufferMemory) {
         self.copied.clear(memory);
         memory.used_bytes -= self.memory_bytes();
     }
@@ -202,7 +202,7 @@ impl CellQueue {
         &mut self,
         mut count: usize,
         batch: &mut Vec<u8>,
-        memory: &mut Memory,
+        memory: &mut BufferMemory,
         rng: &mut impl Rng,
     ) -> usize {
         if let Some(next) = self.shared.front_mut() {
@@ -219,7 +219,12 @@ impl CellQueue {
 
     /// Build at most `cells_max` cells in the batch from the first entry of `shared`; returns how
     /// many.
-    fn take_shared(&mut self, cells_max: usize, batch: &mut Vec<u8>, memory: &mut Memory) -> usize {
+    fn take_shared(
+        &mut self,
+        cells_max: usize,
+        batch: &mut Vec<u8>,
+        memory: &mut BufferMemory,
+    ) -> usize {
         let first = &mut self.shared[0];
         let (cells, _) = first.data.as_chunks::<DATA_BYTES_MAX>();
         let count = cells.len().min(cells_max);

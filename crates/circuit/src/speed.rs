@@ -17,9 +17,9 @@ use rustbalance_types::clock;
 
 use self::far_side::{FarCircuit, HANDSHAKE_AT};
 use crate::cell::{self, COMMAND_AT, Cell};
-pub use crate::crypto::Backend;
+pub use crate::crypto::CipherBackend;
 use crate::handshake::{self, Handshake, HandshakeKind, RelayKeys};
-use crate::{Event, LinkKey, NativeEngine, StreamKey};
+use crate::{EngineEvent, LinkKey, NativeEngine, StreamKey};
 
 /// The number of circuits that send at once, each with one stream.
 const CIRCUITS: usize = 8;
@@ -55,7 +55,7 @@ pub enum SpeedError {
 }
 
 /// The engine under test, with its circuits and their simulated far ends.
-struct Workload {
+struct LoadedEngine {
     /// The engine under test.
     engine: NativeEngine,
     /// The engine's only link (connection to a relay), which carries all circuits.
@@ -79,12 +79,12 @@ struct Workload {
 /// # Errors
 /// [`SpeedError`].
 pub fn measure(
-    backend: Backend,
+    backend: CipherBackend,
     relays: u8,
     from: Instant,
     until: Instant,
 ) -> Result<Throughput, SpeedError> {
-    let mut workload = Workload::new(backend, relays)?;
+    let mut workload = LoadedEngine::new(backend, relays)?;
     while clock::now() < from {
         workload.round(&mut Throughput::default())?;
     }
@@ -99,7 +99,7 @@ pub fn measure(
 
 /// Performs the handshakes of a circuit with `relays` relays; returns the time that the service's
 /// side took.
-pub fn handshakes(backend: Backend, relays: u8) -> Option<Duration> {
+pub fn handshakes(backend: CipherBackend, relays: u8) -> Option<Duration> {
     // No key leaves this thread, so the seed need not be secret.
     let rng = &mut StdRng::seed_from_u64(0);
     let onion_secret = [1; 32];
@@ -119,9 +119,9 @@ pub fn handshakes(backend: Backend, relays: u8) -> Option<Duration> {
     Some(time)
 }
 
-impl Workload {
+impl LoadedEngine {
     /// Builds every circuit, and opens a stream on each.
-    fn new(backend: Backend, relays: u8) -> Result<Workload, SpeedError> {
+    fn new(backend: CipherBackend, relays: u8) -> Result<LoadedEngine, SpeedError> {
         // No cell leaves this thread, so the seed need not be secret.
         let mut engine = NativeEngine::new(backend, [0; 32], usize::MAX);
         let link = engine.add_link();
@@ -134,7 +134,7 @@ impl Workload {
             far_ends.push(circuit);
         }
         let payload = (0..PERIOD_BYTES + WRITE_BYTES).map(|at| (at % PERIOD_BYTES) as u8).collect();
-        Ok(Workload {
+        Ok(LoadedEngine {
             engine,
             link,
             streams,
@@ -178,7 +178,7 @@ impl Workload {
         self.cells.clear();
         self.engine.transmit(self.link, &mut self.cells, BATCH_CELLS, now);
         while let Some(event) = self.engine.poll_event() {
-            if matches!(event, Event::Closed(..)) {
+            if matches!(event, EngineEvent::Closed(..)) {
                 return Err(SpeedError::Stalled);
             }
         }
@@ -205,14 +205,14 @@ impl Workload {
 mod tests {
     use rustbalance_types::clock;
 
-    use super::{Backend, CIRCUITS, SpeedError, Throughput, WRITE_BYTES, Workload};
+    use super::{CIRCUITS, CipherBackend, LoadedEngine, SpeedError, Throughput, WRITE_BYTES};
 
     /// 50 rounds are far beyond a window, so the engine has accepted the clients' SENDMEs.
     #[test]
     fn exactly_the_written_bytes_are_counted_with_each_back_end() {
-        for backend in Backend::available() {
+        for backend in CipherBackend::available() {
             for relays in [1, 5] {
-                let mut workload = Workload::new(backend, relays).expect("circuits are built");
+                let mut workload = LoadedEngine::new(backend, relays).expect("circuits are built");
                 let mut total = Throughput::default();
                 (0..50).for_each(|_| workload.round(&mut total).expect("the bytes are right"));
                 assert_eq!(total.bytes, (50 * CIRCUITS * WRITE_BYTES) as u64);
@@ -222,12 +222,13 @@ mod tests {
 
     #[test]
     fn a_changed_bit_or_other_bytes_end_the_measurement() {
-        let changes: [fn(&mut Workload); 2] = [
+        let changes: [fn(&mut LoadedEngine); 2] = [
             |workload| workload.cells[1642] ^= 1,
             |workload| workload.payload = workload.payload.slice(1..),
         ];
         for change in changes {
-            let mut workload = Workload::new(Backend::detect(), 5).expect("circuits are built");
+            let mut workload =
+                LoadedEngine::new(CipherBackend::detect(), 5).expect("circuits are built");
             workload.write(clock::now());
             workload.exchange(clock::now()).expect("no circuit closes");
             change(&mut workload);

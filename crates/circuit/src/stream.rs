@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::buffer::Buffer;
+use crate::buffer::StreamBuffer;
 use crate::event::{CircuitKey, CloseCause, StreamError};
 use crate::limits;
 use crate::message::{DATA_BYTES_MAX, Message, command};
@@ -27,22 +27,22 @@ const XOFF_UNIT_BYTES: u64 = 488;
 const RATE_STEP_BYTES: u64 = 16 * DATA_BYTES_MAX as u64;
 
 /// The state of a stream, from the client's BEGIN until the caller ends the stream.
-pub(crate) struct Stream {
+pub(crate) struct StreamState {
     /// The circuit that carries the stream.
     pub(crate) circuit: CircuitKey,
     /// The stream ID in relay messages.
     pub(crate) id: u16,
     /// Received data that the caller has not read yet.
-    pub(crate) unread: Buffer,
+    pub(crate) unread: StreamBuffer,
     /// The state of flow control.
-    pub(crate) flow: Flow,
+    pub(crate) flow: StreamFlow,
     /// The reason why the stream can no longer receive or send; `None` while it is open.
     pub(crate) end: Option<StreamError>,
     /// Whether the caller has accepted the stream, which queues our CONNECTED. Until then we send
     /// no signal, because C tor drops a SENDME or XOFF that arrives before CONNECTED.
     pub(crate) is_accepted: bool,
     /// Whether the circuit withholds its SENDMEs because this stream has too much unread data (see
-    /// [`Stream::is_overfull`]).
+    /// [`StreamState::is_overfull`]).
     pub(crate) holds_sendmes: bool,
     /// Whether the caller's last read found no data, so the caller waits for an event.
     pub(crate) reader_waits: bool,
@@ -58,7 +58,7 @@ pub(crate) struct Stream {
 }
 
 /// The flow control of a stream.
-pub(crate) enum Flow {
+pub(crate) enum StreamFlow {
     /// Without congestion control.
     Windows {
         /// The package window: cells that we may send.
@@ -83,7 +83,7 @@ pub(crate) struct XonXoff {
     /// Whether the client's last signal was XOFF, so that we must not send.
     is_stopped: bool,
     /// The rate limit from the client's last XON.
-    rate: Option<Rate>,
+    rate: Option<ByteRate>,
     /// Bytes that we have sent.
     sent_bytes: u64,
     /// XOFFs received.
@@ -102,7 +102,7 @@ pub(crate) struct EndedFlow {
 }
 
 /// How many signals of each kind the client may still send in response to the data that we sent
-/// before our END. The variants correspond to those of [`Flow`].
+/// before our END. The variants correspond to those of [`StreamFlow`].
 enum EndedSignals {
     Windows { sendmes: u8 },
     XonXoff { xoffs: u16, advisory_xons: u16, is_stopped: bool },
@@ -118,7 +118,7 @@ pub(crate) enum Signal {
 }
 
 /// A token bucket whose capacity is one second's worth of bytes.
-struct Rate {
+struct ByteRate {
     /// The refill rate.
     bytes_per_second: u64,
     /// Encodes the fill level: the bucket holds the tokens that have accrued since this time.
@@ -126,7 +126,7 @@ struct Rate {
 }
 
 /// How much a stream may send.
-pub(crate) enum Allowance {
+pub(crate) enum SendAllowance {
     /// At most this many cells (first field) and bytes (second field).
     Now(usize, usize),
     /// Nothing until the client sends XON.
@@ -135,21 +135,25 @@ pub(crate) enum Allowance {
     At(Instant),
 }
 
-impl Stream {
+impl StreamState {
     /// Creates the stream for a client's BEGIN.
-    pub(crate) fn new(circuit: CircuitKey, id: u16, vegas: Option<&VegasParameters>) -> Stream {
+    pub(crate) fn new(
+        circuit: CircuitKey,
+        id: u16,
+        vegas: Option<&VegasParameters>,
+    ) -> StreamState {
         let flow = match vegas {
-            None => Flow::Windows { package: WINDOW_CELLS, deliver: WINDOW_CELLS },
+            None => StreamFlow::Windows { package: WINDOW_CELLS, deliver: WINDOW_CELLS },
             Some(vegas) => {
                 let cells = vegas.xoff_client.max(vegas.xoff_exit) as usize;
                 let unread_bytes_max = cells * XOFF_UNIT_BYTES as usize;
-                Flow::XonXoff(XonXoff { unread_bytes_max, ..XonXoff::default() })
+                StreamFlow::XonXoff(XonXoff { unread_bytes_max, ..XonXoff::default() })
             }
         };
-        Stream {
+        StreamState {
             circuit,
             id,
-            unread: Buffer::default(),
+            unread: StreamBuffer::default(),
             flow,
             end: None,
             is_accepted: false,
@@ -165,7 +169,7 @@ impl Stream {
     /// Whether an open stream's unread bytes exceed our threshold for XOFF by more than
     /// [`limits::AFTER_XOFF_BYTES_MAX`]. The client has then kept sending in spite of the XOFF.
     pub(crate) fn is_overfull(&self) -> bool {
-        let Flow::XonXoff(flow) = &self.flow else { return false };
+        let StreamFlow::XonXoff(flow) = &self.flow else { return false };
         let bytes_max = flow.unread_bytes_max + limits::AFTER_XOFF_BYTES_MAX;
         self.end.is_none() && self.unread.as_slice().len() > bytes_max
     }
@@ -174,19 +178,19 @@ impl Stream {
     /// data, and records that message as sent.
     pub(crate) fn next_signal(&mut self) -> Option<(u8, &'static [u8])> {
         let unread = self.unread.as_slice().len();
-        if let Flow::XonXoff(flow) = &mut self.flow {
+        if let StreamFlow::XonXoff(flow) = &mut self.flow {
             flow.wants_xoff = unread > if flow.wants_xoff { 0 } else { flow.unread_bytes_max };
         }
         match &mut self.flow {
             _ if self.end.is_some() || !self.is_accepted => None,
-            Flow::Windows { deliver, .. } => {
+            StreamFlow::Windows { deliver, .. } => {
                 let is_due =
                     *deliver <= WINDOW_CELLS - INCREMENT_CELLS && unread < UNREAD_BYTES_MAX;
                 *deliver += if is_due { INCREMENT_CELLS } else { 0 };
                 is_due.then_some((command::SENDME, &[]))
             }
-            Flow::XonXoff(flow) if flow.has_sent_xoff == flow.wants_xoff => None,
-            Flow::XonXoff(flow) => {
+            StreamFlow::XonXoff(flow) if flow.has_sent_xoff == flow.wants_xoff => None,
+            StreamFlow::XonXoff(flow) => {
                 flow.has_sent_xoff = !flow.has_sent_xoff;
                 // Version 0, and no limit on the rate.
                 let xon = (command::XON, &[0; 5][..]);
@@ -196,10 +200,10 @@ impl Stream {
     }
 }
 
-impl Flow {
+impl StreamFlow {
     /// Counts a received DATA cell against the window.
     pub(crate) fn note_received(&mut self) -> Result<(), CloseCause> {
-        if let Flow::Windows { deliver, .. } = self {
+        if let StreamFlow::Windows { deliver, .. } = self {
             *deliver = deliver.checked_sub(1).ok_or(CloseCause::Window)?;
         }
         Ok(())
@@ -208,11 +212,11 @@ impl Flow {
     /// Returns the messages that the client may still send after our END.
     pub(crate) fn ended(&self, vegas: Option<&VegasParameters>) -> EndedFlow {
         match self {
-            Flow::Windows { package, deliver } => {
+            StreamFlow::Windows { package, deliver } => {
                 let sendmes = ((WINDOW_CELLS - package) / INCREMENT_CELLS) as u8;
                 EndedFlow { data_cells: *deliver, signals: EndedSignals::Windows { sendmes } }
             }
-            Flow::XonXoff(flow) => {
+            StreamFlow::XonXoff(flow) => {
                 let bounded = |count: u64| u16::try_from(count).unwrap_or(u16::MAX);
                 let signals = EndedSignals::XonXoff {
                     xoffs: vegas.map_or(0, |vegas| bounded(flow.xoffs_left(vegas))),
@@ -232,25 +236,31 @@ impl Flow {
         now: Instant,
     ) -> Result<(), CloseCause> {
         match (self, vegas, signal) {
-            (Flow::Windows { package, .. }, _, Signal::Sendme)
+            (StreamFlow::Windows { package, .. }, _, Signal::Sendme)
                 if *package + INCREMENT_CELLS <= WINDOW_CELLS =>
             {
                 *package += INCREMENT_CELLS;
                 Ok(())
             }
-            (Flow::XonXoff(flow), Some(vegas), Signal::Xoff) => flow.stop(vegas),
-            (Flow::XonXoff(flow), Some(vegas), Signal::Xon(rate)) => flow.resume(rate, vegas, now),
+            (StreamFlow::XonXoff(flow), Some(vegas), Signal::Xoff) => flow.stop(vegas),
+            (StreamFlow::XonXoff(flow), Some(vegas), Signal::Xon(rate)) => {
+                flow.resume(rate, vegas, now)
+            }
             _ => Err(signal.violation()),
         }
     }
 
     /// Returns how many of `wanted_bytes` may be sent now.
-    pub(crate) fn allowance(&mut self, wanted_bytes: usize, now: Instant) -> Allowance {
+    pub(crate) fn allowance(&mut self, wanted_bytes: usize, now: Instant) -> SendAllowance {
         match self {
-            Flow::Windows { package, .. } => Allowance::Now(usize::from(*package), wanted_bytes),
-            Flow::XonXoff(flow) if flow.is_stopped => Allowance::Stopped,
-            Flow::XonXoff(XonXoff { rate: Some(rate), .. }) => rate.allowance(wanted_bytes, now),
-            Flow::XonXoff(_) => Allowance::Now(usize::MAX, wanted_bytes),
+            StreamFlow::Windows { package, .. } => {
+                SendAllowance::Now(usize::from(*package), wanted_bytes)
+            }
+            StreamFlow::XonXoff(flow) if flow.is_stopped => SendAllowance::Stopped,
+            StreamFlow::XonXoff(XonXoff { rate: Some(rate), .. }) => {
+                rate.allowance(wanted_bytes, now)
+            }
+            StreamFlow::XonXoff(_) => SendAllowance::Now(usize::MAX, wanted_bytes),
         }
     }
 
@@ -258,8 +268,8 @@ impl Flow {
     /// the bytes may have gone into a cell that was already queued.
     pub(crate) fn note_sent(&mut self, cells: usize, bytes: usize) {
         match self {
-            Flow::Windows { package, .. } => *package -= cells as u16,
-            Flow::XonXoff(flow) => {
+            StreamFlow::Windows { package, .. } => *package -= cells as u16,
+            StreamFlow::XonXoff(flow) => {
                 flow.sent_bytes += bytes as u64;
                 if let Some(rate) = &mut flow.rate {
                     rate.empty_at += rate.time_for(bytes as u64);
@@ -367,7 +377,7 @@ impl XonXoff {
         }
         let empty_at = self.rate.as_ref().map_or(a_second_before(now), |rate| rate.empty_at);
         let bytes_per_second = u64::from(kilobytes_per_second) * 1000;
-        self.rate = (kilobytes_per_second > 0).then_some(Rate { bytes_per_second, empty_at });
+        self.rate = (kilobytes_per_second > 0).then_some(ByteRate { bytes_per_second, empty_at });
         Ok(())
     }
 }
@@ -377,7 +387,7 @@ fn a_second_before(now: Instant) -> Instant {
     now.checked_sub(Duration::from_secs(1)).unwrap_or(now)
 }
 
-impl Rate {
+impl ByteRate {
     /// Returns the time in which the bucket gains `bytes` tokens, rounded up.
     fn time_for(&self, bytes: u64) -> Duration {
         Duration::from_nanos((bytes * 1_000_000_000).div_ceil(self.bytes_per_second))
@@ -386,15 +396,15 @@ impl Rate {
     /// Returns how many of `wanted_bytes` may be sent now: all of them if the tokens suffice, else
     /// as many whole cells as the tokens cover. If the bucket holds less than one step
     /// ([`RATE_STEP_BYTES`]), returns the time at which it will hold one.
-    fn allowance(&mut self, wanted_bytes: usize, now: Instant) -> Allowance {
+    fn allowance(&mut self, wanted_bytes: usize, now: Instant) -> SendAllowance {
         self.empty_at = self.empty_at.max(a_second_before(now));
         let refill_nanos = now.saturating_duration_since(self.empty_at).as_nanos();
         let tokens = (refill_nanos * u128::from(self.bytes_per_second) / 1_000_000_000) as u64;
         let step = RATE_STEP_BYTES.min(self.bytes_per_second / 2).min(wanted_bytes as u64);
         match usize::try_from(tokens).unwrap_or(usize::MAX) {
-            _ if tokens < step => Allowance::At(self.empty_at + self.time_for(step)),
-            tokens if tokens >= wanted_bytes => Allowance::Now(usize::MAX, wanted_bytes),
-            tokens => Allowance::Now(usize::MAX, tokens - tokens % DATA_BYTES_MAX),
+            _ if tokens < step => SendAllowance::At(self.empty_at + self.time_for(step)),
+            tokens if tokens >= wanted_bytes => SendAllowance::Now(usize::MAX, wanted_bytes),
+            tokens => SendAllowance::Now(usize::MAX, tokens - tokens % DATA_BYTES_MAX),
         }
     }
 }

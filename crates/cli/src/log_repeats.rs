@@ -64,7 +64,7 @@ impl<S: Subscriber> Layer<S> for RepeatLimiter {
             text.0.truncate(at + GUARD_FAILURE.len());
         }
         // `say` returns `Some` if the line is to be logged. Otherwise it counts a repeat.
-        self.causes.say(&text.0, now).is_some()
+        self.causes.allow(&text.0, now).is_some()
     }
 }
 

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use rustbalance_circuit::speed::{self, Backend, Throughput};
+use rustbalance_circuit::speed::{self, CipherBackend, Throughput};
 use rustbalance_host::cpus::{available_topology, quota_cpus};
 use rustbalance_onion::speed::{IntroductionCount, MeasuredService};
 use rustbalance_runtime::pinning;
@@ -81,8 +81,7 @@ pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
 }
 
 fn measure_all() -> anyhow::Result<SpeedReport> {
-    // `Backend` is an implementation of the ciphers, not a server behind an onion service.
-    let backend = Backend::detect();
+    let backend = CipherBackend::detect();
     let topology = available_topology();
     let cpus = topology.order();
     let quota_cpus = quota_cpus().filter(|quota| *quota < cpus.len() as f64);
@@ -130,7 +129,7 @@ fn thread_counts(usable: usize, physical_cores: usize) -> Vec<usize> {
 
 /// Runs a circuit engine on each of `cpus` at once, with circuits that are `relays` hops long.
 fn measure_throughput(
-    backend: Backend,
+    backend: CipherBackend,
     relays: u8,
     cpus: &[Option<usize>],
     time: Duration,
@@ -148,7 +147,7 @@ fn measure_throughput(
 /// a full client queue refuses introductions. Second, how fast a service accepts new clients when
 /// no client has to wait in the queue.
 fn measure_introductions(
-    backend: Backend,
+    backend: CipherBackend,
     cpus: &[Option<usize>],
     time: Duration,
 ) -> anyhow::Result<IntroductionRun> {

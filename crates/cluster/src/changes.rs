@@ -52,7 +52,7 @@ impl SelectionChange {
         after: &Selection,
         machines: &BTreeSet<Name32>,
     ) -> Option<SelectionChange> {
-        let published = |selection: &Selection| match &selection.named[..] {
+        let published = |selection: &Selection| match &selection.published[..] {
             [] => machines.clone(),
             named => named.iter().copied().collect(),
         };

@@ -58,7 +58,7 @@ impl SelectionHistory {
                 new_events.push(event);
             }
         }
-        self.names.retain(|id, _| state.is_known(*id) || selection.named.contains(id));
+        self.names.retain(|id, _| state.is_known(*id) || selection.published.contains(id));
         self.expire(now);
         new_events
     }

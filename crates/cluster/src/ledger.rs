@@ -184,7 +184,7 @@ impl Rounds {
         let path = state_dir.join(FILE);
         let text = serde_json::to_vec(self).map_err(io::Error::from);
         if let Err(error) = text.and_then(|text| file_version::replace(&path, &text))
-            && let Some(more) = FAILURES.say()
+            && let Some(more) = FAILURES.allow()
         {
             tracing::warn!(
                 "cannot write {}: after a restart, other nodes may report this node's descriptors \

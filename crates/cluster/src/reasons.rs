@@ -35,7 +35,7 @@ impl DecisionInputs<'_> {
             (SelectionEventKind::Draw, None) => SelectionReason::EpochEnded,
             (SelectionEventKind::Draw | SelectionEventKind::Replacement, Some(failure)) => failure,
             (_, Some(SelectionReason::Left)) => SelectionReason::Left,
-            _ if decided.named.is_empty() && wants_standbys => SelectionReason::TooFewNodes,
+            _ if decided.published.is_empty() && wants_standbys => SelectionReason::TooFewNodes,
             _ if is_off => SelectionReason::StandbyCount,
             _ => SelectionReason::ShortDraw,
         })

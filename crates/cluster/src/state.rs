@@ -452,15 +452,14 @@ impl State {
         if !new.is_bounded() {
             return Err(Rejection::TooLong);
         }
-        // `named` lists the selected machines; `named_since` is when that list last changed.
-        let is_same = new.named == self.selection.named;
-        let named_since = if is_same { self.selection.named_since } else { index };
+        let is_same = new.published == self.selection.published;
+        let published_since = if is_same { self.selection.published_since } else { index };
         if let Some(note) = note
             && let Some(change) = SelectionChange::between(&self.selection, &new, &self.machines())
         {
             self.changes.push(index, change, note);
         }
-        self.selection = Selection { changed: index, named_since, ..new };
+        self.selection = Selection { changed: index, published_since, ..new };
         Ok(Outcome::Done)
     }
 }

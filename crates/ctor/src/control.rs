@@ -29,7 +29,7 @@ const LINE_PREFIX_BYTES: usize = 4;
 
 /// An authenticated connection to a daemon's control port.
 #[derive(Debug)]
-pub struct Control {
+pub(crate) struct Control {
     stream: ControlStream<BufReader<UnixStream>>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct ControlStream<S> {
 
 /// Why connecting to the control port, or using the connection, has failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ControlError {
+pub(crate) enum ControlError {
     /// An operation on the control socket failed.
     #[error("cannot {action} the control port {path}: {source}", path = .path.display())]
     Socket {
@@ -100,7 +100,7 @@ impl Control {
     /// # Errors
     /// [`ControlError`]. A daemon that has just been started may not have created its socket and
     /// its cookie yet, so the caller should retry.
-    pub async fn connect(path: &Path, cookie: &Path) -> Result<Control, ControlError> {
+    pub(crate) async fn connect(path: &Path, cookie: &Path) -> Result<Control, ControlError> {
         let failed =
             |source| ControlError::Socket { action: "connect to", path: path.to_owned(), source };
         let socket = UnixStream::connect(path).await.map_err(failed)?;
@@ -123,7 +123,7 @@ impl Control {
     ///
     /// # Errors
     /// [`ControlError`]. After any error but [`ControlError::Refused`], the connection is unusable.
-    pub async fn command(&mut self, command: &str) -> Result<Vec<String>, ControlError> {
+    pub(crate) async fn command(&mut self, command: &str) -> Result<Vec<String>, ControlError> {
         let timeout = Duration::from_millis(limits::CTOR_ANSWER_MS_MAX);
         let reply = tokio::time::timeout(timeout, self.stream.exchange(command)).await;
         reply.unwrap_or(Err(ControlError::Silent))
@@ -134,7 +134,7 @@ impl Control {
     ///
     /// # Errors
     /// The connection has closed, or tor has sent a line that is not an event.
-    pub async fn intro_circuit(&mut self) -> Result<(), ControlError> {
+    pub(crate) async fn intro_circuit(&mut self) -> Result<(), ControlError> {
         self.stream.wait_for_intro_event().await
     }
 }

@@ -15,7 +15,9 @@
 //! use arti, parse descriptors or connect to backends. The files that it writes contain no secret:
 //! tor generates the instances' keys itself, and never gets a service's master key.
 
-pub mod control;
+#![warn(unreachable_pub)]
+
+mod control;
 pub mod daemon;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

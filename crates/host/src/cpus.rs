@@ -46,7 +46,7 @@ impl Plan {
 
     /// Returns the plan with the same number of data cores, but without pinning.
     #[must_use]
-    pub fn unpinned(self) -> Plan {
+    pub(crate) fn unpinned(self) -> Plan {
         Plan { control: None, cpus: Vec::new(), ..self }
     }
 }

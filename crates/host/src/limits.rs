@@ -4,17 +4,17 @@ pub(crate) use rustbalance_types::limits::*;
 
 /// The maximum size of one file of a tuning profile, the TOML files that list the wanted kernel
 /// settings.
-pub const PROFILE_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const PROFILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The maximum number of files in a tuning profile.
-pub const PROFILE_FILES_MAX: usize = 100;
+pub(crate) const PROFILE_FILES_MAX: usize = 100;
 
 /// The maximum size of the file in which `tune apply` saves the settings' original values.
-pub const ORIGINALS_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const ORIGINALS_BYTES_MAX: u64 = 16 << 20;
 
 /// The maximum size of a file that is read from `/proc`, `/sys`, or the configuration directories
 /// of sysctl and systemd.
-pub const SETTING_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const SETTING_BYTES_MAX: u64 = 1 << 20;
 
 /// The minimum number of CPUs that should handle a network card's interrupts. `tune` prefers the
 /// *free* CPUs of the card's NUMA node, those that RustBalance does not use. If there are fewer

@@ -49,7 +49,11 @@ pub fn plan(workload: &Workload) -> Plan {
 }
 
 /// Like [`plan`], but for the CPUs of `topology` and a cgroup `quota`, in CPUs.
-pub fn plan_for_topology(workload: &Workload, topology: &Topology, quota: Option<f64>) -> Plan {
+pub(crate) fn plan_for_topology(
+    workload: &Workload,
+    topology: &Topology,
+    quota: Option<f64>,
+) -> Plan {
     let cores = workload.cores.as_deref();
     let plan = cpus::plan_for_topology(topology, quota, data_cores(workload), cores);
     if workload.is_pinned { plan } else { plan.unpinned() }

@@ -57,6 +57,6 @@ pub fn pending_changes(workload: Option<&Workload>) -> Vec<String> {
 ///
 /// # Panics
 /// If the profile has no number for `name`. A test covers each name that `doctor` passes.
-pub fn wanted_number(name: &str) -> u64 {
+pub(crate) fn wanted_number(name: &str) -> u64 {
     Profile::built_in().number(name).expect("tuning/*.toml has a number for it")
 }

@@ -47,7 +47,7 @@ pub struct FirstHop {
 
 impl FirstHop {
     /// The relay, if it is a guard.
-    pub fn guard(&self) -> Option<RelayIdentity> {
+    pub(crate) fn guard(&self) -> Option<RelayIdentity> {
         self.relay.filter(|_| self.is_guard)
     }
 
@@ -66,15 +66,8 @@ impl FirstHop {
     }
 
     /// Whether a CREATE is *overdue*: unanswered for `CREATE_LATE_MS` or longer.
-    pub fn is_late(&self, now: Instant) -> bool {
+    pub(crate) fn is_late(&self, now: Instant) -> bool {
         is_older(self.asked_at, Duration::from_millis(limits::CREATE_LATE_MS), now)
-    }
-
-    /// Whether the relay has recently created a multi-hop circuit, and has not recently refused a
-    /// circuit. Kept for programs that were written against a release.
-    pub fn makes_circuits(&self, now: Instant) -> bool {
-        is_within(self.created_at, Duration::from_secs(limits::REFUSED_SLOW_SECONDS), now)
-            && !is_within(self.refused_at, Duration::from_millis(limits::REFUSED_WINDOW_MS), now)
     }
 }
 

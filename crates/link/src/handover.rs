@@ -97,10 +97,9 @@ impl LinkTerms {
 
     /// Returns why an offered link, with the socket `tcp`, cannot pass to this process.
     fn refusal(&self, offer: &OfferedLink, tcp: &OwnedFd) -> Option<&'static str> {
-        if !offer.padding.is_empty() && offer.padding != self.padding.as_bytes() {
+        if offer.padding != self.padding.as_bytes() {
             return Some("their padding differs");
         }
-        // The exporter may be of a release for which the same `reachable_addrs` allows IPv6.
         if self.reachable.check(offer.peer).is_err() {
             return Some("one leads to an address that the new process does not dial");
         }

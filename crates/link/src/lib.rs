@@ -15,6 +15,8 @@
 //! [`handover`] passes open links to another process. [`stream`] opens the sockets, and
 //! [`registry`] and [`group`] have the state of all links of the process.
 
+#![warn(unreachable_pub)]
+
 mod attempts;
 mod connector;
 mod creates;
@@ -36,7 +38,7 @@ mod replay;
 pub mod rtcompat;
 pub mod shared;
 pub mod stream;
-pub mod tls;
+mod tls;
 mod transcript;
 pub mod trusted_time;
 

@@ -153,7 +153,7 @@ pub(crate) const LINK_STATE_SECONDS_MAX: u64 = 10;
 pub(crate) const LINK_STATE_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes that a link on tokio receives at a time: two full TLS records.
-pub const LINK_READ_AHEAD_BYTES: usize = 32 * 1024;
+pub(crate) const LINK_READ_AHEAD_BYTES: usize = 32 * 1024;
 
 /// Bytes in a link's socket that the kernel has not sent yet (`TCP_NOTSENT_LOWAT`); bytes in flight
 /// do not count. Above this the link's writes wait, so cells stay in user space, where circuits are
@@ -163,10 +163,10 @@ pub(crate) const LINK_UNSENT_BYTES_MAX: u32 = 128 * 1024;
 /// How long a relay's DESTROY is withheld from arti. arti loses the whole link if a DESTROY arrives
 /// while we close the same circuit (ADR 0018). The delay is far longer than a core takes to close a
 /// circuit, and too short for a client to notice.
-pub const DESTROY_HELD_MS: u64 = 50;
+pub(crate) const DESTROY_HELD_MS: u64 = 50;
 
 /// DESTROYs of one link that are withheld at a time. Beyond this, arti gets the oldest at once.
-pub const DESTROYS_HELD_MAX: usize = 4096;
+pub(crate) const DESTROYS_HELD_MAX: usize = 4096;
 
 /// How long arti waits for a circuit to be built. This replaces the timeout that arti would learn
 /// from build times; C tor also waits at least 60 s for a first hop. A link that receives nothing
@@ -195,9 +195,6 @@ pub(crate) const GUARD_COUNTED_SECONDS: u64 = 24 * 3600;
 /// How many recent guards are remembered at most; further guards count only while their link is
 /// open.
 pub(crate) const GUARDS_COUNTED_MAX: usize = 4096;
-
-/// How long a refusal counts in `FirstHop::makes_circuits`.
-pub const REFUSED_WINDOW_MS: u64 = 10_000;
 
 /// A guard's refusals of circuits are forgotten after this time without another.
 pub const REFUSED_SLOW_SECONDS: u64 = 60;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Sizes are in bytes, and each flag has one byte. The last four fields each have a four-byte
-//! length prefix. `peer` is written as text. An earlier release neither sends nor reads `padding`.
+//! length prefix. `peer` is written as text.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) struct OfferedLink {
     pub(crate) certificate: Vec<u8>,
     /// The cells that the relay sent in the handshake.
     pub(crate) cells: Vec<u8>,
-    /// The exporter's setting for padding; empty if it is not known.
+    /// The exporter's setting for padding.
     pub(crate) padding: Vec<u8>,
 }
 
@@ -63,7 +63,7 @@ impl OfferedLink {
             peer: str::from_utf8(take_prefixed(&mut bytes)?).ok()?.parse().ok()?,
             certificate: take_prefixed(&mut bytes)?.to_vec(),
             cells: take_prefixed(&mut bytes)?.to_vec(),
-            padding: take_prefixed(&mut bytes).unwrap_or_default().to_vec(),
+            padding: take_prefixed(&mut bytes)?.to_vec(),
         })
     }
 }

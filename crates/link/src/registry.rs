@@ -27,9 +27,9 @@ pub struct LinkRecord {
     /// Identifies the link without revealing the relay's address: links are numbered as they open.
     pub number: u64,
     /// The relay's address, or that of the `outbound_proxy`. Never shown to the operator.
-    pub peer: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// The core that polls the link now: 0 for the control core, and `n + 1` for data core `n`.
-    pub core: AtomicUsize,
+    pub(crate) core: AtomicUsize,
     /// The number of the Tor stack (set of arti's managers) that opened the link.
     pub stack: u16,
     /// Bytes received from the relay, TLS included.
@@ -194,7 +194,6 @@ impl LinkRecord {
     }
 
     /// Whether the link was opened for one-hop circuits, in single onion mode.
-    #[doc(hidden)]
     pub fn is_direct(&self) -> bool {
         self.is_direct
     }
@@ -214,13 +213,11 @@ impl LinkRecord {
     }
 
     /// Returns how far the demand on the link exceeds what it carries.
-    #[doc(hidden)]
     pub fn pressure(&self) -> &Arc<LinkPressure> {
         &self.pressure
     }
 
     /// Returns the earlier link that the relay may still count beside this one, if there is one.
-    #[doc(hidden)]
     pub fn second_link(&self) -> Option<SecondLink> {
         self.second_link.get().copied()
     }

@@ -19,6 +19,7 @@
 
 mod budget;
 mod connection;
+mod engine_queues;
 mod pacing;
 mod parties;
 mod pipe;
@@ -149,11 +150,6 @@ impl SharedLink {
     pub fn find(stack: u16, relay: &RelayIdentity) -> Option<Arc<SharedLink>> {
         let records = links_to(relay).into_iter().filter(|record| record.stack == stack);
         records.filter_map(|record| record.shared::<SharedLink>()).find(|link| !link.is_closed())
-    }
-
-    /// Returns the core that reads and writes the link's socket.
-    pub fn owner(&self) -> CoreId {
-        self.owner
     }
 
     /// Returns the core that serves the link's clients; see [`crate::guard_homes`].

@@ -110,7 +110,6 @@ impl LinkStream {
     /// The errors of `bind(2)` and `connect(2)`; `EADDRNOTAVAIL` for a relay's IPv6 address if
     /// links have an IPv4 source address; `PermissionDenied` for an address that `reachable_addrs`
     /// excludes.
-    #[doc(hidden)]
     pub async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
         let reachable = group.as_ref().and_then(|group| group.reachable.get());
@@ -169,14 +168,12 @@ impl LinkStream {
     }
 
     /// Returns the record with the link's counters and state.
-    #[doc(hidden)]
-    pub fn record(&self) -> Option<Arc<LinkRecord>> {
+    pub(crate) fn record(&self) -> Option<Arc<LinkRecord>> {
         self.record.clone()
     }
 
     /// Take the next received bytes; an empty vector means that the relay has closed the link.
-    #[doc(hidden)]
-    pub fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
+    pub(crate) fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         if let LinkSocket::Ring(socket) = &self.socket {
             let bytes = ready!(socket.poll_take(cx))?;
             self.count_received(bytes.len());
@@ -190,8 +187,7 @@ impl LinkStream {
 
     /// Queue the byte ranges `parts` of `vector` for sending. If [`Self::has_room`] is `false`
     /// afterwards, the caller must wait with [`Self::poll_room`].
-    #[doc(hidden)]
-    pub fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
+    pub(crate) fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
         self.count_sent(parts.iter().map(Range::len).sum());
         match &mut self.socket {
             LinkSocket::Ring(socket) => socket.send_parts(vector, parts),
@@ -202,8 +198,7 @@ impl LinkStream {
     }
 
     /// Whether more may be sent now.
-    #[doc(hidden)]
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         match &self.socket {
             LinkSocket::Ring(socket) => socket.has_room(),
             LinkSocket::Tokio(_, unsent) => unsent.is_empty(),
@@ -211,8 +206,7 @@ impl LinkStream {
     }
 
     /// Wait until more may be sent.
-    #[doc(hidden)]
-    pub fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.socket {
             LinkSocket::Ring(socket) => socket.poll_room(cx),
             LinkSocket::Tokio(socket, unsent) => {

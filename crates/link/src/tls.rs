@@ -13,5 +13,5 @@ pub(crate) mod tests;
 
 pub(crate) use self::handshake::{client_config, connect};
 pub(crate) use self::record::{Plaintext, SealedBytes};
-pub use self::record_layer::RecordLayer;
+pub(crate) use self::record_layer::RecordLayer;
 pub(crate) use self::session::TlsSession;

@@ -205,7 +205,7 @@ impl AddedServices {
             services.iter().filter(|shared| shared.finishes_streams.load(Ordering::Relaxed));
         for oldest in waiting.rev().skip(count_max) {
             tracing::warn!(service = oldest.name(), "too many removed services have open streams");
-            oldest.service.close_circuits();
+            oldest.service.table.close_circuits();
         }
         Ok(())
     }

@@ -13,7 +13,8 @@ pub(crate) fn command(registry: &ServiceRegistry, request: &BackendRequest) -> u
     // During a reload, the old and the new generation of a service share one proxy. Each proxy must
     // get the command only once.
     let services = registry.one_per_proxy(is_target).into_iter();
-    let changed = services.map(|shared| shared.proxy.set_order(address, *port, *command)).sum();
+    let changed =
+        services.map(|shared| shared.proxy.set_backend_command(address, *port, *command)).sum();
     if changed > 0 {
         // The operator may have typed an onion address.
         let backend = if address.contains(".onion") { REDACTED } else { address.as_str() };

@@ -30,7 +30,8 @@ pub fn busiest(registry: &ServiceRegistry, count: usize) -> Vec<BusyCircuit> {
     let with_proxies = registry.one_per_proxy(|_| true);
     let mut circuits = Vec::new();
     for shared in &generations {
-        circuits.extend(shared.service.circuit_usage().into_iter().map(|usage| (usage, shared)));
+        circuits
+            .extend(shared.service.table.circuit_usage().into_iter().map(|usage| (usage, shared)));
     }
     for shared in &with_proxies {
         for (id, streams) in shared.proxy.counted_streams() {
@@ -119,7 +120,7 @@ pub fn set_verdict(
     };
     // A program may pass `Duration::MAX`, which no `Instant` can hold.
     let until = clock::now() + lifetime.min(Duration::from_secs(u32::MAX.into()));
-    generations.iter().for_each(|of| of.service.set_preference(circuit, preference, until));
+    generations.iter().for_each(|of| of.service.table.set_preference(circuit, preference, until));
     if verdict != Verdict::Banned {
         return count;
     }
@@ -156,8 +157,10 @@ fn resolve_id(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
     if circuit != circuit_number::id(number) {
         return circuit;
     }
-    let in_process =
-        registry.all().iter().find_map(|generation| generation.service.circuit_numbered(number));
+    let in_process = registry
+        .all()
+        .iter()
+        .find_map(|generation| generation.service.table.circuit_numbered(number));
     in_process.or_else(|| circuit_number::listener_circuit(number)).unwrap_or(circuit)
 }
 

@@ -45,7 +45,7 @@ pub fn directory_problem(service: &ServiceConfig) -> Option<String> {
 /// Read the authorized clients of all services again. Blocks.
 pub fn read_all(registry: &ServiceRegistry) {
     for shared in registry.served() {
-        if let Err(error) = shared.service.read_clients(&shared.directory) {
+        if let Err(error) = shared.service.clients.read(&shared.directory) {
             tracing::error!(service = shared.name(), "{error}");
         }
     }
@@ -53,7 +53,7 @@ pub fn read_all(registry: &ServiceRegistry) {
 
 /// Whether the authorized clients of all services are on the disk as they are in memory.
 pub fn are_stored(registry: &ServiceRegistry) -> bool {
-    registry.served().iter().all(|shared| shared.service.are_clients_stored())
+    registry.served().iter().all(|shared| shared.service.clients.are_stored())
 }
 
 /// Repeat the failed writes of authorized clients, unless another process owns the files. Blocks.
@@ -61,7 +61,7 @@ pub fn store_again(registry: &ServiceRegistry, change_lock: &ChangeLock) {
     let Ok(_guard) = change_lock.begin_change(ChangeKind::Clients) else { return };
     for shared in registry.served() {
         // The first failure was reported.
-        let _ = shared.service.store_clients_again();
+        let _ = shared.service.clients.store_again();
     }
 }
 
@@ -69,7 +69,9 @@ pub fn store_again(registry: &ServiceRegistry, change_lock: &ChangeLock) {
 /// carries out the disconnects that are due at `now`. It includes the generations that a reload has
 /// replaced, and those that are draining.
 pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
-    for shared in registry.all().iter().filter(|shared| shared.service.disconnect_if_due(now)) {
+    for shared in
+        registry.all().iter().filter(|shared| shared.service.clients.disconnect_if_due(now))
+    {
         tracing::info!(service = shared.name(), "closed the circuits of a revoked descriptor");
     }
 }
@@ -104,10 +106,10 @@ pub fn command(
             if !(1..=64).contains(&name.len()) || !name.chars().all(is_allowed) {
                 return Err(refused(&"a client's name has 1 to 64 of a-z, 0-9, - and _"));
             }
-            shared.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
+            shared.service.clients.add(name, key.parse().map_err(|error| refused(&error))?)
         }
         ClientsCommand::Remove { name, disconnect, .. } => {
-            shared.service.remove_client(name, *disconnect)
+            shared.service.clients.remove(name, *disconnect)
         }
     };
     let mut warnings = Vec::new();
@@ -119,7 +121,7 @@ pub fn command(
         changed => changed.map_err(|error| refused(&error))?,
     }
     if let ClientsCommand::Remove { disconnect, .. } = command {
-        let externals = shared.service.external_instances();
+        let externals = shared.service.table.external_instances();
         let has = |engine| externals.iter().any(|external| external.config.engine == engine);
         // A disconnect restarts the managed daemons.
         if has(Engine::Remote) || has(Engine::Ctor) && !disconnect {
@@ -131,7 +133,7 @@ pub fn command(
     if !matches!(command, ClientsCommand::List { .. }) {
         warnings.extend(shared.why_change_waits().map(str::to_owned));
     }
-    let clients = shared.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
+    let clients = shared.service.clients.list().ok_or_else(|| refused(&ClientsError::Off))?;
     let clients = clients.into_iter().map(|(name, key)| AuthorizedClient { name, key: key.into() });
     Ok(ClientsAnswer { onion: shared.onion.clone(), clients: clients.collect(), warnings })
 }

@@ -167,7 +167,7 @@ impl CommandRunner {
         let confirmed = cluster.confirm_removal(answer.onion.clone(), name);
         answer.warnings.extend(confirmed.await?);
         let generations = registry.generations(&answer.onion);
-        if generations.iter().any(|shared| !shared.service.are_clients_stored()) {
+        if generations.iter().any(|shared| !shared.service.clients.are_stored()) {
             let text = format!(
                 "the client is removed, but that is NOT STORED on this machine, which keeps \
                  trying: {}",

@@ -343,7 +343,9 @@ impl Daemons {
     async fn next_disconnect(&self) {
         let counts = || -> HashMap<String, u64> {
             let services = self.registry.all_configured().into_iter();
-            services.map(|shared| (shared.onion.clone(), shared.service.disconnects())).collect()
+            services
+                .map(|shared| (shared.onion.clone(), shared.service.clients.disconnects()))
+                .collect()
         };
         let mut before = counts();
         loop {
@@ -396,12 +398,16 @@ impl Daemons {
                 self.note_guards(number, &[]);
                 externals.for_each(|(shared, external)| {
                     let reason = Some((*reason).to_owned());
-                    shared.service.set_external_state(&external, ExternalState::Failed, reason);
+                    shared.service.table.set_external_state(
+                        &external,
+                        ExternalState::Failed,
+                        reason,
+                    );
                 });
             }
             DaemonReport::NoDescriptor { name } => {
                 for (shared, external) in externals.filter(|(shared, _)| shared.name() == *name) {
-                    shared.service.set_external_points(&external, Vec::new(), None);
+                    shared.service.table.set_external_points(&external, Vec::new(), None);
                 }
             }
             DaemonReport::Descriptor { name, address, text } => {
@@ -410,12 +416,16 @@ impl Daemons {
                 for (shared, external) in externals.filter(|(shared, _)| shared.name() == *name) {
                     match &points {
                         Ok(ManagedPoints { points, congestion_control: offered }) => {
-                            shared.service.set_external_points(&external, points.clone(), *offered);
+                            shared.service.table.set_external_points(
+                                &external,
+                                points.clone(),
+                                *offered,
+                            );
                         }
                         Err(ManagedError::NoDirectory) => {}
                         Err(error) => {
                             let reason = Some(error.to_string());
-                            shared.service.set_external_state(
+                            shared.service.table.set_external_state(
                                 &external,
                                 ExternalState::Failed,
                                 reason,

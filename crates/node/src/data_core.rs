@@ -132,7 +132,7 @@ impl ServeStream for SharedStreamProxy {
                 outcome,
                 StreamOutcome::Refused(EndReason::ConnectRefused | EndReason::Timeout)
             );
-            if found_no_backend && service.best_percent_elsewhere() == 100 {
+            if found_no_backend && service.table.best_percent_elsewhere() == 100 {
                 local.close_circuit_of_last_stream(circuit.serial);
             }
         }
@@ -191,7 +191,7 @@ impl DataCore {
         self.registry.common().onion_clients.unregister(CoreId::data(self.number));
         self.stacks.set_owners_pool(self.number, None);
         for service in self.registry.all() {
-            service.service.note_core_down(self.number);
+            service.service.table.note_core_down(self.number);
         }
     }
 
@@ -346,7 +346,7 @@ impl DataCore {
             return;
         }
         // `None` means that the instance has been removed meanwhile.
-        let Some(local) = service.service.local_instance_of(&entry) else { return };
+        let Some(local) = service.service.table.local_instance_of(&entry) else { return };
         let proxy = SharedStreamProxy(Arc::new(StreamProxy {
             proxy: Arc::clone(&service.proxy),
             service: Arc::clone(&service.service),
@@ -400,8 +400,7 @@ impl DataCore {
         };
         // In an upgrade, this process may build only a share of the circuits that guards allow.
         let guard_share = || self.stacks.share();
-        let stack =
-            TorStack::open_beside(&control_stack, leader, &self.arti, self.number, guard_share);
+        let stack = TorStack::beside(&control_stack, leader, &self.arti, self.number, guard_share);
         let stack = stack.await?;
         self.stacks.register(self.number, &stack);
         Ok(stack)

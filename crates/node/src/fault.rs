@@ -88,7 +88,7 @@ pub(crate) fn epoch() -> Option<Duration> {
 /// attacker had read them from this process's memory.
 pub(crate) fn leak(service: &Service) {
     let Some(path) = argument::<PathBuf>("leak") else { return };
-    let locals = service.local_instances();
+    let locals = service.table.local_instances();
     let standby = locals.iter().filter(|local| local.role() == Role::Standby);
     let points: Vec<_> = standby.flat_map(|local| local.points().to_vec()).collect();
     let texts: Vec<String> = points.iter().filter_map(point_text::write).collect();

@@ -145,15 +145,19 @@ pub async fn watch(
         let state = serving::check(service, stacks, overload, command);
         let now = clock::now();
         log_change(service, &state, &mut logged);
-        let others_percent = service.service.best_percent_elsewhere();
+        let others_percent = service.service.table.best_percent_elsewhere();
         service.service.referrals.prefer(prefers_others(&state, others_percent));
         let percent = share.percent(&state, others_percent, now);
         // Without another instance that could take the share, a new descriptor would help no
         // client.
-        let externals = service.service.external_instances();
+        let externals = service.service.table.external_instances();
         let has_others = externals.iter().any(|external| external.config.engine != Engine::Ctor);
-        service.service.set_local_percent(if has_others { percent } else { 100 });
-        sync_instances(&mut watched, &service.service.local_instances(), WatchedInstance::new);
+        service.service.table.set_local_percent(if has_others { percent } else { 100 });
+        sync_instances(
+            &mut watched,
+            &service.service.table.local_instances(),
+            WatchedInstance::new,
+        );
         check_instances(&mut watched, service, stacks, now);
         runtime::sleep_aligned(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
     }
@@ -169,7 +173,7 @@ fn log_change(
     let status = state.status();
     let is_ending = service.is_replaced()
         || service.command() != RunCommand::Serve
-        || service.service.publish_right.is_withheld(Reason::HandedOver)
+        || service.service.permit.is_withheld(Reason::HandedOver)
         || status.step == Some(ServingStep::Process);
     let has_started = logged.is_some()
         || status.serves()
@@ -254,16 +258,16 @@ fn check_instances(
         // An instance that has left the descriptors has no share to give up, and is to stand by as
         // soon as its flood has ended.
         let has_left = matches!(local.role(), Role::Replaced | Role::Closed)
-            || !service.service.is_selected_here();
+            || !service.service.table.is_selected_here();
         if has_left && !refused {
             *watched = WatchedInstance { dropped_total: dropped, ..WatchedInstance::new() };
         }
         watched.note(dropped, refused, now)
     };
     let overloaded: Vec<_> = watched.iter_mut().map(check).collect();
-    // An instance takes a share only if it is published (`Role::Named`) and not draining.
+    // An instance takes a share only if it is published (`Role::Published`) and not draining.
     let serves = |(local, _): &(Arc<LocalInstance>, WatchedInstance)| {
-        !local.is_draining() && local.role() == Role::Named && !local.points().is_empty()
+        !local.is_draining() && local.role() == Role::Published && !local.points().is_empty()
     };
     let serves: Vec<bool> = watched.iter().map(serves).collect();
     // A C tor daemon has its own guards and queues, so only faults of the whole machine affect it.
@@ -271,17 +275,17 @@ fn check_instances(
     // published, and is not about to end (`leaves`).
     let has_share = |external: &Arc<ExternalInstance>| {
         let is_local = external.config.engine == Engine::Ctor;
-        let can_serve = !is_local || service.service.local_percent() > 0;
+        let can_serve = !is_local || service.service.table.local_percent() > 0;
         can_serve
             && !external.leaves()
             && external.is_selected()
             && external.percent() > 0
             && !external.points().is_empty()
     };
-    let external_serves = service.service.external_instances().iter().any(has_share);
+    let external_serves = service.service.table.external_instances().iter().any(has_share);
     let reasons = reasons_to_give_up(&overloaded, &serves, external_serves);
     for ((local, _), why) in watched.iter().zip(reasons) {
-        if !service.service.set_given_up(local, why) {
+        if !service.service.table.set_given_up(local, why) {
             continue;
         }
         let name = service.name();
@@ -411,7 +415,7 @@ mod tests {
         let (instances, service) = (&registry.common().instances, service(&registry, "a", "a"));
         let mut watched = Vec::new();
         let follows = |watched: &mut Vec<_>| {
-            sync_instances(watched, &service.service.local_instances(), WatchedInstance::new);
+            sync_instances(watched, &service.service.table.local_instances(), WatchedInstance::new);
             watched.iter().map(|(local, known)| (local.number(), known.dropped_total)).collect()
         };
         let more = usize::from(instances.add(0).expect("there may be more"));

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | baseline | an instance's usual number of introductions a second |
 //! | point holder | an instance that keeps introduction points, published or on standby |
-//! | named | published: of an instance (`Role::Named`), or of this node in a cluster |
+//! | named | published: of an instance (`Role::Published`), or of this node in a cluster |
 //! | selected | of a node: chosen by its cluster to have its points published |
 
 use std::collections::HashMap;
@@ -103,7 +103,7 @@ impl Hydra {
         let rules = {
             // Under the lock, the holders are chosen for the number of standbys of these rules.
             let rules = self.rules.lock();
-            service.service.choose_holders();
+            service.service.table.choose_holders();
             *rules
         };
         self.with_watch(service, |watch| {
@@ -171,7 +171,7 @@ impl Hydra {
         let now = clock::now();
         let number = usize::from(request.instance);
         let exists = |service: &ServiceShared| {
-            let locals = service.service.local_instances();
+            let locals = service.service.table.local_instances();
             locals.iter().any(|local| local.number() == number && !local.is_draining())
         };
         let refused = |service: &ServiceShared, why: Refused| match why {
@@ -209,7 +209,9 @@ impl Hydra {
             let flooded = watch.detectors.iter().any(|(_, detector)| detector.is_flooded());
             // A flood does not count while proof of work replaces all points. Nor does it count if
             // this node is published, and its own swaps deal with the flood.
-            flooded && !watch.is_renewing && !(is_handled && service.service.is_selected_here())
+            flooded
+                && !watch.is_renewing
+                && !(is_handled && service.service.table.is_selected_here())
         })
     }
 
@@ -227,7 +229,7 @@ impl Hydra {
     /// Hydra's status of a service.
     pub fn status(&self, service: &Arc<ServiceShared>) -> HydraStatus {
         let rules = *self.rules.lock();
-        let locals = service.service.point_holders();
+        let locals = service.service.table.point_holders();
         let with_role = |roles: &[Role]| {
             let matching = locals.iter().filter(|local| roles.contains(&local.role()));
             matching.map(|local| local.entry.number).collect()
@@ -253,7 +255,7 @@ impl Hydra {
         self.with_watch(service, |watch| {
             sync_instances(
                 &mut watch.detectors,
-                &service.service.point_holders(),
+                &service.service.table.point_holders(),
                 Detector::default,
             );
             watch.detectors.iter_mut().for_each(|(_, detector)| detector.raise_baseline(baseline));
@@ -279,8 +281,8 @@ fn unknown_instance() -> AdminError {
 
 /// Whether a service publishes `instance`, and has other holders too.
 fn can_swap(service: &ServiceShared, instance: u16) -> bool {
-    let holders = service.service.point_holders();
-    let mut published = holders.iter().filter(|local| local.role() == Role::Named);
+    let holders = service.service.table.point_holders();
+    let mut published = holders.iter().filter(|local| local.role() == Role::Published);
     holders.len() > 1 && published.any(|local| local.entry.number == instance)
 }
 
@@ -290,12 +292,12 @@ impl ServiceWatch {
         let total: f64 = self.detectors.iter().map(|(_, detector)| detector.baseline()).sum();
         // A newly selected node has seen no clients yet, so it takes the other nodes' baseline.
         let peer_baseline = service.peer_state.baseline();
-        let is_selected = peer_baseline.is_some() && service.service.is_selected_here();
+        let is_selected = peer_baseline.is_some() && service.service.table.is_selected_here();
         let is_newly_selected = is_selected && !self.is_selected;
         self.is_selected = is_selected;
         // A new instance begins with the mean baseline of the others.
         let mean = total / self.detectors.len().max(1) as f64;
-        let holders = service.service.point_holders();
+        let holders = service.service.table.point_holders();
         sync_instances(&mut self.detectors, &holders, || Detector::new(mean));
         if let Some(baseline) = peer_baseline.filter(|_| is_newly_selected) {
             self.detectors
@@ -314,7 +316,7 @@ impl ServiceWatch {
         // If no selected node has points, descriptors list this node although it is not selected.
         // The policy then treats it like a node outside any cluster.
         let standing = match service.peer_state.standing() {
-            standing if !standing.may_be_published() && service.service.is_found_here() => {
+            standing if !standing.may_be_published() && service.service.table.is_found_here() => {
                 NodeStanding::Independent
             }
             standing => standing,
@@ -350,7 +352,7 @@ impl ServiceWatch {
             mode => mode,
         };
         // The floor is for each instance, and a holder may receive the introductions of several.
-        let rate_floor = rules.rate_floor.saturating_mul(service.service.load_factor());
+        let rate_floor = rules.rate_floor.saturating_mul(service.service.table.load_factor());
         HydraConfig { mode, rate_floor, ..*rules }
     }
 
@@ -362,7 +364,7 @@ impl ServiceWatch {
         rules: &HydraConfig,
         now: Instant,
     ) {
-        let locals = service.service.local_instances();
+        let locals = service.service.table.local_instances();
         let sum =
             |counter: fn(&LocalInstance) -> u64| locals.iter().map(|local| counter(local)).sum();
         // A client that arrives through one instance's points may be served by any instance. So the
@@ -411,11 +413,11 @@ impl ServiceWatch {
     /// Warn of introductions through points that were never published.
     fn warn_of_unpublished_use(&mut self, service: &ServiceShared) {
         let count = |(local, _): &(Arc<LocalInstance>, Detector)| {
-            local.counters.introductions_unnamed_total()
+            local.counters.introductions_unpublished_total()
         };
         let total = self.detectors.iter().map(count).sum();
         if total > self.unpublished_total
-            && let Some(more) = self.unpublished_warnings.say()
+            && let Some(more) = self.unpublished_warnings.allow()
         {
             tracing::warn!(
                 service = service.name(),
@@ -469,7 +471,7 @@ impl ServiceWatch {
 
     /// Record and log a swap, and pass the replaced instance's baseline on to its successor.
     fn note_swap(&mut self, service: &ServiceShared, replaced: usize, changes: &[(usize, Role)]) {
-        let Some((successor, _)) = changes.iter().find(|(_, role)| *role == Role::Named) else {
+        let Some((successor, _)) = changes.iter().find(|(_, role)| *role == Role::Published) else {
             return;
         };
         let old = self.detectors.iter().find(|(local, _)| local.number() == replaced);
@@ -497,7 +499,7 @@ impl ServiceWatch {
         for (local, role) in &changes {
             tracing::debug!(service = service.name(), instance = local.number(), "now {role:?}");
         }
-        service.service.set_roles(&changes);
+        service.service.table.set_roles(&changes);
     }
 
     /// Record the state, and log once why a flooded instance is not replaced.
@@ -523,7 +525,9 @@ impl ServiceWatch {
 /// the state of the HSDirs, and a report means that at least half of them have accepted the
 /// descriptors.
 fn reported_hsdirs_without(service: &ServiceShared, local: &LocalInstance) -> UpdatedHsDirs {
-    if service.peer_state.have_hsdirs_dropped_node() || service.service.have_hsdirs_dropped(local) {
+    if service.peer_state.have_hsdirs_dropped_node()
+        || service.service.table.have_hsdirs_dropped(local)
+    {
         UpdatedHsDirs::Half
     } else {
         UpdatedHsDirs::Zero

@@ -247,7 +247,7 @@ impl Memory {
                 // quota.
                 queues.follow(eviction::circuits_and_streams(&services), is_overrun);
                 let has_clients = listeners.handoff.is_busy()
-                    || services.iter().any(|service| service.open_circuits() > 0);
+                    || services.iter().any(|service| service.table.open_circuits() > 0);
                 self.enforce_budget(held, state, &services, has_clients, cores);
             }
             // A trim gets a whole pause to take effect before circuits with streams are closed.

@@ -38,9 +38,9 @@ pub async fn watch(registry: &ServiceRegistry, cores: &Cores, stacks: &Stacks) {
         let links: BTreeSet<u64> = links.map(|link| link.number).collect();
         let has_link = !links.is_empty();
         let points_established =
-            served.iter().map(|shared| shared.service.points_established_total()).sum();
+            served.iter().map(|shared| shared.service.table.points_established_total()).sum();
         let mut counts = ConnectivityCounts { has_link, ..ConnectivityCounts::default() };
-        for locals in served.iter().map(|shared| shared.service.local_instances()) {
+        for locals in served.iter().map(|shared| shared.service.table.local_instances()) {
             for local in locals.iter() {
                 counts.built_total += local.counters.rendezvous_total();
                 counts.failed_total += local.counters.rendezvous_failed_total();

@@ -37,7 +37,7 @@ use rustbalance_onion::service::clients::ClientList;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
 use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
-use rustbalance_tor::{ArtiSettings, stored_files};
+use rustbalance_tor::{ArtiSettings, NativeCircuits, stored_files};
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
@@ -320,11 +320,9 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
         // Vanguards hide a location, which a single onion service does not keep secret.
         tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "disabled" }.into());
     }
-    let settings = ArtiSettings::check(&tables, &config.state_dir);
-    let settings = settings.map(|settings| settings.with_single_onion(is_single_onion));
-    let is_weighted = config.turbo.bandwidth_mbit.is_some();
-    let settings = settings.map(|settings| settings.with_weighted_relays(is_weighted));
-    settings.map(|settings| settings.with_native_circuits(is_native)).map_err(|errors| {
+    let has_weighted_relays = config.turbo.bandwidth_mbit.is_some();
+    let native = is_native.then_some(NativeCircuits { is_single_onion, has_weighted_relays });
+    ArtiSettings::check(&tables, &config.state_dir, native).map_err(|errors| {
         let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
         errors.iter().map(|error| format!("{file}{error}")).collect()
     })

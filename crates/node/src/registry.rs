@@ -139,7 +139,7 @@ impl ServiceShared {
             ServiceSource::Added(directory, mask) => (true, directory, mask, Vec::new()),
         };
         let settings = &mut config.settings;
-        let revisions = Revisions::load_masked(&revisions_file(&directory, &settings.name), mask)?;
+        let revisions = Revisions::load(&revisions_file(&directory, &settings.name), mask)?;
         let onion = keys.onion_address().to_string();
         // The process's mode overrides the service's setting. A process in single onion mode has no
         // vanguards, so it cannot serve an anonymous service.
@@ -227,12 +227,12 @@ impl ServiceShared {
 
     /// Whether a client's circuit to this generation is open.
     pub(crate) fn has_circuit(&self, circuit: CircuitId) -> bool {
-        self.service.has_circuit(circuit) || self.test_circuits.is_open(circuit)
+        self.service.table.has_circuit(circuit) || self.test_circuits.is_open(circuit)
     }
 
     /// Close a client's circuit; returns whether it was open.
     pub(crate) fn close_circuit(&self, circuit: CircuitId) -> bool {
-        self.service.close_circuit(circuit) || self.test_circuits.close(circuit)
+        self.service.table.close_circuit(circuit) || self.test_circuits.close(circuit)
     }
 
     /// Take the control core's part of the service. Later calls return `None`.
@@ -248,7 +248,12 @@ impl ServiceShared {
     /// The external instance that stands for C tor daemon `number`.
     pub(crate) fn daemon_external(&self, number: u16) -> Option<Arc<ExternalInstance>> {
         let config = daemon_config(number);
-        self.service.external_instances().iter().find(|external| external.config == config).cloned()
+        self.service
+            .table
+            .external_instances()
+            .iter()
+            .find(|external| external.config == config)
+            .cloned()
     }
 
     /// Set the service's command, unless the service is already at a later stage of shutdown.
@@ -272,13 +277,13 @@ impl ServiceShared {
 
     /// Whether a newer generation of the service has taken over publishing.
     pub(crate) fn is_replaced(&self) -> bool {
-        self.service.publish_right.is_withheld(Reason::Replaced)
+        self.service.permit.is_withheld(Reason::Replaced)
     }
 
     /// Returns a warning for the operator if this node lacks its cluster's majority, so that a
     /// change may not reach the HSDirs.
     pub fn why_change_waits(&self) -> Option<&'static str> {
-        let is_alone = self.service.publish_right.is_withheld(Reason::Alone);
+        let is_alone = self.service.permit.is_withheld(Reason::Alone);
         let waits =
             (is_alone || self.peer_state.is_cut_off()) && !self.service.has_own_descriptors();
         waits.then_some(
@@ -504,12 +509,7 @@ impl ServiceRegistry {
             self.configure_clients(shared);
             let older = self.newest_generation_of(shared).map(|older| Arc::clone(&older.service));
             let keys = Arc::clone(&shared.keys.borrow());
-            shared.service.inherit_masked_points(
-                older.as_deref(),
-                &shared.directory,
-                shared.mask,
-                &keys,
-            );
+            shared.service.inherit_points(older.as_deref(), &shared.directory, shared.mask, &keys);
         }
         if !services.is_empty() {
             self.current.send_modify(|current| current.extend(services));

@@ -93,7 +93,7 @@ pub fn check(
 /// Whether the step `directory` fails now. `publisher` is the status of the service's publisher.
 pub(crate) fn lacks_directory(service: &ServiceShared, publisher: &PublisherStatus) -> bool {
     // `live` has the time periods to publish for. They are unknown without a Tor directory.
-    publisher.live.is_none() || service.service.publish_right.is_withheld(Reason::Offline)
+    publisher.live.is_none() || service.service.permit.is_withheld(Reason::Offline)
 }
 
 fn fault(step: ServingStep, scope: FaultScope, cause: impl Into<String>) -> ServingFault {
@@ -119,14 +119,14 @@ fn consensus_fault(times: ConsensusTimes, now: SystemTime) -> Option<ServingFaul
 
 /// Whether an instance of one of these `engines` has an introduction point.
 fn has_points_of(service: &ServiceShared, engines: &[Engine]) -> bool {
-    let externals = service.service.external_instances();
+    let externals = service.service.table.external_instances();
     let mut of_engines =
         externals.iter().filter(|external| engines.contains(&external.config.engine));
     of_engines.any(|external| !external.points().is_empty())
 }
 
 fn guard_fault(service: &ServiceShared, stacks: &dyn StackFaults) -> Option<ServingFault> {
-    let locals = service.service.local_instances();
+    let locals = service.service.table.local_instances();
     let of_locals = locals.iter().map(|local| stacks.number_for_core(local.entry.core));
     let mut numbers: BTreeSet<u16> = of_locals.collect();
     if numbers.is_empty() {
@@ -153,14 +153,14 @@ fn guard_fault(service: &ServiceShared, stacks: &dyn StackFaults) -> Option<Serv
 /// steps makes the later steps fail too.
 fn publishing_fault(service: &ServiceShared) -> Option<ServingFault> {
     let publisher = service.publisher.borrow().clone();
-    let permit = &service.service.publish_right;
+    let permit = &service.service.permit;
     let stops_all = |step, default: &str| {
         Some(fault(step, FaultScope::All, publisher.reason.as_deref().unwrap_or(default)))
     };
     if lacks_directory(service, &publisher) {
         return stops_all(ServingStep::Directory, "waiting for the Tor directory");
     }
-    let locals = service.service.local_instances();
+    let locals = service.service.table.local_instances();
     // A node that Hydra has replaced closes its points for a while, and still serves the clients
     // that other nodes pass to it.
     let needs_points = locals.is_empty() || locals.iter().any(|local| local.role() != Role::Closed);
@@ -168,7 +168,7 @@ fn publishing_fault(service: &ServiceShared) -> Option<ServingFault> {
         || has_points_of(service, &[Engine::Ctor, Engine::Remote]);
     let is_found = publisher.is_up
         && (publisher.state == ServiceState::Ready
-            || service.service.do_hsdirs_list_a_point(clock::now()));
+            || service.service.table.do_hsdirs_list_a_point(clock::now()));
     if !is_found && permit.is_withheld(Reason::NoKeys) {
         stops_all(ServingStep::Key, "the keys cannot sign a descriptor")
     } else if needs_points && !has_points {

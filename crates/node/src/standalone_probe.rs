@@ -38,7 +38,7 @@ pub fn run(
     let mut tables = config.arti.clone();
     // Tor's clients use the lite mode; RustBalance's default is meant for a service.
     tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "lite" }.into());
-    let settings = ArtiSettings::check(&tables, &directory)
+    let settings = ArtiSettings::check(&tables, &directory, None)
         .map_err(|errors| Error::config(errors.iter().map(ToString::to_string).collect()))?;
     crate::preflight::check_arti_files(&settings, &directory)
         .map_err(|problems| Error::new(ErrorKind::StateDir, problems))?;

@@ -12,6 +12,7 @@ use crate::keys::vault::address_file;
 use crate::registry::revisions_file;
 use rustbalance_config::FullConfig;
 use rustbalance_host::sizing::choice;
+use rustbalance_onion::FileMask;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
 use rustbalance_types::disk_space::{DiskSpace, is_lack_of_room};
 use rustbalance_types::state_dir::StateDirError;
@@ -56,7 +57,7 @@ impl FileProblems {
     /// credentials.
     fn check_service(&mut self, config: &FullConfig, name: &str) {
         let path = revisions_file(&config.state_dir, name);
-        match Revisions::load(&path) {
+        match Revisions::load(&path, FileMask::default()) {
             Ok(revisions) => {
                 let (path, read) = revisions.check_published();
                 self.record_optional(&path, read);

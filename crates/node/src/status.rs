@@ -247,9 +247,8 @@ fn service_status(
     status.hydra = components.hydra.status(shared);
     status.pow = shared.service.pow.as_ref().map(|pow| pow.status());
     status.roulette = components.cluster.roulette();
-    status.roulette.relays_today = shared.service.relays_today() as u64;
-    status.clients =
-        shared.service.authorized_clients().map(|clients| clients_status(clients.len()));
+    status.roulette.relays_today = shared.service.table.relays_today() as u64;
+    status.clients = shared.service.clients.list().map(|clients| clients_status(clients.len()));
     status.published_by = publisher.by_another.then(|| components.cluster.publisher()).flatten();
     status.serving = answer;
     status.answers = shared.proxy.answers();

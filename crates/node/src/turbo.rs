@@ -173,16 +173,18 @@ impl Turbo {
         let serves = |entry: &&Arc<InstanceEntry>| {
             let number = usize::from(entry.number);
             let serves_generation = |shared: &Arc<ServiceShared>| {
-                let Some(local) = shared.service.local_instance_of(entry) else { return false };
+                let Some(local) = shared.service.table.local_instance_of(entry) else {
+                    return false;
+                };
                 let has_points = !local.points().is_empty();
                 match local.role() {
                     // `Named` means that descriptors are to list the instance's points. That
                     // happens only if this machine is selected for the descriptors
                     // (`is_selected_here`).
-                    Role::Named if shared.service.is_selected_here() => {
+                    Role::Published if shared.service.table.is_selected_here() => {
                         has_points && is_published(shared, number)
                     }
-                    Role::Named | Role::Standby => has_points,
+                    Role::Published | Role::Standby => has_points,
                     // The instance needs no introduction points: it was replaced in a flood, or is
                     // not chosen to keep points for this service.
                     Role::Replaced | Role::Closed => true,
@@ -281,7 +283,7 @@ impl Turbo {
                     let Err(error) = self.apply_step(step) else { continue };
                     retry_add_at =
                         Some(clock::now() + Duration::from_secs(limits::TURBO_RETRY_SECONDS));
-                    if let Some(more) = error_log.say() {
+                    if let Some(more) = error_log.allow() {
                         tracing::error!("the number of instances cannot change: {error}{more}");
                     }
                     break;
@@ -327,7 +329,7 @@ impl Turbo {
                 None => Duration::ZERO,
             };
             let locals =
-                services.iter().filter_map(|shared| shared.service.local_instance_of(entry));
+                services.iter().filter_map(|shared| shared.service.table.local_instance_of(entry));
             let locals: Vec<_> = locals.collect();
             if stage == Stage::Leaves {
                 locals.iter().for_each(|local| close_idle(local));

@@ -14,7 +14,7 @@
 //! | the rendezvous point is usable | the Tor directory |
 //! | the rendezvous cookie and the message are new; both are recorded | `intro_point::replay` |
 
-pub mod accept;
+pub(crate) mod accept;
 pub(crate) mod client;
 pub(crate) mod pow;
 pub(crate) mod shared_backlogs;

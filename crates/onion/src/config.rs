@@ -75,7 +75,7 @@ impl ServiceSettings {
 
     /// Returns the settings that suit most tests. A test overrides the fields that matter to it.
     #[cfg(test)]
-    pub fn for_tests(name: &str) -> ServiceSettings {
+    pub(crate) fn for_tests(name: &str) -> ServiceSettings {
         ServiceSettings {
             intro_points_max: 20,
             streams_per_circuit_max: 8,

@@ -7,7 +7,7 @@
 
 mod auth_clients;
 pub(crate) mod download;
-pub mod hash_ring;
+pub(crate) mod hash_ring;
 pub(crate) mod layers;
 pub mod period;
 pub mod point_text;

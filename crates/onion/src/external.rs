@@ -16,7 +16,7 @@
 //! table.
 
 pub mod foreign;
-pub mod managed;
+pub(crate) mod managed;
 pub mod remote;
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 //!
 //! A *local* instance runs on a data core of this process. An *external* instance is a managed C
 //! tor daemon, a remote instance or another node. The descriptors list the instances that are
-//! *selected* (`Role::Named`). A *holder* is a local instance that is chosen to have points at all.
+//! *selected* (`Role::Published`). A *holder* is a local instance that is chosen to have points at
+//! all.
 //!
 //! | shared state | written by | read by |
 //! |---|---|---|
@@ -270,7 +271,7 @@ impl InstanceTable {
         let changed = given_up.is_some() != why.is_some();
         *given_up = why;
         drop(given_up);
-        if changed && local.role() == Role::Named {
+        if changed && local.role() == Role::Published {
             self.points_changed.notify_one();
         }
         changed
@@ -344,7 +345,6 @@ impl InstanceTable {
     }
 
     /// Finds the open client circuit with this serial number, in any instance.
-    #[doc(hidden)]
     pub fn circuit_numbered(&self, number: u32) -> Option<CircuitId> {
         let locals = self.local_instances();
         let local = locals.iter().find(|local| local.circuits.has(number))?;
@@ -358,7 +358,6 @@ impl InstanceTable {
     }
 
     /// Sets a client circuit's place on an overloaded link, until the time `until`.
-    #[doc(hidden)]
     pub fn set_preference(
         &self,
         circuit: CircuitId,
@@ -371,7 +370,6 @@ impl InstanceTable {
     }
 
     /// Returns the use of every client circuit.
-    #[doc(hidden)]
     pub fn circuit_usage(&self) -> Vec<crate::CircuitUsage> {
         let locals = self.local_instances();
         locals.iter().flat_map(|local| local.circuits.usage(local.entry.number)).collect()

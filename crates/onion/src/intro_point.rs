@@ -7,7 +7,7 @@
 pub mod authentication;
 pub(crate) mod backlog;
 pub(crate) mod load_factor;
-pub mod replay;
+pub(crate) mod replay;
 pub(crate) mod store;
 pub(crate) mod wear;
 
@@ -256,7 +256,7 @@ pub(crate) async fn establish(
             counters.note_introduction();
             if !keys.is_published() && !keys.expects_own_visit.swap(false, Ordering::Relaxed) {
                 // "Unnamed": the message came to a point that no descriptor has listed.
-                counters.note_introduction_unnamed();
+                counters.note_introduction_unpublished();
             }
             let keys = Arc::clone(&keys);
             let arrived = clock::now();

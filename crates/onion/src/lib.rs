@@ -30,6 +30,8 @@
 //! instances](external) report points with keys of their own; the publisher merges those points
 //! like all others.
 
+#![warn(unreachable_pub)]
+
 pub mod admission;
 pub mod config;
 pub mod defence;
@@ -39,7 +41,7 @@ mod file_mask;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod instance_table;
-pub mod instance_task;
+mod instance_task;
 pub mod intro_point;
 pub mod limits;
 mod open_circuits;
@@ -51,7 +53,7 @@ mod puzzle;
 mod released;
 pub mod rendezvous;
 mod rendezvous_request;
-pub mod scaling;
+mod scaling;
 pub mod service;
 mod simulated_client;
 #[cfg(feature = "simulation")]
@@ -64,7 +66,6 @@ pub use rustbalance_types::role::Role;
 pub use self::admission::pow::Tightening;
 pub use self::config::ServiceSettings;
 pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
-#[doc(hidden)]
 pub use self::file_mask::FileMask;
 pub use self::instance_table::external_instance::{
     ExternalConfig, ExternalInstance, ExternalReport,
@@ -73,7 +74,7 @@ pub use self::instance_table::{InstanceEntry, IntroInstances, OwnPoints, Stage};
 pub use self::instance_task::Instance;
 pub use self::intro_point::store::erase_unused_points;
 pub use self::open_circuits::CircuitUsage;
-pub use self::publish::publisher::Publisher;
+pub use self::publish::publisher::{Publisher, PublisherOptions};
 pub use self::rendezvous::session::{ServeStream, SessionStream};
 pub use self::scaling::{Instances, InstancesError};
 pub use self::service::Service;

@@ -64,13 +64,13 @@ pub(crate) const DEFENCE_WARNING_SECONDS: u64 = 600;
 /// An instance that is being removed closes its introduction points one by one, within this time.
 /// The points close apart because a relay may delay a DESTROY cell that closely follows another.
 /// The time can be long, because no descriptor lists these points any more.
-pub const POINTS_LEAVE_MS_MAX: u64 = 60_000;
+pub(crate) const POINTS_LEAVE_MS_MAX: u64 = 60_000;
 /// The longest pause between closing two of the points, within [`POINTS_LEAVE_MS_MAX`].
-pub const POINT_LEAVE_GAP_MS_MAX: u64 = 1_000;
+pub(crate) const POINT_LEAVE_GAP_MS_MAX: u64 = 1_000;
 
 /// How often the same warning about a service's keys is repeated, such as that its credentials for
 /// publishing expire.
-pub const CREDENTIALS_WARN_SECONDS: u64 = 24 * 3600;
+pub(crate) const CREDENTIALS_WARN_SECONDS: u64 = 24 * 3600;
 
 const _: () =
     assert!(INSTANCES_MAX as usize + EXTERNAL_INSTANCES_MAX <= LISTEN_INSTANCE_FIRST as usize);

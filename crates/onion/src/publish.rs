@@ -9,7 +9,7 @@ pub mod fence;
 mod history;
 pub mod hsdir;
 pub mod notice;
-pub mod publisher;
+pub(crate) mod publisher;
 #[cfg(test)]
 mod released;
 pub mod revision;

@@ -14,7 +14,7 @@ mod build_slots;
 mod core_choice;
 pub(crate) mod dispatch;
 pub mod referral;
-pub mod session;
+pub(crate) mod session;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -186,8 +186,7 @@ fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &Rendezvo
     local.counters.note_rendezvous_failed();
     match error {
         RendezvousError::Circuit(error) if error.is_throttled() => {
-            // "Braked" is the counter's word for throttled.
-            local.counters.note_rendezvous_braked();
+            local.counters.note_rendezvous_throttled();
         }
         RendezvousError::TurnedAway => local.counters.note_rendezvous_turned_away(),
         RendezvousError::GivenUp => local.counters.note_rendezvous_given_up(),

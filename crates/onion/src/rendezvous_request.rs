@@ -13,7 +13,7 @@ use self::point::RendezvousPoint;
 use crate::intro_point::replay::TagWrite;
 
 /// A client that waits at a rendezvous point, with everything that is needed to connect to it.
-pub struct RendezvousRequest {
+pub(crate) struct RendezvousRequest {
     pub(crate) point: Box<RendezvousPoint>,
     /// The service's half of the client's handshake.
     pub(crate) client: ClientHandshake,

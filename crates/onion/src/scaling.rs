@@ -84,7 +84,6 @@ impl Instances {
 
     /// Sets the number of standbys, which each service's next choice of holders follows. With any,
     /// a new holder begins as a standby: no descriptor lists its points until it is selected.
-    #[doc(hidden)]
     pub fn set_standbys(&self, count: u16) {
         self.standbys.store(count, Ordering::Relaxed);
     }
@@ -102,7 +101,6 @@ impl Instances {
     /// Create a service that runs on every instance, including instances that are added later.
     /// Without `intro_instances`, all of them keep introduction points for it. `externals` are
     /// the service's instances outside this process.
-    #[doc(hidden)]
     pub fn create_service(
         &self,
         settings: ServiceSettings,
@@ -119,7 +117,7 @@ impl Instances {
         let table = Arc::new(table);
         table.set_local_instances(&self.all());
         tables.push(Arc::downgrade(&table));
-        Arc::new(Service::with_table(settings, table, overload, Arc::clone(&self.defence)))
+        Arc::new(Service::new(settings, table, overload, Arc::clone(&self.defence)))
     }
 
     /// Add an instance on this data core; returns its number.
@@ -150,7 +148,7 @@ impl Instances {
         let entry = self.find(number)?;
         entry.advance_to(Stage::Drains);
         let is_published = |table: &Arc<InstanceTable>| {
-            table.local_instance_of(&entry).is_some_and(|local| local.role() == Role::Named)
+            table.local_instance_of(&entry).is_some_and(|local| local.role() == Role::Published)
         };
         live_tables(&tables).filter(is_published).for_each(|table| table.wake_publisher());
         Ok(())
@@ -159,7 +157,6 @@ impl Instances {
     /// A service may keep introduction points on only some instances, its *holders*. This chooses
     /// new holders in place of the draining ones. When several instances are to drain, call it
     /// after the last [drain](Self::drain), so that it chooses no instance that is about to drain.
-    #[doc(hidden)]
     pub fn replace_holders(&self) {
         live_tables(&self.tables.lock()).for_each(|table| table.choose_holders());
     }

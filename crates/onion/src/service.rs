@@ -8,14 +8,13 @@
 //! | `SharedBacklogs` | the introductions that wait for decryption | introduction |
 //! | `PowDefence` | the state of proof of work | introduction, publishing |
 //! | `Dispatcher` | recent rendezvous cookies; picks a client's core | introduction, rendezvous |
-//! | `ServiceClients` | the authorized clients of the address | publishing |
+//! | [`ServiceClients`] | the authorized clients of the address | publishing |
 //! | [`PublishPermit`] | whether this process may upload descriptors | publishing |
 //! | `CheckRequests` | the operator's requests to check the HSDirs | publishing |
 //! | `OwnDescriptors` | which descriptors this node has built | publishing |
 //!
-//! [`Service`] only holds the components, and no component refers back to it. It dereferences to
-//! its [`InstanceTable`]. No lock in the components is held across an await, and none is taken for
-//! each byte or cell.
+//! [`Service`] only holds the components, and no component refers back to it. No lock in them is
+//! held across an await, and none is taken for each byte or cell.
 //!
 //! A [`Service`] has one configuration: after a reload, a newer generation serves the same onion
 //! address beside it. In a cluster, a node can pass a client's rendezvous request to another node;
@@ -28,17 +27,16 @@ mod own_descriptors;
 pub mod permit;
 mod stored_points;
 
-use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;
-use rustbalance_vault::client_keys::{ClientEntries, ClientKey};
 
 use self::check_requests::CheckRequests;
-use self::clients::{ClientsError, ExportedClients, ServiceClients};
+use self::clients::{ClientsError, ServiceClients};
 use self::own_descriptors::OwnDescriptors;
 use self::permit::PublishPermit;
 use crate::admission::accept::IntroAcceptor;
@@ -58,35 +56,29 @@ pub struct Service {
     /// The service's configuration.
     pub settings: ServiceSettings,
     /// Whether this process may upload the service's descriptors, and if not, why.
-    pub publish_right: PublishPermit,
+    pub permit: PublishPermit,
     /// The queue of clients that wait to be referred to another node. Shared with the dispatcher.
     pub referrals: Referrals,
     /// Proof of work, if it is enabled.
     pub pow: Option<PowDefence>,
-    pub(crate) table: Arc<InstanceTable>,
+    /// The instances, and their introduction points.
+    pub table: Arc<InstanceTable>,
+    /// The authorized clients of the address.
+    pub clients: ServiceClients,
     pub(crate) reservations: Arc<RelayReservations>,
     pub(crate) subcredentials: Subcredentials,
     pub(crate) backlogs: SharedBacklogs,
     pub(crate) dispatcher: Arc<Dispatcher>,
-    pub(crate) clients: ServiceClients,
     pub(crate) check_requests: CheckRequests,
     pub(crate) own_descriptors: OwnDescriptors,
     /// The defences against guard discovery. All services of the process share them.
     pub(crate) defence: Arc<Defence>,
 }
 
-impl Deref for Service {
-    type Target = InstanceTable;
-
-    fn deref(&self) -> &InstanceTable {
-        &self.table
-    }
-}
-
 impl Service {
     /// Creates the service for the instances in `table`. The service accepts no new client while
     /// `overload` reports a shortage of memory.
-    pub(crate) fn with_table(
+    pub(crate) fn new(
         settings: ServiceSettings,
         table: Arc<InstanceTable>,
         overload: Arc<Overload>,
@@ -94,7 +86,7 @@ impl Service {
     ) -> Service {
         let dispatcher = Arc::new(Dispatcher::new(&settings, Arc::clone(&table), overload));
         Service {
-            publish_right: PublishPermit::default(),
+            permit: PublishPermit::default(),
             referrals: dispatcher.referrals.clone(),
             pow: PowDefence::new(settings.pow),
             reservations: Arc::default(),
@@ -137,17 +129,15 @@ impl Service {
     }
 
     /// Drops all further introductions unread, but leaves the introduction points open.
-    #[doc(hidden)]
     pub fn drop_introductions(&self) {
         for local in self.table.local_instances().iter() {
-            local.drops_introductions.store(true, std::sync::atomic::Ordering::Relaxed);
+            local.drops_introductions.store(true, Ordering::Relaxed);
         }
     }
 
     /// Whether any stream was closed at least the duration `ago` before now, and still has cells
     /// that its client has not acknowledged.
-    #[doc(hidden)]
-    pub fn is_delivering(&self, ago: std::time::Duration) -> bool {
+    pub fn is_delivering(&self, ago: Duration) -> bool {
         self.table.local_instances().iter().any(|local| local.circuits.is_delivering(ago))
     }
 
@@ -160,14 +150,12 @@ impl Service {
 
     /// Whether this node has lost contact with the majority of its cluster, and has since found its
     /// own descriptors at the HSDirs. The node then publishes its changes without that majority.
-    #[doc(hidden)]
     pub fn has_own_descriptors(&self) -> bool {
         self.own_descriptors.are_at_hsdirs()
     }
 
     /// Counts the descriptors of `older`, the generation from before a reload, as this node's own.
     /// Call it once `older` builds no further descriptor.
-    #[doc(hidden)]
     pub fn inherit_descriptors(&self, older: &Service) {
         self.own_descriptors.inherit(&older.own_descriptors);
     }
@@ -206,11 +194,6 @@ impl Service {
         self.clients.with(|address| address.is_private())
     }
 
-    /// The authorized clients; `None` for a public service.
-    pub fn authorized_clients(&self) -> Option<Vec<(String, ClientKey)>> {
-        self.clients.with(|address| address.list())
-    }
-
     /// Makes this service share the list of authorized clients of `generation`, which has the same
     /// onion address and may be this service itself. The name and the client directory in this
     /// service's settings then apply to all generations, and the clients are read from disk.
@@ -221,83 +204,6 @@ impl Service {
         state_dir: &Path,
     ) -> Result<(), ClientsError> {
         self.clients.join(&generation.clients, &self.settings, state_dir)
-    }
-
-    /// Reads the client list in `state_dir`, and the directory of `*.auth` files. Blocks.
-    pub fn read_clients(&self, state_dir: &Path) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.read(state_dir))
-    }
-
-    /// Revokes the clients whose files are gone from the client directory, or from `moved_to` if
-    /// that is to replace it. Authorizes no client. Blocks.
-    #[doc(hidden)]
-    pub fn revoke_withdrawn_clients(&self, moved_to: Option<&Path>) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.revoke_withdrawn(moved_to))
-    }
-
-    /// Authorize a client. Blocks.
-    pub fn add_client(&self, name: &str, key: ClientKey) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.add(name, key))
-    }
-
-    /// Revokes a client. With `disconnects`, the circuits of all clients are closed as well, after
-    /// a grace period. Blocks.
-    pub fn remove_client(&self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.remove(name, disconnects))
-    }
-
-    /// Returns the entries of the client list, to be sent to other nodes; `None` for a public
-    /// service.
-    pub fn client_entries(&self) -> Option<ClientEntries> {
-        self.clients.with(|address| address.entries())
-    }
-
-    /// Whether the client list is on the disk as it is in memory.
-    #[doc(hidden)]
-    pub fn are_clients_stored(&self) -> bool {
-        self.clients.with(|address| address.is_stored())
-    }
-
-    /// Repeats a failed write of the client list. Blocks.
-    #[doc(hidden)]
-    pub fn store_clients_again(&self) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.store_again())
-    }
-
-    /// Merges another node's entries into the client list. Blocks.
-    pub fn merge_clients(&self, theirs: &ClientEntries) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.merge(theirs))
-    }
-
-    /// How often this process has revoked access: by removing clients, or by making the service
-    /// private.
-    pub fn revocations(&self) -> u64 {
-        self.clients.with(|address| address.revocations())
-    }
-
-    /// How many of the [`Self::revocations`] have closed the circuits.
-    #[doc(hidden)]
-    pub fn disconnects(&self) -> u64 {
-        self.clients.with(|address| address.disconnects())
-    }
-
-    /// Exports the client list for another process that serves the same address; `None` for a
-    /// public service.
-    pub fn export_clients(&self) -> Option<ExportedClients> {
-        self.clients.with(|address| address.export())
-    }
-
-    /// Imports the client list that another process has exported, and so revokes the clients that
-    /// the other process has revoked. Writes no file.
-    pub fn import_clients(&self, exported: &ExportedClients) {
-        self.clients.with(|address| address.import(exported));
-    }
-
-    /// Closes all client circuits, if a revocation has requested that and its grace period is over.
-    /// During the grace period, the introduction points that the revoked client knows still answer.
-    /// Returns whether the circuits were closed.
-    pub fn disconnect_if_due(&self, now: Instant) -> bool {
-        self.clients.disconnect_if_due(now)
     }
 }
 

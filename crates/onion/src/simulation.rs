@@ -38,12 +38,12 @@ impl SimulatedPoint {
         let ends = clock::now() + Duration::from_secs(limits::POINT_LIFETIME_SECONDS_MIN);
         let place = PointPlace { instance: 0, slot: Some(slot), ends };
         let point = KnownPoint::new(PointKeys::generate(), RelayIds::from_relay_ids(relay), place);
-        SimulatedPoint::at(service.point_store().add(point), relay)
+        SimulatedPoint::at(service.table.point_store().add(point), relay)
     }
 
     /// Claims the point that an earlier process has stored for `slot`, or a lingering one.
     pub fn inherit(service: &Service, slot: Option<u8>, netdir: &NetDir) -> Option<SimulatedPoint> {
-        let claim = service.point_store().claim(|place| place.slot == slot)?;
+        let claim = service.table.point_store().claim(|place| place.slot == slot)?;
         let relay = OwnedCircTarget::from_circ_target(&netdir.by_ids(&claim.relay)?);
         Some(SimulatedPoint::at(claim, &relay))
     }
@@ -86,14 +86,14 @@ impl SimulatedPoint {
 
 /// Reports the points that descriptors may list.
 pub fn report_points(service: &Service, points: &[&SimulatedPoint]) {
-    points.iter().for_each(|point| service.note_unpublished_point(&point.claim.keys));
+    points.iter().for_each(|point| service.table.note_unpublished_point(&point.claim.keys));
     let descriptions = points.iter().map(|point| point.description.clone());
-    service.set_points(&service.local_instances()[0], descriptions.collect());
+    service.table.set_points(&service.table.local_instances()[0], descriptions.collect());
 }
 
 /// Records that all points were down, so that one of them is replaced.
 pub fn note_outage(service: &Service) {
-    service.point_store().note_outage(0);
+    service.table.point_store().note_outage(0);
 }
 
 /// Returns the key of the point that a node has shared as `text`.
@@ -118,7 +118,7 @@ pub fn introduce(service: &Service, cookie: [u8; 20], relay: &OwnedCircTarget) {
 
 /// Returns the cookie of the next client that this node is to serve.
 pub async fn next_client(service: &Service) -> [u8; 20] {
-    service.local_instances()[0].rendezvous.recv().await.cookie.into()
+    service.table.local_instances()[0].rendezvous.recv().await.cookie.into()
 }
 
 /// As [`Publisher::run`], on the model.

@@ -76,7 +76,7 @@ impl MeasuredService {
         until: Instant,
     ) -> Result<IntroductionCount, IntroductionFailed> {
         let keys = PointKeys::generate();
-        let backlog = Backlog::new(&self.0.local_instances()[instance].counters);
+        let backlog = Backlog::new(&self.0.table.local_instances()[instance].counters);
         // The service does not record refused messages, so one message can be reused.
         let message = new_introduce2(&keys)?;
         let start = clock::now();
@@ -105,7 +105,7 @@ impl MeasuredService {
         build_circuit: impl Fn() -> Option<Duration>,
     ) -> Result<IntroductionCount, IntroductionFailed> {
         let pow = self.0.pow.as_ref().ok_or(IntroductionFailed)?;
-        let local = &self.0.local_instances()[instance];
+        let local = &self.0.table.local_instances()[instance];
         let keys = PointKeys::generate();
         let backlog = Backlog::new(&local.counters);
         let mut total = IntroductionCount::default();
@@ -138,7 +138,7 @@ impl MeasuredService {
             None,
         );
         service.subcredentials.set(SUBCREDENTIALS.map(Subcredential::from).to_vec());
-        service.local_instances().iter().for_each(|local| local.set_alive(true));
+        service.table.local_instances().iter().for_each(|local| local.set_alive(true));
         MeasuredService(service)
     }
 

@@ -23,7 +23,7 @@ pub const HYDRA_HALF_LIFE_SECONDS_MIN: u64 = 300;
 /// The longest half-life.
 pub const HYDRA_HALF_LIFE_SECONDS_MAX: u64 = 86_400;
 /// How long a node remembers the baseline of a peer, which may have died.
-pub const HYDRA_PEER_BASELINE_SECONDS: u64 = HYDRA_HALF_LIFE_SECONDS_DEFAULT;
+pub(crate) const HYDRA_PEER_BASELINE_SECONDS: u64 = HYDRA_HALF_LIFE_SECONDS_DEFAULT;
 /// The *hold time*: how long a high rate has to last to count as a flood.
 pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
 /// The longest hold time. A steady flood is detected within twice the hold time.
@@ -33,7 +33,7 @@ pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
 /// The divisor for pauses in a flood. The detector measures how long the rate has been high. During
 /// a pause, it subtracts the pause's length divided by this number. So bursts are not detected if
 /// the pauses are this many times as long as the bursts.
-pub const HYDRA_PAUSE_DIVISOR: u32 = 4;
+pub(crate) const HYDRA_PAUSE_DIVISOR: u32 = 4;
 /// A high rate is a flood only if it does *harm*. It counts as harm if this percentage of
 /// introductions, or of rendezvous, fails.
 pub const HYDRA_HARM_PERCENT_DEFAULT: u8 = 50;
@@ -50,12 +50,12 @@ pub const HYDRA_BUSY_PERCENT_DEFAULT: u8 = 90;
 /// A flood counts as over after this time without harm, even if the rate is still high. The
 /// baseline is frozen during a flood, so a high rate may only mean that there are more honest
 /// clients now.
-pub const HYDRA_RECOVERY_SECONDS: u64 = 300;
+pub(crate) const HYDRA_RECOVERY_SECONDS: u64 = 300;
 
 // Hydra's swaps.
 
 /// The minimum average time between two swaps of one service.
-pub const HYDRA_SWAP_SECONDS: u64 = 60;
+pub(crate) const HYDRA_SWAP_SECONDS: u64 = 60;
 /// A swapped node keeps its points for this long, in case the flood follows the descriptors. That
 /// shows at the successor after an upload, a fetch and the hold time.
 pub(crate) const HYDRA_FOLLOW_SECONDS: u64 = 15;
@@ -98,18 +98,18 @@ pub const ROULETTE_EPOCH_SECONDS_MAX: u64 = 86_400;
 /// epoch has passed. So their points should be up for the remaining 20 % of an epoch's length
 /// before they are published. If a node is late, the next epoch is postponed until the node's
 /// points have been up for that long.
-pub const ROULETTE_READY_PERCENT: u32 = 80;
+pub(crate) const ROULETTE_READY_PERCENT: u32 = 80;
 /// The longest postponement of an epoch, in percent of its length. Afterwards, the epoch's nodes
 /// that are not ready are replaced by other nodes, chosen at random.
-pub const ROULETTE_POSTPONE_PERCENT_MAX: u32 = 50;
+pub(crate) const ROULETTE_POSTPONE_PERCENT_MAX: u32 = 50;
 /// How long an epoch lasts at Roulette's fastest level, `panic`.
-pub const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
+pub(crate) const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
 /// How long a node's old introduction points answer at the level `panic`, if they are not reused.
-pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
+pub(crate) const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
 /// A machine that has left the cluster may return within this time, for example with a new process.
 /// During this time, the machine still counts as a member, and keeps its place among the published
 /// machines.
-pub const CLUSTER_RETURN_SECONDS: u64 = 30;
+pub(crate) const CLUSTER_RETURN_SECONDS: u64 = 30;
 /// A standby replaces a published machine that has been unable to serve for this long. When a new
 /// process takes a machine over, the machine's reports pause for a shorter time than this.
 pub(crate) const CLUSTER_FAILURE_SECONDS: u64 = 5;

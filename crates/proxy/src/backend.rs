@@ -322,7 +322,7 @@ impl Backend {
             }
             _ => error.to_string(),
         };
-        if let Some(more) = self.warnings.say_at(time::cached_now()) {
+        if let Some(more) = self.warnings.allow_at(time::cached_now()) {
             let backend = self.address.in_log();
             tracing::warn!(backend, "cannot connect to the backend: {text}{more}");
         }
@@ -482,7 +482,7 @@ mod tests {
         fail(&mut place(&backend, true).expect("a place out of turn")).await;
         backend.status(super::CheckRule::None);
         assert_eq!(take_since(), 0);
-        assert!(backend.warnings.say().is_none(), "the first failure was logged");
+        assert!(backend.warnings.allow().is_none(), "the first failure was logged");
         backend.note_healthy(&endpoint(&backend));
         assert_ne!(take_since(), 0);
     }

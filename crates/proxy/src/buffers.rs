@@ -67,7 +67,7 @@ impl Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        Spare::give_back(&SPARE, std::mem::take(&mut self.bytes));
+        Spare::recycle(&SPARE, std::mem::take(&mut self.bytes));
     }
 }
 

@@ -49,7 +49,6 @@ pub enum BackendAddress {
 
 impl BackendAddress {
     /// Returns the address as text for log lines above debug level: an onion address is redacted.
-    #[doc(hidden)]
     pub fn in_log(&self) -> String {
         match self {
             BackendAddress::Onion { port, .. } => format!("{REDACTED}:{port}"),
@@ -226,7 +225,6 @@ impl PortTarget {
     }
 
     /// Whether any of the backends is another onion service, which is reached through Tor.
-    #[doc(hidden)]
     pub fn is_far(&self) -> bool {
         self.any(|address| matches!(address, BackendAddress::Onion { .. }))
     }

@@ -267,12 +267,14 @@ impl StreamEnding {
 
     fn cut(&self, outcome: StreamOutcome) -> Option<Cut> {
         let has_cut_answer = self.backend.has_failed() && !self.client.refuses;
-        match outcome {
-            StreamOutcome::OverLimit => Some(Cut::Limit),
-            _ if self.client.has_failed() => Some(Cut::Client),
-            _ if self.backend.has_missed_bytes || has_cut_answer => Some(Cut::Backend),
-            StreamOutcome::Idle | StreamOutcome::Left => Some(Cut::Timeout),
-            _ => None,
+        if outcome == StreamOutcome::OverLimit {
+            Some(Cut::Limit)
+        } else if self.client.has_failed() {
+            Some(Cut::Client)
+        } else if self.backend.has_missed_bytes || has_cut_answer {
+            Some(Cut::Backend)
+        } else {
+            matches!(outcome, StreamOutcome::Idle | StreamOutcome::Left).then_some(Cut::Timeout)
         }
     }
 

@@ -102,11 +102,15 @@ enum GateValue {
 
 impl Gate {
     fn verdict(&self, now: u64) -> Verdict {
-        match self.verdict.load(Ordering::Relaxed) {
-            _ if self.verdict_until_us.load(Ordering::Relaxed) <= now => Verdict::Normal,
-            stored if stored == Verdict::Preferred as u8 => Verdict::Preferred,
-            stored if stored == Verdict::Banned as u8 => Verdict::Banned,
-            _ => Verdict::Normal,
+        let stored = self.verdict.load(Ordering::Relaxed);
+        if self.verdict_until_us.load(Ordering::Relaxed) <= now {
+            Verdict::Normal
+        } else if stored == Verdict::Preferred as u8 {
+            Verdict::Preferred
+        } else if stored == Verdict::Banned as u8 {
+            Verdict::Banned
+        } else {
+            Verdict::Normal
         }
     }
 

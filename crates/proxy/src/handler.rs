@@ -192,7 +192,6 @@ impl Handlers {
 
     /// Returns a copy with the same inboxes, whose streams report `service` as their service's
     /// name.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_service(&self, service: &str) -> Handlers {
         Handlers { inboxes: self.inboxes.clone(), service: Arc::new(RwLock::new(service.into())) }

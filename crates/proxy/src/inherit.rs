@@ -9,7 +9,6 @@ use crate::status::{BackendCommand, BackendState, BackendStatus};
 impl ServiceProxy {
     /// Takes over the operator's command to a backend, and the verdict of its checks. The addresses
     /// of a host name are not in the status, and are checked anew.
-    #[doc(hidden)]
     pub fn inherit_backend(&self, old: &BackendStatus) {
         let ports = self.ports();
         let Some(port) = ports.iter().find(|port| port.serves(old.virtual_port)) else { return };

@@ -38,6 +38,8 @@
 //! Two reasons are avoided: clients report EXITPOLICY as "not allowed by ruleset", and abandon the
 //! circuit after INTERNAL.
 
+#![warn(unreachable_pub)]
+
 mod activity;
 mod backend;
 pub mod buffers;
@@ -169,14 +171,18 @@ impl ServiceProxy {
     }
 
     /// Set the service name that handlers see, from the next stream on.
-    #[doc(hidden)]
     pub fn rename_service(&self, name: &str) {
         self.reach.handlers.rename_service(name);
     }
 
     /// Apply `command` to the backends with this address, at `port` or, if `None`, at every port.
     /// Returns the number of matching backends. The command outlasts a reload.
-    pub fn set_order(&self, address: &str, port: Option<u16>, command: BackendCommand) -> usize {
+    pub fn set_backend_command(
+        &self,
+        address: &str,
+        port: Option<u16>,
+        command: BackendCommand,
+    ) -> usize {
         let ports = self.ports();
         let mut found = 0;
         for range in ports.iter().filter(|range| port.is_none_or(|port| range.serves(port))) {
@@ -235,13 +241,11 @@ impl ServiceProxy {
     }
 
     /// Returns the open streams of each circuit for which a limit makes the proxy count them.
-    #[doc(hidden)]
     pub fn counted_streams(&self) -> Vec<(CircuitId, u32)> {
         self.gates.open_streams()
     }
 
     /// Returns the verdict on a client's circuit.
-    #[doc(hidden)]
     pub fn verdict(&self, circuit: CircuitId) -> Verdict {
         self.gates.verdict(circuit)
     }
@@ -412,7 +416,6 @@ impl ServiceProxy {
     }
 
     /// Returns the first port of each range, and whether its backends can serve a stream.
-    #[doc(hidden)]
     pub fn port_states(&self) -> Vec<(u16, BackendAvailability)> {
         self.ports().iter().map(|port| (port.config.virtual_first, port.state())).collect()
     }
@@ -423,7 +426,6 @@ impl ServiceProxy {
     }
 
     /// Returns how many streams got an answer, and when the last one did.
-    #[doc(hidden)]
     pub fn answers(&self) -> AnswersStatus {
         self.answers.status()
     }

@@ -12,7 +12,7 @@ pub const BACKEND_WEIGHT_MAX: u16 = 100;
 
 /// A backend that has recovered can get its share of streams back gradually (*slow start*). It then
 /// begins with this percentage of its weight.
-pub const BACKEND_SLOW_START_PERCENT_MIN: u64 = 10;
+pub(crate) const BACKEND_SLOW_START_PERCENT_MIN: u64 = 10;
 
 /// The default timeout for connecting to a backend. It is short because backends are nearby.
 pub const BACKEND_CONNECT_SECONDS_DEFAULT: u64 = 5;
@@ -27,13 +27,13 @@ pub const BACKEND_ATTEMPTS_SECONDS_MAX: u64 = 120;
 
 /// After a backend has refused a stream, other streams skip it for a time: its *back-off*. This is
 /// the first back-off. Each further refusal doubles the back-off.
-pub const BACKEND_BACK_OFF_MS_MIN: u64 = 1000;
+pub(crate) const BACKEND_BACK_OFF_MS_MIN: u64 = 1000;
 
 /// The longest back-off of a backend.
-pub const BACKEND_BACK_OFF_MS_MAX: u64 = 30_000;
+pub(crate) const BACKEND_BACK_OFF_MS_MAX: u64 = 30_000;
 
 /// The longest back-off while no backend of the port is up.
-pub const BACKEND_ALL_DOWN_MS_MAX: u64 = 1000;
+pub(crate) const BACKEND_ALL_DOWN_MS_MAX: u64 = 1000;
 
 /// The default length of a port's queue, in which streams wait while all backends are at their
 /// connection limit.
@@ -45,11 +45,11 @@ pub const BACKEND_QUEUE_SECONDS_DEFAULT: u64 = 10;
 
 /// A queued stream polls the backends this often even if no connection ends, because a backend may
 /// have recovered.
-pub const BACKEND_QUEUE_POLL_MS: u64 = 1000;
+pub(crate) const BACKEND_QUEUE_POLL_MS: u64 = 1000;
 
 /// The pause before connecting again to a unix socket whose backlog is full. Unlike with TCP,
 /// connect(2) fails at once in that case.
-pub const BACKEND_QUEUE_FULL_WAIT_MS: u64 = 10;
+pub(crate) const BACKEND_QUEUE_FULL_WAIT_MS: u64 = 10;
 
 /// A circuit that holds this many connections to backends is *greedy*. A browser holds six, and
 /// perhaps a WebSocket.
@@ -101,28 +101,28 @@ pub(crate) const CHECK_OUTAGE_SPEED_UP: u32 = 8;
 
 /// The most bytes that a health check reads to find the final HTTP status line. Interim responses
 /// count too, so this leaves room for some `103 Early Hints`.
-pub const CHECK_HEAD_BYTES_MAX: usize = 32 * 1024;
+pub(crate) const CHECK_HEAD_BYTES_MAX: usize = 32 * 1024;
 
 /// The size of a health check's read buffer.
-pub const CHECK_PIECE_BYTES: usize = 1024;
+pub(crate) const CHECK_PIECE_BYTES: usize = 1024;
 
 /// A health check stores only this many bytes of each line of the answer: enough for a status line
 /// without its reason phrase.
-pub const CHECK_LINE_BYTES_KEPT: usize = 32;
+pub(crate) const CHECK_LINE_BYTES_KEPT: usize = 32;
 
 /// The default interval between look-ups of a backend's host name.
 pub const RESOLVE_SECONDS_DEFAULT: u64 = 60;
 
 /// The first pause between look-ups while a host name has no address or its backend is down. The
 /// pause doubles each time, up to the configured interval.
-pub const RESOLVE_RETRY_SECONDS_MIN: u64 = 1;
+pub(crate) const RESOLVE_RETRY_SECONDS_MIN: u64 = 1;
 
 /// If the configured interval between look-ups is at most this long, it is not shortened while the
 /// backend is down. The DNS queries then do not reveal whether clients arrive.
 pub const RESOLVE_STEADY_SECONDS_MAX: u64 = 5;
 
 /// The most addresses of one host name that are used: the lowest ones. The log warns of more.
-pub const NAME_ADDRESSES_MAX: usize = 256;
+pub(crate) const NAME_ADDRESSES_MAX: usize = 256;
 
 /// With `balance = "circuit"`, an address is held until more than this many answers in a row have
 /// omitted it. If each answer lists a random half, one such run in 2^17 drops a live address.
@@ -134,7 +134,7 @@ const _: () = assert!(CHECK_LINE_BYTES_KEPT < CHECK_HEAD_BYTES_MAX);
 
 /// The most circuits of one service for which the proxy stores rate limit state and a class
 /// (preferred or banned). Each entry, called a gate, takes 100 bytes.
-pub const GATES_MAX: usize = 65_536;
+pub(crate) const GATES_MAX: usize = 65_536;
 
 /// The default time for which a stream may be idle after one side has ended it.
 pub const HALF_CLOSE_SECONDS_DEFAULT: u64 = 60;
@@ -163,17 +163,17 @@ pub(crate) const DELIVERY_POLL_MS_MAX: u64 = 1000;
 
 /// The most reads and writes that a stream makes in one direction before it yields to the other
 /// tasks of its core.
-pub const RELAY_TURNS_MAX: usize = 16;
+pub(crate) const RELAY_TURNS_MAX: usize = 16;
 
 /// The most unused stream buffers that a core keeps for reuse: a megabyte in all.
-pub const RELAY_BUFFERS_SPARE_MAX: usize = 32;
+pub(crate) const RELAY_BUFFERS_SPARE_MAX: usize = 32;
 
 /// After a socket has filled this many buffers in a row, its bytes are no longer copied. They go to
 /// the other socket through a pipe, with splice(2).
-pub const SPLICE_AFTER_FULL_BUFFERS: u8 = 2;
+pub(crate) const SPLICE_AFTER_FULL_BUFFERS: u8 = 2;
 
 /// The capacity that is requested for a splice pipe.
-pub const SPLICE_PIPE_BYTES: usize = 256 * 1024;
+pub(crate) const SPLICE_PIPE_BYTES: usize = 256 * 1024;
 
 /// The smallest useful splice pipe, and the kernel's default size. A smaller pipe is closed,
 /// because copying takes fewer system calls.
@@ -185,20 +185,20 @@ pub(crate) const SPLICE_PIPE_RETRY_MS: u64 = 1000;
 /// The most splice pipes of the process; further streams copy their bytes. The kernel allows an
 /// unprivileged user 64 MiB of pipes (`fs.pipe-user-pages-soft`). This many pipes take only half of
 /// that, so that two processes can run side by side.
-pub const SPLICE_PIPES_MAX: usize = 128;
+pub(crate) const SPLICE_PIPES_MAX: usize = 128;
 
 /// The most empty pipes that the process keeps for reuse, besides one on each core.
-pub const SPLICE_PIPES_SPARE_MAX: usize = 16;
+pub(crate) const SPLICE_PIPES_SPARE_MAX: usize = 16;
 
 /// The capacity, in each direction, of the in-memory pipe to a handler (a backend inside an
 /// embedding program).
-pub const HANDLER_PIPE_BYTES: usize = 64 * 1024;
+pub(crate) const HANDLER_PIPE_BYTES: usize = 64 * 1024;
 
 /// The longest HTTP request head that the built-in test page reads.
-pub const HELLO_HEAD_BYTES_MAX: usize = 8 * 1024;
+pub(crate) const HELLO_HEAD_BYTES_MAX: usize = 8 * 1024;
 
 /// The timeout for reading a request to the built-in test page and writing the answer.
-pub const HELLO_SECONDS_MAX: u64 = 60;
+pub(crate) const HELLO_SECONDS_MAX: u64 = 60;
 
 const _: () = assert!(DELIVERY_POLL_MS_MIN <= DELIVERY_POLL_MS_MAX);
 const _: () = assert!(
@@ -211,19 +211,19 @@ const _: () = assert!(SPLICE_PIPE_BYTES_MIN <= SPLICE_PIPE_BYTES);
 
 /// A listener accepts this many connections in a row, and then yields so that its core can serve
 /// them.
-pub const LISTEN_IN_A_ROW_MAX: u32 = 32;
+pub(crate) const LISTEN_IN_A_ROW_MAX: u32 = 32;
 
 /// A listener that could not be opened is tried again after this long.
-pub const LISTEN_OPEN_RETRY_MS: u64 = 1000;
+pub(crate) const LISTEN_OPEN_RETRY_MS: u64 = 1000;
 
 /// The length of a core's queue of connections that other cores have accepted and handed to it.
-pub const HANDOFF_WAITING_MAX: usize = 1024;
+pub(crate) const HANDOFF_WAITING_MAX: usize = 1024;
 
 /// The time within which a new connection must deliver its whole PROXY header. C tor writes the
 /// header at once.
-pub const PROXY_HEADER_SECONDS: u64 = 3;
+pub(crate) const PROXY_HEADER_SECONDS: u64 = 3;
 
 /// The longest PROXY header that is read. It fits a version 2 header with two unix addresses, and
 /// the extra fields that cloud balancers and TLS terminators append (certificate names, endpoints,
 /// padding).
-pub const PROXY_HEADER_BYTES_MAX: usize = 4096;
+pub(crate) const PROXY_HEADER_BYTES_MAX: usize = 4096;

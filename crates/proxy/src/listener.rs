@@ -255,7 +255,7 @@ impl ClientListener {
                         let repeats = &self.open_log_limit;
                         // `more` says how often the message was suppressed since it was last
                         // logged.
-                        if let Some(more) = repeats.say() {
+                        if let Some(more) = repeats.allow() {
                             tracing::error!(
                                 core,
                                 "cannot listen on {address}: {error}; trying again{more}"

@@ -58,14 +58,12 @@ impl From<SentPort> for PortConfig {
 
 impl ServiceProxy {
     /// Returns the settings that are in force.
-    #[doc(hidden)]
     pub fn settings(&self) -> ProxySettings {
         let ports = self.ports().iter().map(|port| port.config.clone().into()).collect();
         ProxySettings { ports, circuit_limits: self.circuit_limits() }
     }
 
     /// Applies the settings of another proxy, from the next stream on.
-    #[doc(hidden)]
     pub fn adopt_settings(&self, settings: ProxySettings) {
         let ports: Vec<PortConfig> = settings.ports.into_iter().map(PortConfig::from).collect();
         let has_these_ports = self.ports().iter().map(|port| &port.config).eq(&ports);

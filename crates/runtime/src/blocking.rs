@@ -50,7 +50,6 @@ pub fn spawn<T: Send + 'static>(
 
 /// As [`spawn`], but on the thread `disk`, after all jobs that were queued there before. The job
 /// also runs if the receiver is dropped.
-#[doc(hidden)]
 pub fn on_disk<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<std::thread::Result<T>> {
@@ -58,7 +57,6 @@ pub fn on_disk<T: Send + 'static>(
 }
 
 /// Blocks until the thread `disk` has run all jobs that were queued before the call.
-#[doc(hidden)]
 pub fn wait_for_disk() {
     let (sender, receiver) = std::sync::mpsc::sync_channel::<()>(0);
     drop(on_disk(move || drop(sender)));
@@ -87,7 +85,7 @@ impl ThreadPool {
             match thread.spawn(|| self.run_jobs()) {
                 Ok(_) => state.threads += 1,
                 Err(error) => {
-                    if let Some(repeat_note) = NO_THREAD_LOG.say() {
+                    if let Some(repeat_note) = NO_THREAD_LOG.allow() {
                         tracing::error!("no thread for a blocking job: {error}{repeat_note}");
                     }
                 }

@@ -27,12 +27,12 @@ pub fn smallest<T: PartialOrd>(
         // "hierarchy:controllers:path"
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-        let mounts: Vec<PathBuf> = match controllers {
-            "" => vec![root.to_owned(), root.join("unified")],
-            _ if controllers.split(',').any(|name| name == controller) => {
-                vec![root.join(controller), root.join(controllers)]
-            }
-            _ => continue,
+        let mounts: Vec<PathBuf> = if controllers.is_empty() {
+            vec![root.to_owned(), root.join("unified")]
+        } else if controllers.split(',').any(|name| name == controller) {
+            vec![root.join(controller), root.join(controllers)]
+        } else {
+            continue;
         };
         for mount in mounts {
             // In a container, `path` may be the host's path, while the container's own cgroup is

@@ -51,7 +51,7 @@ pub struct CoreHandle {
     id: CoreId,
     queue: Arc<RunQueue>,
     /// The kernel's ID of the core's thread.
-    pub thread: nix::unistd::Pid,
+    pub(crate) thread: nix::unistd::Pid,
     /// How long tasks wait before this core runs them.
     pub(crate) lag: Arc<Lag>,
     /// Whether the core *rests*: its thread still runs, but it gets no new work.
@@ -70,7 +70,6 @@ impl CoreHandle {
     }
 
     /// Whether the core rests: its thread still runs, but it gets no new work.
-    #[doc(hidden)]
     pub fn is_resting(&self) -> bool {
         self.resting.load(Ordering::Relaxed)
     }

@@ -273,7 +273,7 @@ fn run_ready_tasks(queue: &RunQueue) -> bool {
         let Some(runnable) = next_ready(queue) else { return true };
         if std::panic::catch_unwind(AssertUnwindSafe(|| runnable.run())).is_err() {
             queue.panics.fetch_add(1, Ordering::Relaxed);
-            if let Some(repeat_note) = PANICS.say() {
+            if let Some(repeat_note) = PANICS.allow() {
                 tracing::error!("a task of this core panicked; the others go on{repeat_note}");
             }
         }

@@ -19,6 +19,8 @@
 //! so they need not know which driver a core has. This crate knows nothing of Tor: the links to
 //! relays are in `rustbalance_link`.
 
+#![warn(unreachable_pub)]
+
 pub mod blocking;
 mod branch;
 mod busy;
@@ -32,7 +34,7 @@ pub mod kernel_socket;
 mod lag;
 pub mod limits;
 mod look_up;
-pub mod mailbox;
+mod mailbox;
 pub mod memory;
 pub mod net;
 mod park;

@@ -13,27 +13,27 @@ pub(crate) use rustbalance_types::limits::*;
 
 /// Entries of a ring's submission queue; the completion queue has four times as many. Entries that
 /// do not fit wait in user space.
-pub const RING_ENTRIES: u32 = 512;
+pub(crate) const RING_ENTRIES: u32 = 512;
 
 /// The number of a ring's long buffers, which serve single (not multishot) receives. Must be a
 /// power of two, at most 2^15.
-pub const RING_BUFFERS: u16 = 32;
+pub(crate) const RING_BUFFERS: u16 = 32;
 
 /// The size of a long buffer. If the kernel has more bytes for a socket, as it often does, they
 /// fill several buffers.
-pub const RING_BUFFER_BYTES: usize = 32 * 1024;
+pub(crate) const RING_BUFFER_BYTES: usize = 32 * 1024;
 
 /// How many times a core tries to create its ring while the kernel has no memory for it.
-pub const RING_TRIES_MAX: u32 = 5;
+pub(crate) const RING_TRIES_MAX: u32 = 5;
 
 /// The pause between two attempts to create a ring.
-pub const RING_TRY_MS: u64 = 50;
+pub(crate) const RING_TRY_MS: u64 = 50;
 
 /// How many empty send queues of sockets (`OutgoingBytes`) a core keeps for reuse.
-pub const RING_SPARE_VECTORS_MAX: usize = 32;
+pub(crate) const RING_SPARE_VECTORS_MAX: usize = 32;
 
 /// How many unused byte vectors of each size a core keeps for reuse by its sockets.
-pub const RING_SPARE_PIECES_MAX: usize = 32;
+pub(crate) const RING_SPARE_PIECES_MAX: usize = 32;
 
 /// The total capacity of a core's unused vectors of one size; further vectors are freed.
 pub(crate) const RING_SPARE_BYTES_MAX: usize = RING_SPARE_PIECES_MAX * RING_BUFFER_BYTES;
@@ -58,10 +58,10 @@ pub(crate) const BUSY_WINDOW_MS: u64 = 100;
 pub(crate) const BUSY_PERCENT: u32 = 50;
 
 /// How long a ring that shuts down waits for its sends in flight.
-pub const RING_END_SENDS_MS: u64 = 500;
+pub(crate) const RING_END_SENDS_MS: u64 = 500;
 
 /// How long a ring that shuts down then waits for its cancelled operations to complete.
-pub const RING_END_MS: u64 = 2_000;
+pub(crate) const RING_END_MS: u64 = 2_000;
 
 /// The *read-ahead bound*: a socket on a ring stops receiving when this many bytes wait for its
 /// reader. A receive that is still in flight can raise their number to 1.5 times the bound: see the
@@ -98,14 +98,14 @@ pub(crate) const SOCKET_SAMPLE_MAX: u32 = 512;
 pub(crate) const FD_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// How long a socket of a ring may keep sending written bytes after its handle was dropped.
-pub const SOCKET_LINGER_MS: u64 = 2_000;
+pub(crate) const SOCKET_LINGER_MS: u64 = 2_000;
 
 /// The capacity that a socket's queue of received bytes may keep once all bytes were read.
-pub const SOCKET_BYTES_KEPT: usize = 4 * 1024;
+pub(crate) const SOCKET_BYTES_KEPT: usize = 4 * 1024;
 
 /// Accepted connections that may wait for a listener's task. At this number the ring stops
 /// accepting.
-pub const LISTENER_WAITING_MAX: usize = 64;
+pub(crate) const LISTENER_WAITING_MAX: usize = 64;
 
 /// The number of a ring's short buffers, which serve multishot receives. Must be a power of two, at
 /// most 2^15.
@@ -120,13 +120,13 @@ pub(crate) const RING_MULTISHOT_BYTES_MAX: usize = RING_MULTISHOT_RETRIES * RING
 
 /// A socket that fills this many short buffers in a row changes to single receives into long
 /// buffers.
-pub const RING_FULL_IN_A_ROW: u8 = 2;
+pub(crate) const RING_FULL_IN_A_ROW: u8 = 2;
 
 /// After this many small single receives in a row, a socket returns to a multishot receive.
-pub const RING_RECEIVES_ONCE: u8 = 8;
+pub(crate) const RING_RECEIVES_ONCE: u8 = 8;
 
 /// Replaces `SOCKET_RECEIVED_BYTES_MAX` while memory is scarce.
-pub const SOCKET_RECEIVED_BYTES_SHORT: usize = 32 * 1024;
+pub(crate) const SOCKET_RECEIVED_BYTES_SHORT: usize = 32 * 1024;
 
 /// How many requests for one socket other threads can have queued for the socket's ring: a receive,
 /// a send and a close. Each of the three is queued only once, however often the socket is polled
@@ -135,28 +135,28 @@ pub const SOCKET_RECEIVED_BYTES_SHORT: usize = 32 * 1024;
 /// So the limit of open files (`RLIMIT_NOFILE`) also bounds the ring's request queue. Every request
 /// except a cancellation keeps a descriptor open. Cancellations are bounded too, because an
 /// operation is cancelled only once.
-pub const REMOTE_OPERATIONS_PER_SOCKET_MAX: usize = 3;
+pub(crate) const REMOTE_OPERATIONS_PER_SOCKET_MAX: usize = 3;
 
 /// Concurrent DNS look-ups. Each has a thread, which blocks for as long as the resolver does. These
 /// threads are separate from `BLOCKING_THREADS_MAX`, so look-ups delay no other blocking job.
-pub const LOOK_UPS_MAX: usize = 16;
+pub(crate) const LOOK_UPS_MAX: usize = 16;
 
 /// The timeout of a look-up. The resolver waits 5 s for each dead nameserver (resolv.conf(5)). So
 /// it reaches a third nameserver after 10 s, and this timeout is twice as long.
-pub const LOOK_UP_SECONDS_MAX: u64 = 20;
+pub(crate) const LOOK_UP_SECONDS_MAX: u64 = 20;
 
 /// The pause after a failed `accept(2)`, as when the process has no file descriptor left.
-pub const LISTEN_RETRY_MS: u64 = 100;
+pub(crate) const LISTEN_RETRY_MS: u64 = 100;
 
 /// Threads for blocking work, in the process's pool and in each tokio driver.
-pub const BLOCKING_THREADS_MAX: usize = 4;
+pub(crate) const BLOCKING_THREADS_MAX: usize = 4;
 
 /// Tasks a core polls before it checks sockets and timers again. tokio's default is 61; a smaller
 /// value costs system calls, a larger one lets busy tasks starve sockets.
-pub const RUNNER_BATCH_TASKS: u32 = 61;
+pub(crate) const RUNNER_BATCH_TASKS: u32 = 61;
 
 /// How often the control core measures each core's lag: how long a task waits before it runs.
-pub const LAG_POLL_MS: u64 = 1000;
+pub(crate) const LAG_POLL_MS: u64 = 1000;
 
 const _: () = assert!(RING_BUFFERS.is_power_of_two());
 const _: () = assert!(RING_SHORT_BUFFERS.is_power_of_two());

@@ -80,7 +80,7 @@ pub async fn connect_tcp(peer: SocketAddr) -> io::Result<Stream> {
 ///
 /// # Errors
 /// The errors of `connect(2)`: `EAGAIN` when the listener's queue is full.
-pub async fn connect_unix(path: &Path) -> io::Result<Stream> {
+pub(crate) async fn connect_unix(path: &Path) -> io::Result<Stream> {
     match ring::current_remote_queue() {
         Some(remote_queue) => {
             Ok(Stream::Ring(ring::connect(remote_queue, SockAddr::unix(path)?).await?))
@@ -206,7 +206,6 @@ impl Drop for TcpWriteHalf {
 
 impl WriteHalf {
     /// Returns the kernel's socket; `None` for a pipe or a stream to an onion service.
-    #[doc(hidden)]
     pub fn socket(&self) -> Option<BorrowedFd<'_>> {
         match self {
             WriteHalf::Ring(socket) => Some(socket.as_fd()),
@@ -296,7 +295,7 @@ pub async fn next_connection<T, F: Future<Output = io::Result<T>>>(
         match accept().await {
             Ok(connection) => return connection,
             Err(error) => {
-                match log_limiter.say() {
+                match log_limiter.allow() {
                     Some(repeats) => tracing::warn!("cannot accept at {name}: {error}{repeats}"),
                     None => tracing::debug!("cannot accept at {name}: {error}"),
                 }

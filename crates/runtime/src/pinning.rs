@@ -16,7 +16,7 @@ const CALLER: Pid = Pid::from_raw(0);
 #[error("cannot pin to CPU {cpu}: the system refuses (cpuset, container?)")]
 pub struct PinError {
     /// The CPU.
-    pub cpu: usize,
+    pub(crate) cpu: usize,
 }
 
 /// The CPUs that this process may use, in order.

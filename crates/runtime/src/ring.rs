@@ -100,7 +100,7 @@ use self::tick::Tick;
 use self::uring::Uring;
 use self::wake::{Wake, WakeFd};
 use self::watch::Watch;
-pub use self::watched::{Interest, Watched};
+pub(crate) use self::watched::{Interest, Watched};
 use crate::limits;
 
 /// The mechanism that performs the operations.

@@ -24,7 +24,7 @@ impl<T> Spare<T> {
     }
 
     /// Keep an item for reuse, unless the store is full.
-    pub fn give_back(key: &'static LocalKey<Spare<T>>, item: T) {
+    pub fn recycle(key: &'static LocalKey<Spare<T>>, item: T) {
         // An exiting thread drops the item.
         let _ = key.try_with(|spare| {
             let mut items = spare.items.borrow_mut();

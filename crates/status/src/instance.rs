@@ -64,7 +64,7 @@ pub struct InstanceStatus {
     pub queue_full_total: Option<u64>,
     /// Rendezvous that could not be built.
     pub rendezvous_failed_total: Option<u64>,
-    /// Failed rendezvous that were never begun, because circuit creation was throttled ("braked")
+    /// Failed rendezvous that were never begun, because circuit creation was throttled
     /// and too many requests waited.
     pub rendezvous_braked_total: Option<u64>,
     /// Failed rendezvous whose circuits were abandoned, unfinished, to make room for newer
@@ -94,7 +94,7 @@ pub struct InstanceStatus {
 pub fn counted_instance(counters: &InstanceCounters) -> InstanceStatus {
     InstanceStatus {
         introductions_total: Some(counters.introductions_total()),
-        unnamed_introductions_total: Some(counters.introductions_unnamed_total()),
+        unnamed_introductions_total: Some(counters.introductions_unpublished_total()),
         rendezvous_open: Some(counters.rendezvous_open()),
         rendezvous_total: Some(counters.rendezvous_total()),
         streams_open: Some(counters.streams_open()),
@@ -107,7 +107,7 @@ pub fn counted_instance(counters: &InstanceCounters) -> InstanceStatus {
         replays_refused_total: Some(counters.replays_refused_total()),
         queue_full_total: Some(counters.queue_full_total()),
         rendezvous_failed_total: Some(counters.rendezvous_failed_total()),
-        rendezvous_braked_total: Some(counters.rendezvous_braked_total()),
+        rendezvous_braked_total: Some(counters.rendezvous_throttled_total()),
         rendezvous_given_up_total: Some(counters.rendezvous_given_up_total()),
         rendezvous_building: Some(counters.rendezvous_building()),
         introductions_no_directory_total: Some(counters.introductions_no_directory_total()),

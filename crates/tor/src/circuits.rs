@@ -18,12 +18,10 @@ mod probe;
 
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use rustbalance_circuit::handshake::padded_answer;
 use tor_netdir::{NetDir, Timeliness, VerbatimCircTargetDecodeError};
 
 pub use self::directory::{DirCircuit, RequestError};
-#[doc(hidden)]
 pub use self::point::closing::ClosingCircuit;
 pub use self::point::{BuiltPointCircuit, PointCircuit};
 pub use crate::engine::point_paths::{PathSlot, PointPaths};
@@ -90,7 +88,7 @@ impl CircuitError {
     /// never contacted.
     pub fn is_ours(&self) -> bool {
         let has_ended_at_guard = self.lacks_guard() || self.is_refused();
-        has_ended_at_guard || self.is_braked() || matches!(self, CircuitError::Directory(_))
+        has_ended_at_guard || self.is_throttled() || matches!(self, CircuitError::Directory(_))
     }
 
     /// Whether the circuit had no guard, or no link to its guard.
@@ -103,14 +101,15 @@ impl CircuitError {
         )
     }
 
-    /// Whether the request was throttled ("braked"), so that no build was started: no guard is
+    /// Whether the request was throttled, so that no build was started: no guard is
     /// reachable, or too many requests already wait for the rate limit on new circuits.
-    pub fn is_braked(&self) -> bool {
-        matches!(self, CircuitError::Launch(error) if matches!(**error, CircuitLaunchError::Braked))
+    pub fn is_throttled(&self) -> bool {
+        let CircuitError::Launch(error) = self else { return false };
+        matches!(**error, CircuitLaunchError::Throttled)
     }
 
     /// Whether the guard has refused to create the circuit. No other relay has then seen it.
-    pub fn is_refused(&self) -> bool {
+    pub(crate) fn is_refused(&self) -> bool {
         matches!(self, CircuitError::Launch(error) if crate::load::is_refusal(error))
     }
 }

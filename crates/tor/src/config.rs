@@ -84,6 +84,16 @@ pub enum ArtiSettingsError {
     },
 }
 
+/// The settings that take effect only if clients' circuits run on RustBalance's own (*native*)
+/// [`crate::engine`].
+#[derive(Clone, Copy, Debug)]
+pub struct NativeCircuits {
+    /// Whether single onion mode, which allows circuits of one hop, is switched on.
+    pub is_single_onion: bool,
+    /// Whether small guards and vanguards get fewer clients.
+    pub has_weighted_relays: bool,
+}
+
 /// A checked arti configuration.
 #[derive(Clone, Debug)]
 pub struct ArtiSettings {
@@ -110,24 +120,21 @@ pub struct ArtiSettings {
     configured_bytes_max: Option<u64>,
     /// The value of `channel.padding`.
     padding: String,
-    /// Whether clients' circuits run on RustBalance's own [`crate::engine`] instead of arti.
-    has_native_circuits: bool,
-    /// Whether single onion mode, which allows circuits of one hop, is switched on.
-    is_single_onion: bool,
-    /// Whether small guards and vanguards get fewer clients.
-    has_weighted_relays: bool,
+    /// `None` if clients' circuits run on arti.
+    native: Option<NativeCircuits>,
 }
 
 impl ArtiSettings {
     /// Check `tables` (the contents of `[arti]`) and add our defaults. Writes no file.
     ///
-    /// `state_dir` is RustBalance's state directory.
+    /// `state_dir` is RustBalance's state directory. Without `native`, all circuits run on arti.
     ///
     /// # Errors
     /// One error for each key that is wrong.
     pub fn check(
         tables: &toml::Table,
         state_dir: &Path,
+        native: Option<NativeCircuits>,
     ) -> Result<ArtiSettings, Vec<ArtiSettingsError>> {
         let mut errors = Vec::new();
         let mut table = tables.clone();
@@ -145,7 +152,7 @@ impl ArtiSettings {
         }
         put_defaults(&mut table, state_dir);
         match resolve(&table, ReachablePatterns::of(tables)) {
-            Ok(settings) if errors.is_empty() => Ok(settings),
+            Ok(settings) if errors.is_empty() => Ok(ArtiSettings { native, ..settings }),
             Ok(_) => Err(errors),
             Err(more) => {
                 errors.extend(more);
@@ -205,50 +212,23 @@ impl ArtiSettings {
     }
 
     /// Returns the value of `channel.padding`.
-    #[doc(hidden)]
     pub fn padding(&self) -> &str {
         &self.padding
     }
 
-    /// Sets whether clients' circuits run on RustBalance's own (*native*) circuit engine, or on
-    /// arti.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_native_circuits(self, has_native_circuits: bool) -> ArtiSettings {
-        ArtiSettings { has_native_circuits, ..self }
-    }
-
     /// Whether clients' circuits run on RustBalance's own circuit engine.
-    #[doc(hidden)]
     pub fn has_native_circuits(&self) -> bool {
-        self.has_native_circuits
-    }
-
-    /// Switches single onion mode on or off. It takes effect only with the native circuit engine.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_single_onion(self, is_single_onion: bool) -> ArtiSettings {
-        ArtiSettings { is_single_onion, ..self }
+        self.native.is_some()
     }
 
     /// Whether circuits of one hop may be built.
-    #[doc(hidden)]
     pub fn is_single_onion(&self) -> bool {
-        self.is_single_onion && self.has_native_circuits
-    }
-
-    /// Sets whether small guards and vanguards get fewer clients. That takes effect only with the
-    /// native circuit engine.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_weighted_relays(self, has_weighted_relays: bool) -> ArtiSettings {
-        ArtiSettings { has_weighted_relays, ..self }
+        self.native.is_some_and(|native| native.is_single_onion)
     }
 
     /// Whether small guards and vanguards get fewer clients.
-    #[doc(hidden)]
     pub fn has_weighted_relays(&self) -> bool {
-        self.has_weighted_relays && self.has_native_circuits
+        self.native.is_some_and(|native| native.has_weighted_relays)
     }
 
     /// The configuration in the form that arti's managers take.
@@ -280,7 +260,6 @@ impl ArtiSettings {
 }
 
 /// Returns a message for each key that arti accepts but that has no effect.
-#[doc(hidden)]
 pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
     let exit_stream_keys =
         EXIT_STREAM_KEYS.into_iter().filter(|key| value_at(table, key).is_some());
@@ -429,9 +408,7 @@ fn resolve(
         shares_state: false,
         configured_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
         padding: padding.unwrap_or("normal").to_owned(),
-        has_native_circuits: false,
-        is_single_onion: false,
-        has_weighted_relays: false,
+        native: None,
     })
 }
 
@@ -481,7 +458,7 @@ mod tests {
         for (text, expected) in [("", 2), ("override_net_params.cc_alg = 0", 0)] {
             let table: toml::Table = text.parse().expect("it is TOML");
             let settings =
-                ArtiSettings::check(&table, Path::new("/srv/state")).expect("it is right");
+                ArtiSettings::check(&table, Path::new("/srv/state"), None).expect("it is right");
             // The directory manager applies these to the parameters of each consensus.
             let directory = settings.config().dir_mgr_config().expect("it is complete");
             assert_eq!(directory.override_net_params.get("cc_alg"), Some(&expected), "{text}");

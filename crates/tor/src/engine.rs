@@ -31,7 +31,7 @@ mod substitutes;
 mod trials;
 mod tunnel;
 
-pub use rustbalance_circuit::crypto::Backend;
+pub use rustbalance_circuit::crypto::CipherBackend;
 pub use rustbalance_circuit::handshake::{EncryptedIntroduction, Introduced, IntroductionKeys};
 pub use rustbalance_circuit::{
     CircuitPreference, ClientArrival, CloseCause, Delivery, StreamError,

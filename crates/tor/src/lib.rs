@@ -9,6 +9,8 @@
 //! its rendezvous circuits from the circuit [`engine`]. Nothing here depends on the code of our
 //! onion services.
 
+#![warn(unreachable_pub)]
+
 mod advance_builds;
 pub mod attempts;
 pub mod circuits;
@@ -38,7 +40,7 @@ pub mod turns;
 mod vanguards;
 pub mod window_cap;
 
-pub use self::config::{ArtiSettings, ArtiSettingsError};
+pub use self::config::{ArtiSettings, ArtiSettingsError, NativeCircuits};
 pub use self::error::StackError;
 pub use self::onion_client::OnionClient;
 pub use self::partition::GuardPlan;

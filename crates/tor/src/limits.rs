@@ -114,20 +114,20 @@ pub(crate) const CIRCUIT_BUILDS_MAX: usize = 4096;
 pub(crate) const POINT_BUILD_MS_MAX: u64 = 15_000;
 
 /// The most introduction points that may wait for a turn (the permission to start a circuit).
-pub const POINT_TURNS_MAX: usize = 8192;
+pub(crate) const POINT_TURNS_MAX: usize = 8192;
 
 /// The most descriptor uploads that may wait for a turn. Polls have a separate queue with the same
 /// limit. A queue has room for all requests that the services can start at once.
-pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * CONFIGURED_SERVICES_MAX;
+pub(crate) const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * CONFIGURED_SERVICES_MAX;
 
 /// Minimum time between the starts of two descriptor uploads, across all services; the same holds
 /// for two polls of HSDirs. Without it, hundreds of circuits would begin together, and would delay
 /// each other and clients' circuits.
-pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
+pub(crate) const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 
 /// After this many turns have gone to other requests, one poll gets a turn. Polls have the lowest
 /// priority, and could otherwise starve.
-pub const TURNS_PER_POLL: u32 = 8;
+pub(crate) const TURNS_PER_POLL: u32 = 8;
 
 /// While the guards are shared, clients and descriptor uploads get turns alternately, but only
 /// while at most this many uploads wait. While more uploads wait, the uploads go first. So clients
@@ -135,7 +135,7 @@ pub const TURNS_PER_POLL: u32 = 8;
 pub(crate) const UPLOADS_YIELDING_TO_CLIENTS_MAX: usize = 64;
 
 /// The most rendezvous requests that may wait for a turn; at the limit the oldest is dropped.
-pub const RENDEZVOUS_TURNS_MAX: usize = 40;
+pub(crate) const RENDEZVOUS_TURNS_MAX: usize = 40;
 
 /// Circuits per second that a guard accepts from an IP address that has two or more links to it.
 /// This is `DoSCircuitCreationRate` of the public network; it is a constant because arti does not
@@ -156,10 +156,10 @@ pub const SHARE_PAUSE_MS_OLD: u64 = 850;
 pub const SHARE_PAUSE_MS_NEW: u64 = 1_400;
 
 /// Pause between two circuits with the share `Serving`.
-pub const SHARE_PAUSE_MS_SERVING: u64 = 700;
+pub(crate) const SHARE_PAUSE_MS_SERVING: u64 = 700;
 
 /// Pause between two circuits with the share `Leaving`, which the other process has meanwhile.
-pub const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
+pub(crate) const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
 
 /// While there is no directory, a download is retried at least this often. On its own arti waits
 /// longer before it retries a relay that has failed: 150 s and more.
@@ -167,13 +167,13 @@ pub const NETWORK_RETRY_SECONDS: u64 = 30;
 
 /// How often to check whether an untimely directory (expired, or not yet valid) has become valid.
 /// That can happen when the system time is changed.
-pub const DIRECTORY_POLL_SECONDS: u64 = 5;
+pub(crate) const DIRECTORY_POLL_SECONDS: u64 = 5;
 
 /// The most directory events that are queued for one receiver. Only a few occur each hour.
-pub const DIRECTORY_EVENTS_MAX: usize = 16;
+pub(crate) const DIRECTORY_EVENTS_MAX: usize = 16;
 
 /// The least free disk space that the directory cache requires, however few relays the network has.
-pub const DIRECTORY_BYTES_MAX: i64 = 32 << 20;
+pub(crate) const DIRECTORY_BYTES_MAX: i64 = 32 << 20;
 
 /// Free disk space that the directory cache requires for each relay. The larger of the total and
 /// [`DIRECTORY_BYTES_MAX`] applies. arti's cache takes 5 kB for a relay of the public network; most
@@ -212,13 +212,13 @@ pub(crate) const STATE_LOCK_POLL_MS: u64 = 500;
 /// How often a new consensus is requested while the last one has expired but is still usable (arti
 /// uses it for three more days). If three such intervals bring no consensus, arti's directory
 /// manager is replaced. The wait before a replacement doubles each time.
-pub const DIRECTORY_RENEW_SECONDS: u64 = 300;
+pub(crate) const DIRECTORY_RENEW_SECONDS: u64 = 300;
 /// The longest wait before the directory manager is replaced. The manager's task may have ended,
 /// for example on a full disk. Only a new manager can then fetch a consensus.
-pub const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
+pub(crate) const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
 
 /// How often the results of connections to relays are checked while there is no directory.
-pub const NETWORK_POLL_MS: u64 = 1_000;
+pub(crate) const NETWORK_POLL_MS: u64 = 1_000;
 
 /// A first download of the directory that has not advanced for this long is reported with a cause.
 pub(crate) const BOOTSTRAP_STALL_SECONDS: u64 = 40;
@@ -229,11 +229,11 @@ pub(crate) const DIRECTORY_KBIT_MIN: u32 = 620;
 
 /// Attempts to download a directory before arti gives up and the process exits. The network may be
 /// down for months.
-pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
+pub(crate) const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 
 /// How often a stack checks for new links on its own. That is needed only if no descriptor
 /// publisher uses the stack, because a publisher runs the check too. A check is cheap.
-pub const LINKS_POLL_SECONDS: u64 = 5;
+pub(crate) const LINKS_POLL_SECONDS: u64 = 5;
 
 /// How often a stack reads the guards that another stack or process writes, and tries that
 /// process's lock. arti adopts the result once a minute.
@@ -241,14 +241,14 @@ pub(crate) const STATE_REFRESH_SECONDS: u64 = 10;
 
 /// A guard is passed over once it has refused this many circuits in a row. One refusal is not
 /// enough, because a busy relay refuses a circuit now and then.
-pub const REFUSED_MAX: usize = 3;
+pub(crate) const REFUSED_MAX: usize = 3;
 
 /// Initial pause between two circuits once a guard refuses circuits: the rate that the public
 /// network's guards allow (`DoSCircuitCreationRate=2`).
-pub const REFUSED_PAUSE_MS_MIN: u64 = 500;
+pub(crate) const REFUSED_PAUSE_MS_MIN: u64 = 500;
 
 /// The longest pause between two circuits, reached after many refusals.
-pub const REFUSED_PAUSE_MS_MAX: u64 = 4_000;
+pub(crate) const REFUSED_PAUSE_MS_MAX: u64 = 4_000;
 
 /// While circuits are rate-limited, a client gets no turn once its introduction is this old,
 /// because the circuit would come too late. On the public network a C tor client leaves its
@@ -256,7 +256,7 @@ pub const REFUSED_PAUSE_MS_MAX: u64 = 4_000;
 pub const REFUSED_WAIT_MS_MAX: u64 = 3_000;
 
 /// Timeout for INTRO_ESTABLISHED, in addition to the circuit timeouts.
-pub const POINT_ESTABLISH_MS_MAX: u64 = 30_000;
+pub(crate) const POINT_ESTABLISH_MS_MAX: u64 = 30_000;
 
 /// The most descriptor uploads that one service runs at the same time.
 pub const UPLOADS_AT_ONCE_MAX: usize = 16;
@@ -265,7 +265,7 @@ pub const UPLOADS_AT_ONCE_MAX: usize = 16;
 pub const UPLOAD_ATTEMPT_MS_MAX: u64 = 30_000;
 
 /// Timeout for looking up an open link, to read the clock skew that its relay has reported.
-pub const CLOCK_SKEW_ASK_MS_MAX: u64 = 5_000;
+pub(crate) const CLOCK_SKEW_ASK_MS_MAX: u64 = 5_000;
 
 /// The process publishes no descriptor while relays prove that its clock is ahead by this much. A
 /// descriptor's revision counter is derived from the clock. After a counter from the future, HSDirs
@@ -274,17 +274,17 @@ pub const CLOCK_SKEW_PUBLISH_MS_MAX: u64 = 300_000;
 
 /// The number of relays that must report a clock skew before the median of their reports counts as
 /// proof. With this many, a single lying relay cannot fake a skew.
-pub const CLOCK_RELAYS_MIN: usize = 3;
+pub(crate) const CLOCK_RELAYS_MIN: usize = 3;
 
 /// The most bytes that arti's memory quota reserves in advance for one circuit or stream whose
 /// queues are empty. It reserves 16 KiB for the sending end of a queue, and again for the receiving
 /// end (`MAX_CACHE` in tor-memquota). A stream has two queues, so four ends. A circuit has four
 /// ends too, and a fifth on its link's queue.
-pub const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
+pub(crate) const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
 
 /// The bytes that arti's memory quota reserves for a new circuit or stream. At that time only one
 /// end of each of its two queues has a reservation.
-pub const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
+pub(crate) const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
 
 const _: () = assert!(POINT_BUILD_MS_MAX < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(RENDEZVOUS_TURNS_MAX as u64 * REFUSED_PAUSE_MS_MIN >= REFUSED_WAIT_MS_MAX);

@@ -36,7 +36,7 @@ pub enum CircuitLaunchError {
     /// circuits are rate-limited and too many requests wait. Circuits are rate-limited while guards
     /// refuse them or do not answer, or while another process has a link to the same guards.
     #[error("no guard is reachable, or circuits are rate-limited and too many requests wait")]
-    Braked,
+    Throttled,
     /// The build has failed.
     #[error(transparent)]
     Circuit(#[from] ArtiError),
@@ -234,8 +234,7 @@ impl Load {
     pub(crate) async fn wait_for_turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
         let spacing = match purpose {
             Purpose::Upload => &self.upload_spacing,
-            // `Look` is the purpose of polls.
-            Purpose::Look => &self.poll_spacing,
+            Purpose::Poll => &self.poll_spacing,
             Purpose::Point => return self.wait_in_queue(purpose, clock::now()).await,
             Purpose::Rendezvous => return self.wait_for_client_turn(clock::now()).await,
         };
@@ -260,7 +259,7 @@ impl Load {
         arrived: Instant,
     ) -> Result<(), CircuitLaunchError> {
         if rustbalance_link::rtcompat::circuit_builds() >= limits::CIRCUIT_BUILDS_MAX {
-            return Err(CircuitLaunchError::Braked);
+            return Err(CircuitLaunchError::Throttled);
         }
         self.wait_in_queue(Purpose::Rendezvous, arrived).await
     }
@@ -276,7 +275,7 @@ impl Load {
         let mut granted = match self.turns().ask(purpose, since, clock::now()) {
             Turn::Now => return Ok(()),
             Turn::Later(granted) => granted,
-            Turn::Never => return Err(CircuitLaunchError::Braked),
+            Turn::Never => return Err(CircuitLaunchError::Throttled),
         };
         let deadline = purpose.deadline(since);
         loop {
@@ -284,13 +283,13 @@ impl Load {
             let wake = deadline.map_or(next, |deadline| deadline.min(next));
             tokio::select! {
                 biased;
-                granted = &mut granted => return granted.map_err(|_| CircuitLaunchError::Braked),
+                granted = &mut granted => return granted.map_err(|_| CircuitLaunchError::Throttled),
                 () = runtime::sleep_until(wake) => {}
             }
             let now = clock::now();
             if deadline.is_some_and(|deadline| deadline <= now) {
                 // A turn that arrived at the last moment is used.
-                return granted.try_recv().map_err(|_| CircuitLaunchError::Braked);
+                return granted.try_recv().map_err(|_| CircuitLaunchError::Throttled);
             }
             self.turns().grant_due_turns(now);
         }
@@ -377,7 +376,7 @@ mod tests {
             clock::now()
         };
         let ten = |purpose| join_all([purpose; 10].map(begin));
-        let mut all = pin!(join(ten(Purpose::Look), ten(Purpose::Upload)));
+        let mut all = pin!(join(ten(Purpose::Poll), ten(Purpose::Upload)));
         assert!(poll!(&mut all).is_pending());
         for purpose in [Purpose::Point, Purpose::Rendezvous] {
             assert!(
@@ -414,7 +413,7 @@ mod tests {
         load.set_share(Some(GuardShare::Old(1)));
         assert!(matches!(
             load.wait_for_client_turn(long_ago).await,
-            Err(CircuitLaunchError::Braked)
+            Err(CircuitLaunchError::Throttled)
         ));
         load.wait_for_turn(Purpose::Rendezvous).await.expect("the first waits for nothing");
         assert_eq!(load.client_turns_free(), 1);

@@ -190,31 +190,31 @@ mod tests {
     fn what_happened_most_is_what_is_said() {
         let none = Failures::default();
         assert_eq!(unreachable(none), None);
-        let says = |failures, word: &str| {
+        let expect_advice = |failures, word: &str| {
             let text = unreachable(failures).expect("something failed");
             assert!(
                 text.starts_with("no Tor relay can be reached: ") && text.contains(word),
                 "{text}"
             );
         };
-        says(Failures { no_route: 1, ..none }, "no route");
-        says(Failures { no_ipv4_route: 1, ..none }, "a tunnel may be down");
-        says(Failures { no_route: 2, refused: 3, ..none }, "refused");
-        says(Failures { silent: 5, refused: 3, ..none }, "nothing answers");
-        says(Failures { forbidden: 1, refused: 1, ..none }, "forbids");
-        says(Failures { other: 1, ..none }, "log");
+        expect_advice(Failures { no_route: 1, ..none }, "no route");
+        expect_advice(Failures { no_ipv4_route: 1, ..none }, "a tunnel may be down");
+        expect_advice(Failures { no_route: 2, refused: 3, ..none }, "refused");
+        expect_advice(Failures { silent: 5, refused: 3, ..none }, "nothing answers");
+        expect_advice(Failures { forbidden: 1, refused: 1, ..none }, "forbids");
+        expect_advice(Failures { other: 1, ..none }, "log");
     }
 
     #[test]
     fn once_relays_are_reached_it_is_the_handshake_the_clock_or_the_directory() {
         let none = Failures::default();
         assert_eq!(why_no_directory(none, &DirectoryReport::default()), None);
-        let says = |reported: &DirectoryReport, word: &str| {
+        let expect_advice = |reported: &DirectoryReport, word: &str| {
             let text = why_no_directory(none, reported).expect("something is in the way");
             assert!(text.contains(word), "{text}");
         };
         let directory = Some(DirBlockage::Stalled);
-        says(
+        expect_advice(
             &DirectoryReport { directory: directory.clone(), ..DirectoryReport::default() },
             "directory",
         );
@@ -223,10 +223,10 @@ mod tests {
             directory,
             ..DirectoryReport::default()
         };
-        says(&filtered, "intercepts");
+        expect_advice(&filtered, "intercepts");
         let clock = Some(super::ClockError::Slow(std::time::Duration::from_secs(90_000)));
-        says(&DirectoryReport { clock, ..filtered.clone() }, "clock is 90000 s slow");
-        says(
+        expect_advice(&DirectoryReport { clock, ..filtered.clone() }, "clock is 90000 s slow");
+        expect_advice(
             &DirectoryReport {
                 links: Some(ConnBlockage::CertsExpired),
                 ..DirectoryReport::default()

@@ -57,7 +57,6 @@ impl GuardPlan {
     }
 
     /// How many source addresses there are, at least one.
-    #[doc(hidden)]
     pub fn sources(self) -> u16 {
         self.sources
     }

@@ -90,7 +90,6 @@ impl CircuitPool {
     }
 
     /// Returns how many more clients would soon get a turn from [`Self::client_turn`].
-    #[doc(hidden)]
     pub fn client_turns_free(&self) -> usize {
         self.load.client_turns_free()
     }
@@ -105,19 +104,17 @@ impl CircuitPool {
         circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
     ) -> Result<T, CircuitLaunchError> {
         let built = self.guards.run_build(self.load.run_and_record(circuit)).await;
-        // `Braked` means that no build was started; here, because no guard could be used.
-        built.unwrap_or(Err(CircuitLaunchError::Braked))
+        // `Throttled` means that no build was started; here, because no guard could be used.
+        built.unwrap_or(Err(CircuitLaunchError::Throttled))
     }
 
     /// Wait until a guard is reachable again: a request that has failed for lack of a guard can
     /// then be retried at once.
-    #[doc(hidden)]
     pub async fn guard_is_back(&self) {
         self.guards.wait_for_guard().await;
     }
 
     /// Whether a circuit that closed at `at` may have been lost with a guard's link.
-    #[doc(hidden)]
     pub fn has_lost_link_around(&self, at: Instant) -> bool {
         self.guards.has_lost_link_around(at)
     }

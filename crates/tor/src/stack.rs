@@ -140,27 +140,12 @@ impl TorStack {
     ///
     /// Its guards are chosen by its *leader*, which is the stack itself or an earlier one
     /// ([`GuardPlan::leader`]). No two leaders share a guard. Call on the data core that the stack
-    /// belongs to, once `first` has a directory and the leader has written its guards to disk
-    /// ([`TorStack::store_state`]).
+    /// belongs to, once `first` has a directory. `leader` is given if it is another stack; its
+    /// guards are written to disk first.
     ///
     /// # Errors
     /// [`StackError`]; nothing is running afterwards.
-    pub fn beside(
-        first: &TorStack,
-        settings: &ArtiSettings,
-        number: u16,
-        share: Option<GuardShare>,
-    ) -> Result<Arc<TorStack>, StackError> {
-        blocking::wait_for_disk();
-        let state = open_state(settings, first.plan, number)?;
-        let managers = Managers::new(settings, state, number, &first.queue_quota)?;
-        TorStack::launch_beside(first, managers, settings, number, share)
-    }
-
-    /// Like [`TorStack::beside`], but does not block on the disk. `leader` is given if another
-    /// stack chooses this stack's guards; its guards are written to disk first.
-    #[doc(hidden)]
-    pub async fn open_beside(
+    pub async fn beside(
         first: &TorStack,
         leader: Option<Arc<TorStack>>,
         settings: &ArtiSettings,
@@ -176,20 +161,10 @@ impl TorStack {
         let opened = opened.map_err(cannot("start the thread for the disk"))?;
         let state = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         let managers = Managers::new(settings, state, number, &first.queue_quota)?;
-        TorStack::launch_beside(first, managers, settings, number, share())
-    }
-
-    fn launch_beside(
-        first: &TorStack,
-        managers: Managers,
-        settings: &ArtiSettings,
-        number: u16,
-        share: Option<GuardShare>,
-    ) -> Result<Arc<TorStack>, StackError> {
         let directory = first.directory();
         let quota = first.queue_quota.clone();
         let mut stack =
-            TorStack::launch(managers, settings, first.plan, number, directory, quota, share)?;
+            TorStack::launch(managers, settings, plan, number, directory, quota, share())?;
         stack.allows_local_addrs = first.allows_local_addrs;
         stack.relay_queues = Arc::clone(&first.relay_queues);
         stack.kept_guards = Arc::clone(&first.kept_guards);
@@ -456,7 +431,6 @@ impl TorStack {
     }
 
     /// Returns why no guard of this stack builds circuits; `None` if one does, or none was asked.
-    #[doc(hidden)]
     pub fn guard_fault(&self) -> Option<&'static str> {
         self.managers.guards.fault()
     }

@@ -213,7 +213,7 @@ impl CachedFiles {
 
     fn warn_of_failure(&self, action: &str, key: &str, result: Result<(), impl std::fmt::Display>) {
         if let Err(error) = result
-            && let Some(more) = self.warnings.say()
+            && let Some(more) = self.warnings.allow()
         {
             tracing::warn!("cannot {action} arti's {key}: {error}{more}");
         }

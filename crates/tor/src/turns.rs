@@ -4,7 +4,7 @@
 //! start one circuit.
 //!
 //! Each [`Purpose`] has a queue. In order of priority, the queues hold introduction points,
-//! descriptor uploads, clients' rendezvous, and polls ([`Purpose::Look`]). A turn goes to the head
+//! descriptor uploads, clients' rendezvous, and polls ([`Purpose::Poll`]). A turn goes to the head
 //! of the first queue that is not empty. So that polls do not starve, one poll is served after
 //! every few other requests. A request that finds its queue full is refused at once.
 //!
@@ -37,14 +37,14 @@ pub enum Purpose {
     Rendezvous,
     /// The lowest priority: a poll of an HSDir's descriptor or of another instance's point, or an
     /// introduction point that the service can do without.
-    Look,
+    Poll,
 }
 
 impl Purpose {
     fn waiting_max(self) -> usize {
         match self {
             Purpose::Point => limits::POINT_TURNS_MAX,
-            Purpose::Upload | Purpose::Look => limits::DESCRIPTOR_TURNS_MAX,
+            Purpose::Upload | Purpose::Poll => limits::DESCRIPTOR_TURNS_MAX,
             Purpose::Rendezvous => limits::RENDEZVOUS_TURNS_MAX,
         }
     }
@@ -137,7 +137,7 @@ impl Turns {
             Purpose::Rendezvous => {
                 queue.partition_point(|waiting| waiting.requested_at > requested_at)
             }
-            Purpose::Point | Purpose::Upload | Purpose::Look => queue.len(),
+            Purpose::Point | Purpose::Upload | Purpose::Poll => queue.len(),
         };
         if position >= purpose.waiting_max() {
             return Turn::Never;
@@ -167,20 +167,20 @@ impl Turns {
     /// While the guards are shared a client may go ahead of the uploads, if the last turn was not a
     /// client's. And a poll is served after [`limits::TURNS_PER_POLL`] other requests.
     fn pop_next(&mut self) -> Option<TurnRequest> {
-        use Purpose::{Look, Point, Rendezvous, Upload};
+        use Purpose::{Point, Poll, Rendezvous, Upload};
         let is_poll_due = self.turns_since_poll >= limits::TURNS_PER_POLL;
         let [points, uploads, ..] = &self.waiting;
         let is_client_due = self.share_limit.is_some()
             && !self.was_last_turn_for_client
             && points.is_empty()
             && uploads.len() <= limits::UPLOADS_YIELDING_TO_CLIENTS_MAX;
-        let due = [is_client_due.then_some(Rendezvous), is_poll_due.then_some(Look)];
-        let mut order = due.into_iter().flatten().chain([Point, Upload, Rendezvous, Look]);
+        let due = [is_client_due.then_some(Rendezvous), is_poll_due.then_some(Poll)];
+        let mut order = due.into_iter().flatten().chain([Point, Upload, Rendezvous, Poll]);
         let (purpose, first) = order
             .find_map(|purpose| Some((purpose, self.waiting[purpose as usize].pop_front()?)))?;
         self.was_last_turn_for_client = purpose == Rendezvous;
         self.turns_since_poll =
-            if purpose == Look { 0 } else { self.turns_since_poll.saturating_add(1) };
+            if purpose == Poll { 0 } else { self.turns_since_poll.saturating_add(1) };
         Some(first)
     }
 

@@ -10,7 +10,7 @@ use rustbalance_tor::config::without_effect;
 
 fn check(text: &str) -> Result<ArtiSettings, Vec<String>> {
     let table: toml::Table = text.parse().expect("the test's TOML is well-formed");
-    ArtiSettings::check(&table, Path::new("/nonexistent/rustbalance"))
+    ArtiSettings::check(&table, Path::new("/nonexistent/rustbalance"), None)
         .map_err(|errors| errors.iter().map(ToString::to_string).collect())
 }
 

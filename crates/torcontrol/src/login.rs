@@ -115,8 +115,10 @@ impl ControlCookie {
 impl LoginState {
     /// Whether the command with this name, in upper case, is allowed now.
     pub(crate) fn allows(&self, command: &str) -> bool {
+        if self.method.is_some() {
+            return true;
+        }
         match command {
-            _ if self.method.is_some() => true,
             "AUTHENTICATE" | "QUIT" => true,
             "AUTHCHALLENGE" => self.expected_hmac.is_none(),
             "PROTOCOLINFO" => self.expected_hmac.is_none() && !self.has_sent_protocol_info,

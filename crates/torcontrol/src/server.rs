@@ -109,7 +109,7 @@ impl<P: Controlled> ControlServer<P> {
     /// Wait until there is room for another connection.
     pub async fn slot(&self) -> ConnectionSlot {
         if self.slots.available_permits() == 0
-            && let Some(repeats) = self.no_slot_warning.say()
+            && let Some(repeats) = self.no_slot_warning.allow()
         {
             tracing::warn!(
                 "the control port has {CONTROL_CONNECTIONS_MAX} connections: others wait{repeats}"
@@ -200,7 +200,7 @@ impl<P: Controlled> ControlServer<P> {
         let _ = stream.shutdown().await;
         self.remove_services(&session).await;
         if matches!(ending, ConnectionEnd::FailedLogin) {
-            if let Some(repeats) = self.failed_login_warning.say() {
+            if let Some(repeats) = self.failed_login_warning.allow() {
                 tracing::warn!("a login at the control port has failed{repeats}");
             }
             sleep(Duration::from_millis(CONTROL_FAILED_LOGIN_MS)).await;
@@ -305,7 +305,7 @@ impl<P: Controlled> ControlServer<P> {
                 Ok(event) if names.contains(&event.name()) => return event,
                 Ok(_) => {}
                 Err(RecvError::Lagged(lost)) => {
-                    if let Some(repeats) = self.lost_events_warning.say() {
+                    if let Some(repeats) = self.lost_events_warning.allow() {
                         tracing::warn!("a slow controller has lost {lost} events{repeats}");
                     }
                 }

@@ -15,11 +15,13 @@ use std::time::{Duration, Instant, SystemTime};
 use nix::time::{ClockId, clock_gettime};
 
 /// The clocks of a test that runs in virtual time.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct SimulatedClocks {
+    /// Replaces [`now`].
     pub now: fn() -> Instant,
+    /// Replaces [`boot_time`].
     pub boot_time: fn() -> Duration,
+    /// Replaces [`wall`].
     pub wall: fn() -> SystemTime,
 }
 
@@ -36,7 +38,6 @@ pub fn simulate(clocks: SimulatedClocks) {
 }
 
 /// Returns the clocks that replace the system's on this thread. Only tests have any.
-#[doc(hidden)]
 #[inline]
 pub fn simulated() -> Option<SimulatedClocks> {
     #[cfg(feature = "testing")]

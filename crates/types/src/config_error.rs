@@ -26,7 +26,6 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem in the given line of the file.
-    #[doc(hidden)]
     pub fn at(
         line: usize,
         key: &str,
@@ -40,7 +39,6 @@ impl Problem {
 
     /// Creates a problem without a line number: a key is missing, or its value does not come from
     /// the file.
-    #[doc(hidden)]
     pub fn nowhere(key: &str, reason: impl Into<String>, fix: impl Into<String>) -> Problem {
         Problem { line: None, key: key.to_owned(), reason: reason.into(), fix: fix.into() }
     }
@@ -89,7 +87,6 @@ impl ConfigError {
     }
 
     /// Creates [`ConfigError::Wrong`]. Sorts the problems by line, and puts those without one last.
-    #[doc(hidden)]
     pub fn wrong(file: &Path, mut problems: Vec<Problem>) -> ConfigError {
         problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
         ConfigError::Wrong { file: file.to_owned(), problems }

@@ -17,8 +17,8 @@ use crate::histogram::Histogram;
 #[repr(align(128))]
 pub struct InstanceCounters {
     introductions_total: AtomicU64,
-    /// INTRODUCE2 cells at an introduction point that no descriptor has ever listed ("unnamed").
-    introductions_unnamed_total: AtomicU64,
+    /// INTRODUCE2 cells at an introduction point that no descriptor has ever listed.
+    introductions_unpublished_total: AtomicU64,
     /// INTRODUCE2 cells that wait to be decrypted.
     introductions_waiting: AtomicU64,
     /// INTRODUCE2 cells that did not decrypt, or asked for something that we do not offer.
@@ -43,9 +43,9 @@ pub struct InstanceCounters {
     rendezvous_building: AtomicU64,
     rendezvous_total: AtomicU64,
     rendezvous_failed_total: AtomicU64,
-    /// Failed rendezvous that were never begun ("braked"): circuit creation was throttled, and too
+    /// Failed rendezvous that were never begun: circuit creation was throttled, and too
     /// many requests were already waiting.
-    rendezvous_braked_total: AtomicU64,
+    rendezvous_throttled_total: AtomicU64,
     /// Failed rendezvous that were given up because newer requests were waiting.
     rendezvous_given_up_total: AtomicU64,
     /// Failed rendezvous that were never begun because a link was overloaded.
@@ -97,7 +97,7 @@ impl InstanceCounters {
         /// Count an INTRODUCE2 that has arrived.
         note_introduction => introductions_total;
         /// Count an INTRODUCE2 at an introduction point that was never published.
-        note_introduction_unnamed => introductions_unnamed_total;
+        note_introduction_unpublished => introductions_unpublished_total;
         /// Count an invalid INTRODUCE2.
         note_introduction_invalid => introductions_invalid_total;
         /// Count an INTRODUCE2 that came while we had no Tor directory information.
@@ -119,7 +119,7 @@ impl InstanceCounters {
         /// Count a rendezvous that could not be built.
         note_rendezvous_failed => rendezvous_failed_total;
         /// Count a rendezvous that was never begun because circuit creation was throttled.
-        note_rendezvous_braked => rendezvous_braked_total;
+        note_rendezvous_throttled => rendezvous_throttled_total;
         /// Count a rendezvous that was given up for a newer one.
         note_rendezvous_given_up => rendezvous_given_up_total;
         /// Count a rendezvous that was closed for being idle.
@@ -129,15 +129,13 @@ impl InstanceCounters {
     }
 
     /// Count a rendezvous that was never begun because a link was overloaded.
-    #[doc(hidden)]
     pub fn note_rendezvous_turned_away(&self) {
         self.rendezvous_turned_away_total.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the failed rendezvous that this process has throttled, given up or turned away.
-    #[doc(hidden)]
     pub fn rendezvous_shed_total(&self) -> u64 {
-        self.rendezvous_braked_total()
+        self.rendezvous_throttled_total()
             + self.rendezvous_given_up_total()
             + self.rendezvous_turned_away_total.load(Ordering::Relaxed)
     }

@@ -80,7 +80,6 @@ impl Durations {
 impl Percentiles {
     /// Returns the percentiles of a histogram with these [`Durations::counts`], or `None` if it is
     /// empty.
-    #[doc(hidden)]
     pub fn of(counts: &[u64]) -> Option<Percentiles> {
         let total: u64 = counts.iter().sum();
         let bound_ms = |percent: u64| {

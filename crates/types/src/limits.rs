@@ -80,16 +80,16 @@ pub const INSTANCES_MAX: u16 = 256;
 
 /// The state directory's file system counts as full with fewer free bytes or inodes. They are
 /// enough for revision counters and keys, with a margin.
-pub const STATE_BYTES_MIN: u64 = 1 << 20;
+pub(crate) const STATE_BYTES_MIN: u64 = 1 << 20;
 /// See [`STATE_BYTES_MIN`].
-pub const STATE_FILES_MIN: u64 = 16;
+pub(crate) const STATE_FILES_MIN: u64 = 16;
 
 /// A warning is logged once in this time for each cause; suppressed repeats are counted.
 pub const REPEAT_SECONDS: u64 = 60;
 
 /// For how many causes the time of the last warning is remembered. Each entry stores the text of a
 /// log line.
-pub const REPEAT_CAUSES_MAX: usize = 256;
+pub(crate) const REPEAT_CAUSES_MAX: usize = 256;
 
 /// How many log events are kept in memory (`log_book::Entries`); a new one replaces the oldest.
 pub const EVENTS_MAX: usize = 1000;

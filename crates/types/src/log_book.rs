@@ -34,6 +34,7 @@ pub trait LogBook: fmt::Debug + Send + Sync + 'static {
 
 /// Why the log's level was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum LevelRefused {
     /// There is no log book.
     #[error("the program that embeds RustBalance gives no access to its log")]
@@ -51,6 +52,7 @@ pub enum LevelRefused {
 
 /// One event, at `info` or above.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Entry {
     /// Its sequence number, counted from 1.
     pub number: u64,

@@ -1,10 +1,9 @@
 //! Keeps onion addresses, client circuits and relay identities out of log lines at `info` level and
 //! above.
 //!
-//! `tracing::info!("published {}", redacted(&address))` prints `published [redacted]`. A line at
-//! debug level logs the value itself, without the wrapper. [`scrub`] searches a finished text for
-//! such values. It is applied to foreign text, such as an error or a line of tor's log. As a safety
-//! net, [`RedactingWriter`] applies it to whole lines of a log.
+//! Our own lines name such a value only at debug level. [`scrub`] searches a finished text for such
+//! values. It is applied to foreign text, such as an error or a line of tor's log. As a safety net,
+//! [`RedactingWriter`] applies it to whole lines of a log.
 
 use std::borrow::Cow;
 use std::{fmt, io};
@@ -13,34 +12,6 @@ use crate::stream::CIRCUIT_PREFIX;
 
 /// The text that is printed in place of a value.
 pub const REDACTED: &str = "[redacted]";
-
-/// A value that prints as `[redacted]`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Redacted<T>(T);
-
-/// Wrap `value` for a log line.
-pub fn redacted<T>(value: T) -> Redacted<T> {
-    Redacted(value)
-}
-
-impl<T> Redacted<T> {
-    /// Returns the wrapped value, for a debug line or for use outside the log.
-    pub fn reveal(&self) -> &T {
-        &self.0
-    }
-}
-
-impl<T> fmt::Display for Redacted<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(REDACTED)
-    }
-}
-
-impl<T> fmt::Debug for Redacted<T> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(REDACTED)
-    }
-}
 
 /// Passes log lines on with `[redacted]` in place of each onion address, relay identity and
 /// circuit address. The binary writes its lines at `info` and above through it.
@@ -172,15 +143,8 @@ fn starts_with_circuit_address(rest: &str) -> bool {
 mod tests {
     use std::borrow::Cow;
 
-    use super::{redacted, scrub};
+    use super::scrub;
     use crate::stream::CircuitId;
-
-    #[test]
-    fn prints_nothing_of_its_value() {
-        let wrapped = redacted("abc.onion");
-        assert_eq!(format!("{wrapped} {wrapped:?}"), "[redacted] [redacted]");
-        assert_eq!(*wrapped.reveal(), "abc.onion");
-    }
 
     #[test]
     fn what_identifies_somebody_goes_and_everything_else_stays() {

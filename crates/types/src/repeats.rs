@@ -2,13 +2,13 @@
 //! (say, on a full disk), the first failure is logged at once. After that, one line is logged every
 //! [`limits::REPEAT_SECONDS`], with the number of lines that were suppressed.
 //!
-//! Used wherever a loop can warn. [`Repeats::say`] logs nothing itself; it only decides whether the
-//! caller should. So the caller chooses the line's fields and level:
+//! Used wherever a loop can warn. [`Repeats::allow`] logs nothing itself; it only decides whether
+//! the caller should. So the caller chooses the line's fields and level:
 //!
 //! ```
 //! # use rustbalance_types::repeats::Repeats;
 //! static TAKEN: Repeats = Repeats::new();
-//! if let Some(more) = TAKEN.say() {
+//! if let Some(more) = TAKEN.allow() {
 //!     tracing::warn!("cannot accept: no descriptor is left{more}");
 //! }
 //! ```
@@ -65,12 +65,12 @@ impl Repeats {
 
     /// Decide whether the caller should log its warning now. If so, returns how many were
     /// suppressed since the last one. If not, counts this one as suppressed and returns `None`.
-    pub fn say(&self) -> Option<LeftOut> {
-        self.say_at(clock::now())
+    pub fn allow(&self) -> Option<LeftOut> {
+        self.allow_at(clock::now())
     }
 
-    /// As [`Self::say`], with the current time as an argument.
-    pub fn say_at(&self, now: Instant) -> Option<LeftOut> {
+    /// As [`Self::allow`], with the current time as an argument.
+    pub fn allow_at(&self, now: Instant) -> Option<LeftOut> {
         let mut logged = self.logged.lock();
         if let Some(logged) = &mut *logged {
             return allow_repeat(logged, now);
@@ -80,7 +80,7 @@ impl Repeats {
     }
 }
 
-/// As [`Repeats::say_at`], for a cause that has been logged before.
+/// As [`Repeats::allow_at`], for a cause that has been logged before.
 fn allow_repeat(logged: &mut LastLogged, now: Instant) -> Option<LeftOut> {
     if now.saturating_duration_since(logged.at) < QUIET_TIME {
         logged.left_out += 1;
@@ -101,8 +101,8 @@ pub struct Causes {
 }
 
 impl Causes {
-    /// As [`Repeats::say_at`], for the cause with this name.
-    pub fn say(&self, cause: &str, now: Instant) -> Option<LeftOut> {
+    /// As [`Repeats::allow_at`], for the cause with this name.
+    pub fn allow(&self, cause: &str, now: Instant) -> Option<LeftOut> {
         let mut list = self.logged.lock();
         if let Some(logged) = list.get_mut(cause) {
             return allow_repeat(logged, now);
@@ -142,14 +142,15 @@ mod tests {
     #[test]
     fn a_thousand_lines_within_seconds_are_one_and_the_next_has_their_number() {
         let (repeats, start) = (Repeats::new(), clock::now());
-        assert_eq!(repeats.say_at(start), Some(LeftOut(0)), "the first is told at once");
-        let logged = (1..=1000)
-            .filter(|number| repeats.say_at(start + Duration::from_millis(number * 10)).is_some());
+        assert_eq!(repeats.allow_at(start), Some(LeftOut(0)), "the first is told at once");
+        let logged = (1..=1000).filter(|number| {
+            repeats.allow_at(start + Duration::from_millis(number * 10)).is_some()
+        });
         assert_eq!(logged.count(), 0);
         let minute = Duration::from_secs(limits::REPEAT_SECONDS);
-        assert_eq!(repeats.say_at(start + minute), Some(LeftOut(1000)));
-        assert_eq!(repeats.say_at(start + minute * 3 / 2), None);
-        assert_eq!(repeats.say_at(start + minute * 10), Some(LeftOut(1)));
+        assert_eq!(repeats.allow_at(start + minute), Some(LeftOut(1000)));
+        assert_eq!(repeats.allow_at(start + minute * 3 / 2), None);
+        assert_eq!(repeats.allow_at(start + minute * 10), Some(LeftOut(1)));
         assert_eq!(LeftOut(0).to_string(), "");
         assert_eq!(LeftOut(7).to_string(), " (repeated 7 times since the last report)");
     }
@@ -158,15 +159,15 @@ mod tests {
     fn a_cause_that_has_ended_is_told_with_what_was_left_out() {
         let (causes, start) = (Causes::default(), clock::now());
         let second = Duration::from_secs(1);
-        assert_eq!(causes.say("a", start), Some(LeftOut(0)));
-        assert_eq!(causes.say("b", start), Some(LeftOut(0)), "another cause is told at once");
-        assert_eq!(causes.say("a", start + second), None);
-        assert_eq!(causes.say("a", start + second * 2), None);
+        assert_eq!(causes.allow("a", start), Some(LeftOut(0)));
+        assert_eq!(causes.allow("b", start), Some(LeftOut(0)), "another cause is told at once");
+        assert_eq!(causes.allow("a", start + second), None);
+        assert_eq!(causes.allow("a", start + second * 2), None);
         assert_eq!(causes.take_quiet(start + second * 3), []);
         let over = start + Duration::from_secs(limits::REPEAT_SECONDS);
         assert_eq!(causes.take_quiet(over), [("a".to_owned(), LeftOut(2))]);
         assert_eq!(causes.take_quiet(over), [], "once");
-        assert_eq!(causes.say("a", over), Some(LeftOut(0)));
+        assert_eq!(causes.allow("a", over), Some(LeftOut(0)));
     }
 
     #[test]
@@ -174,7 +175,7 @@ mod tests {
         let (causes, start) = (Causes::default(), clock::now());
         for number in 0..limits::REPEAT_CAUSES_MAX as u64 + 10 {
             let now = start + Duration::from_millis(number);
-            assert!(causes.say(&number.to_string(), now).is_some());
+            assert!(causes.allow(&number.to_string(), now).is_some());
         }
         assert_eq!(causes.logged.lock().len(), limits::REPEAT_CAUSES_MAX);
         assert!(!causes.logged.lock().contains_key("0"));

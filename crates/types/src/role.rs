@@ -3,8 +3,8 @@
 //!
 //! | from | to | when |
 //! |---|---|---|
-//! | `Standby` | `Named` (published) | its points are put into the descriptors |
-//! | `Named` | `Replaced` | other instances are published instead |
+//! | `Standby` | `Published` | its points are put into the descriptors |
+//! | `Published` | `Replaced` | other instances are published instead |
 //! | `Replaced` | `Closed` | descriptors without its points have been uploaded |
 //! | `Closed` | `Standby` | it gets fresh points |
 //!
@@ -14,9 +14,9 @@
 /// Whether an instance's introduction points are open, and whether descriptors list them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Published: its points are open, and the descriptors list ("name") them.
+    /// Its points are open, and the descriptors list them.
     #[default]
-    Named,
+    Published,
     /// Its points are open, but no descriptor lists them.
     Standby,
     /// New descriptors omit its points, which stay open for clients that have an older descriptor.

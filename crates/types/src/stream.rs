@@ -133,7 +133,6 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
     }
 
     /// Write without a copy: the stream may keep a reference to `bytes` until they are sent.
-    #[doc(hidden)]
     fn poll_write_shared(
         &mut self,
         cx: &mut Context<'_>,
@@ -144,14 +143,12 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
 
     /// Take the stream's own buffer with all unread bytes; `None` if the caller has to use
     /// `poll_read` instead.
-    #[doc(hidden)]
     fn take_unread(&mut self) -> Option<Vec<u8>> {
         None
     }
 
     /// Count bytes that were meant for the client, and dropped because it has left, against the
     /// limits of its circuit.
-    #[doc(hidden)]
     fn note_discarded(&mut self, bytes: usize) {
         let _ = bytes;
     }

@@ -54,13 +54,13 @@ pub fn untrusted_mode(file: &Metadata) -> u32 {
 
 /// Whether the owner of `step` is acceptable although it is neither this user nor root. `step` is
 /// `target`, or a directory or link on the way to it.
-pub fn allows_owner(step: &Path, target: &Path) -> bool {
+pub(crate) fn allows_owner(step: &Path, target: &Path) -> bool {
     step.symlink_metadata().is_ok_and(|file| has(&file)) || allows_volume(step, target)
 }
 
 /// Whether `step` is acceptable although everybody may write to it. That is so if `step` is a
 /// volume (see [`is_volume`]) and a parent directory of `target`, not `target` itself.
-pub fn allows_volume(step: &Path, target: &Path) -> bool {
+pub(crate) fn allows_volume(step: &Path, target: &Path) -> bool {
     is_volume(step) && !target.canonicalize().is_ok_and(|real| real == step)
 }
 

@@ -8,7 +8,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rustbalance_circuit::CircuitKey;
 use rustbalance_circuit::cell::{self, BODY_AT, COMMAND_AT, Cell};
-use rustbalance_circuit::crypto::{self, Backend, Run, Tag, VirtualHop};
+use rustbalance_circuit::crypto::{self, CipherBackend, Run, Tag, VirtualHop};
 use rustbalance_circuit::message::{DATA_BYTES_MAX, Message, command};
 
 use super::relay::FarRelay;
@@ -91,7 +91,7 @@ impl FarSide {
 
     /// Adds the client, which acknowledges `increment` cells at a time.
     pub(super) fn join(&mut self, increment: usize) {
-        let hop = Box::new(VirtualHop::new(Backend::detect(), &CLIENT_KEYS));
+        let hop = Box::new(VirtualHop::new(CipherBackend::detect(), &CLIENT_KEYS));
         let hop = Run { hop, cells: 0..1, recognized: 0 };
         self.client = Some(FarClient { hop, tags: VecDeque::new(), increment });
     }

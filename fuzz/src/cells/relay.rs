@@ -10,7 +10,7 @@ use aes::Aes256Enc;
 use aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
 use hmac::{Hmac, Mac};
 use rustbalance_circuit::cell::{BODY_AT, Cell};
-use rustbalance_circuit::crypto::{Backend, RelayLayer};
+use rustbalance_circuit::crypto::{CipherBackend, RelayLayer};
 use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::Message;
 use sha2::Sha256;
@@ -64,7 +64,7 @@ impl FarRelay {
             keys[..40].rotate_left(20);
             keys[40..72].rotate_left(16);
             let keys = keys.first_chunk().expect("tor1 has fewer keys than CGO");
-            FarLayer::Tor1(RelayLayer::tor1(Backend::detect(), keys))
+            FarLayer::Tor1(RelayLayer::tor1(CipherBackend::detect(), keys))
         };
         (FarRelay { kind, layer }, reply)
     }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use rustbalance_circuit::cell::{BODY_AT, BODY_BYTES, CELL_BYTES, COMMAND_AT, Cell, command};
-use rustbalance_circuit::crypto::{Backend, RelayLayer, Run, VirtualHop, open, seal};
+use rustbalance_circuit::crypto::{CipherBackend, RelayLayer, Run, VirtualHop, open, seal};
 use tor_cell::chancell::ChanCmd;
 use tor_llcrypto::cipher::aes::{Aes128Ctr, Aes256Ctr};
 use tor_llcrypto::d::{Sha1, Sha3_256};
@@ -58,11 +58,11 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 /// Repeats `trial`, which returns the number of its cells, on each back end.
-fn on_each_backend(trial: fn(Backend, &mut StdRng) -> usize) {
+fn on_each_backend(trial: fn(CipherBackend, &mut StdRng) -> usize) {
     let seed = variable("RUSTBALANCE_TEST_SEED").unwrap_or_else(rand::random);
     println!("RUSTBALANCE_TEST_SEED={seed}");
     let mut rng = StdRng::seed_from_u64(seed);
-    for backend in Backend::available() {
+    for backend in CipherBackend::available() {
         let mut cells = 0;
         while cells < variable("RUSTBALANCE_TEST_CELLS").unwrap_or(3000) {
             cells += trial(backend, &mut rng) as u64;
@@ -96,7 +96,7 @@ fn with_body<T>(cell: &mut Cell, work: impl FnOnce(ChanCmd, &mut RelayCellBody) 
     result
 }
 
-fn random_circuit(backend: Backend, rng: &mut StdRng) -> Vec<(RelayLayer, Oracle)> {
+fn random_circuit(backend: CipherBackend, rng: &mut StdRng) -> Vec<(RelayLayer, Oracle)> {
     let hop = |rng: &mut StdRng| {
         if rng.random() {
             let keys = rng.random();

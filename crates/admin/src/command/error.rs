@@ -71,7 +71,7 @@ impl From<LevelRefused> for AdminError {
     fn from(error: LevelRefused) -> AdminError {
         let kind = match error {
             LevelRefused::NoLogBook => AdminErrorKind::Config,
-            LevelRefused::Directives { .. } => AdminErrorKind::Invalid,
+            _ => AdminErrorKind::Invalid,
         };
         AdminError::new(kind, error)
     }

@@ -264,7 +264,7 @@ async fn listen_when_there_is_room(
     loop {
         match listen(path, path_state) {
             Err(BindFailure::Io(_, source)) if is_lack_of_room(&source) => {
-                if let Some(more) = repeats.say() {
+                if let Some(more) = repeats.allow() {
                     tracing::error!("cannot make {}: {source}; make room{more}", path.display());
                 }
             }

@@ -7,11 +7,11 @@ use rustbalance_types::clock;
 
 use super::{Client, PADDED_CELL_DATA_BYTES, Slot};
 use crate::answer::ClientArrival;
-use crate::buffer::Memory;
+use crate::buffer::BufferMemory;
 use crate::cell::CELL_BYTES;
-use crate::congestion::Window;
-use crate::crypto::{Backend, Tag, VirtualHop};
-use crate::event::{Key, StreamKey};
+use crate::congestion::CircuitWindow;
+use crate::crypto::{CipherBackend, Tag, VirtualHop};
+use crate::event::{StreamKey, TableKey};
 use crate::message::{Message, command};
 use crate::parameters::Parameters;
 
@@ -19,24 +19,24 @@ const WINDOW_CELLS: u32 = 1 << 30;
 
 struct Sender {
     client: Client,
-    memory: Memory,
+    memory: BufferMemory,
     rng: StdRng,
 }
 
 impl Sender {
     fn new(seed: u64) -> Sender {
-        let hop = VirtualHop::new(Backend::detect(), &[0; 128]);
-        let window = Window::new(&Parameters { fixed_window: WINDOW_CELLS, vegas: None });
+        let hop = VirtualHop::new(CipherBackend::detect(), &[0; 128]);
+        let window = CircuitWindow::new(&Parameters { fixed_window: WINDOW_CELLS, vegas: None });
         let arrival = ClientArrival { at: clock::now(), effort: 0 };
         let client = Client::new(1, hop, window, 9, arrival, arrival.at);
-        Sender { client, memory: Memory::default(), rng: StdRng::seed_from_u64(seed) }
+        Sender { client, memory: BufferMemory::default(), rng: StdRng::seed_from_u64(seed) }
     }
 
     /// Writes up to `length` bytes that have the value of `stream`; returns how many.
     fn write(&mut self, stream: u16, length: usize, is_shared: bool) -> usize {
         let bytes = Bytes::from(vec![stream as u8; length]);
         let Sender { client, memory, rng } = self;
-        client.slots.insert(stream, Slot::Open(StreamKey(Key { index: 0, serial: 0 })));
+        client.slots.insert(stream, Slot::Open(StreamKey(TableKey { index: 0, serial: 0 })));
         client.queue_data(stream, &bytes, is_shared.then_some(&bytes), client.room(), memory, rng).1
     }
 

@@ -13,7 +13,7 @@ use crate::parameters::VegasParameters;
 const CLOCK_JUMP_FACTOR: u64 = 5000;
 
 /// The congestion signals that are measured when a SENDME arrives.
-pub(super) struct Signals {
+pub(super) struct CongestionSignals {
     /// The time since the acknowledged cell was sent.
     pub(super) round_trip: Duration,
     /// Cells of the window that are in use.
@@ -80,7 +80,7 @@ impl Vegas {
     }
 
     /// Update the RTT estimates and the window for a SENDME that has arrived.
-    pub(super) fn acknowledge(&mut self, signals: &Signals) {
+    pub(super) fn acknowledge(&mut self, signals: &CongestionSignals) {
         self.sendmes_until_update = self.sendmes_until_update.saturating_sub(1);
         self.sendmes_until_window_end = self.sendmes_until_window_end.saturating_sub(1);
         if !self.update_rtt(signals.round_trip) {
@@ -220,14 +220,18 @@ impl Vegas {
 mod tests {
     use std::time::Duration;
 
-    use super::{Signals, Vegas, VegasParameters};
+    use super::{CongestionSignals, Vegas, VegasParameters};
 
     /// The window after each of so many SENDMEs over a path that holds `product` cells in 100 ms.
     fn windows(vegas: &mut Vegas, product: u32, sendmes: usize) -> Vec<u32> {
         let mut next = || {
             let used = vegas.window();
             let round_trip = Duration::from_millis(100) * used.max(product) / product;
-            vegas.acknowledge(&Signals { round_trip, used_cells: used, is_blocked: false });
+            vegas.acknowledge(&CongestionSignals {
+                round_trip,
+                used_cells: used,
+                is_blocked: false,
+            });
             vegas.window()
         };
         (0..sendmes).map(|_| next()).collect()
@@ -251,7 +255,7 @@ mod tests {
 
     #[test]
     fn an_unused_window_a_blocked_link_and_a_stopped_clock_let_nothing_grow() {
-        let signals = |ms, used, is_blocked| Signals {
+        let signals = |ms, used, is_blocked| CongestionSignals {
             round_trip: Duration::from_millis(ms),
             used_cells: used,
             is_blocked,

@@ -1,7 +1,8 @@
 //! The implementations (*back ends*) of the ciphers: the portable code, and code for the
-//! processor's vector instructions. [`Backend`] forwards each call to one. `self_check` chooses it.
+//! processor's vector instructions. [`CipherBackend`] forwards each call to one. `self_check`
+//! chooses it.
 
-use super::keccak::{Absorb, States, Step};
+use super::keccak::{Absorb, KeccakStep, States};
 use super::uiv_keys::UivKeys;
 #[cfg(target_arch = "x86_64")]
 use super::x86::{Avx512F, Extensions};
@@ -11,7 +12,7 @@ use crate::cell::Cell;
 /// An implementation of the ciphers that this processor can run. All back ends produce the same
 /// bytes.
 #[derive(Clone, Copy, Debug)]
-pub struct Backend(Kind);
+pub struct CipherBackend(Kind);
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -20,7 +21,7 @@ enum Kind {
     X86(Extensions),
 }
 
-impl Backend {
+impl CipherBackend {
     pub(super) const PORTABLE: Self = Self(Kind::Portable);
 
     /// Returns all back ends that this processor supports, the portable first and the fastest last.
@@ -92,9 +93,9 @@ impl Backend {
     }
 }
 
-impl Absorb<4> for Backend {
+impl Absorb<4> for CipherBackend {
     #[inline(always)]
-    fn absorb(self, states: &mut States<4>, step: &Step<'_, 4>) {
+    fn absorb(self, states: &mut States<4>, step: &KeccakStep<'_, 4>) {
         match self.0 {
             Kind::Portable => portable::absorb(states, step),
             #[cfg(target_arch = "x86_64")]

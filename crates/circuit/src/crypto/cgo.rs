@@ -16,7 +16,7 @@ use subtle::ConstantTimeEq;
 use zeroize::{ZeroizeOnDrop, Zeroizing};
 
 use super::uiv_keys::{LEFT_AT, RIGHT_AT, UivKeys};
-use super::{BLOCK_BYTES, Backend, Block, bytes_at, portable};
+use super::{BLOCK_BYTES, Block, CipherBackend, bytes_at, portable};
 use crate::cell::{CELL_BYTES, Cell};
 
 /// The number of blocks in the right part. UIV+ encrypts that part with the first blocks of the
@@ -42,19 +42,19 @@ impl Cgo {
     }
 
     /// Authenticates a cell that is addressed to this hop, and applies the layer.
-    pub(super) fn originate(&mut self, backend: Backend, cell: &mut Cell) {
+    pub(super) fn originate(&mut self, backend: CipherBackend, cell: &mut Cell) {
         cell[LEFT_AT..RIGHT_AT].copy_from_slice(&self.nonce);
         self.apply_layer(backend, slice::from_mut(cell));
         self.update_keys();
     }
 
     /// Applies the layer to cells, without authenticating them.
-    pub(super) fn apply_layer(&mut self, backend: Backend, cells: &mut [Cell]) {
+    pub(super) fn apply_layer(&mut self, backend: CipherBackend, cells: &mut [Cell]) {
         backend.uiv_decrypt(&self.keys, &mut self.tweak, cells);
     }
 
     /// Removes the layer; returns the index of the first cell that this hop has sent, if any.
-    pub(super) fn receive(&mut self, backend: Backend, cells: &mut [Cell]) -> Option<usize> {
+    pub(super) fn receive(&mut self, backend: CipherBackend, cells: &mut [Cell]) -> Option<usize> {
         self.apply_layer(backend, cells);
         let nonce = u128::from_ne_bytes(self.nonce);
         let left_part = |cell: &Cell| u128::from_ne_bytes(*bytes_at(cell, LEFT_AT));

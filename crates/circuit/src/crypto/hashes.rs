@@ -5,8 +5,8 @@
 
 use zeroize::Zeroizing;
 
-use super::Backend;
-use super::keccak::{Absorb as _, RATE_BYTES, States, Step};
+use super::CipherBackend;
+use super::keccak::{Absorb as _, KeccakStep, RATE_BYTES, States};
 use crate::buffer::wipe;
 
 /// The number of messages that are hashed in parallel.
@@ -40,7 +40,7 @@ impl HashFunction {
     /// byte slices, and is the concatenation of all these slices.
     pub(crate) fn hash<const BYTES: usize>(
         self,
-        backend: Backend,
+        backend: CipherBackend,
         messages: &[[&[&[u8]]; 2]],
     ) -> Zeroizing<Vec<[u8; BYTES]>> {
         let length = |message: &[&[&[u8]]; 2]| {
@@ -77,7 +77,7 @@ impl HashBatch {
     /// Returns the first `BYTES` of each message's output, in the messages' order.
     pub(crate) fn finish<const BYTES: usize>(
         self,
-        backend: Backend,
+        backend: CipherBackend,
     ) -> Zeroizing<Vec<[u8; BYTES]>> {
         const { assert!(BYTES.is_multiple_of(8)) };
         let (blocks, _) = self.blocks.as_chunks();
@@ -90,7 +90,8 @@ impl HashBatch {
             for index in 0..messages.iter().map(|(_, count)| count + more_steps).max().unwrap_or(0)
             {
                 let zeros = [&[0; RATE_BYTES]; SLOTS];
-                let mut step = Step { sources: Step::OWN_SOURCES, used_slots: 0, blocks: zeros };
+                let mut step =
+                    KeccakStep { sources: KeccakStep::OWN_SOURCES, used_slots: 0, blocks: zeros };
                 for (slot, (first, count)) in messages.iter().enumerate() {
                     if index < *count {
                         step.blocks[slot] = &blocks[first + index];
@@ -126,13 +127,13 @@ mod tests {
     use sha3::digest::ExtendableOutput as _;
     use sha3::{Digest as _, Sha3_256, Shake256};
 
-    use super::{Backend, HashBatch, HashFunction};
+    use super::{CipherBackend, HashBatch, HashFunction};
 
     #[test]
     fn messages_of_unequal_lengths_hash_as_each_does_alone() {
         let bytes: Vec<u8> = (0..600_u32).map(|at| (at * 7 % 251) as u8).collect();
         let lengths = (0..599).map(|number| number * 131 % 599);
-        for backend in Backend::available() {
+        for backend in CipherBackend::available() {
             let mut batches = [HashFunction::Sha3, HashFunction::Shake]
                 .map(|function| HashBatch::new(function, lengths.len(), bytes.len()));
             for length in lengths.clone() {

@@ -47,7 +47,7 @@ const ROTATIONS: [u32; LANES] = {
 pub(super) struct States<const SLOTS: usize>(pub [[u64; SLOTS]; LANES]);
 
 /// The input of one step: which slots of a [`States`] are permuted, and what they absorb.
-pub(super) struct Step<'a, const SLOTS: usize> {
+pub(super) struct KeccakStep<'a, const SLOTS: usize> {
     /// Slot `s` starts from the state of slot `sources[s]`; this is how a state is copied. A slot
     /// from which another slot copies must start from its own state.
     pub sources: [u8; SLOTS],
@@ -60,7 +60,7 @@ pub(super) struct Step<'a, const SLOTS: usize> {
 /// A back end that permutes `SLOTS` states at a time.
 pub(super) trait Absorb<const SLOTS: usize>: Copy {
     /// Absorbs a block into each state that is in use. The other states become garbage.
-    fn absorb(self, states: &mut States<SLOTS>, step: &Step<'_, SLOTS>);
+    fn absorb(self, states: &mut States<SLOTS>, step: &KeccakStep<'_, SLOTS>);
 
     /// Returns the smallest number of used slots at which [`Self::absorb`] runs them in parallel.
     /// From that number on, using more slots costs no extra time, and a slot may start from the
@@ -83,9 +83,9 @@ pub(super) trait Lanes: Copy {
 
 /// Implements [`Lanes`] for one state, in general-purpose registers.
 #[derive(Clone, Copy)]
-struct Scalar;
+struct ScalarLanes;
 
-impl<const SLOTS: usize> Step<'_, SLOTS> {
+impl<const SLOTS: usize> KeccakStep<'_, SLOTS> {
     /// The value of `sources` with which every slot starts from its own state.
     pub(super) const OWN_SOURCES: [u8; SLOTS] =
         *[0, 1, 2, 3, 4, 5, 6, 7].first_chunk().expect("a byte has a bit for each slot");
@@ -103,7 +103,7 @@ impl<const SLOTS: usize> Drop for States<SLOTS> {
     }
 }
 
-impl Lanes for Scalar {
+impl Lanes for ScalarLanes {
     type Lane = u64;
 
     #[inline(always)]
@@ -134,8 +134,8 @@ impl Lanes for Scalar {
 
 /// Runs a step slot by slot. Every slot must start from its own state.
 #[inline(always)]
-pub(super) fn absorb_each(states: &mut States<4>, step: &Step<'_, 4>) {
-    debug_assert_eq!(step.sources, Step::<4>::OWN_SOURCES);
+pub(super) fn absorb_each(states: &mut States<4>, step: &KeccakStep<'_, 4>) {
+    debug_assert_eq!(step.sources, KeccakStep::<4>::OWN_SOURCES);
     for (slot, block) in step.blocks.iter().enumerate() {
         if step.used_slots & 1 << slot == 0 {
             continue;
@@ -145,7 +145,7 @@ pub(super) fn absorb_each(states: &mut States<4>, step: &Step<'_, 4>) {
             *lane = lanes[slot];
         }
         xor_block(&mut state, block);
-        permute(Scalar, &mut state);
+        permute(ScalarLanes, &mut state);
         for (lane, lanes) in state.into_iter().zip(&mut states.0) {
             lanes[slot] = lane;
         }

@@ -8,7 +8,7 @@ use aes::{Aes128Dec, Aes128Enc, Aes256Enc};
 use polyval::Polyval;
 use polyval::universal_hash::UniversalHash;
 
-use super::keccak::{States, Step, absorb_each};
+use super::keccak::{KeccakStep, States, absorb_each};
 use super::uiv_keys::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Block, bytes_at};
 use crate::cell::{BODY_AT, BODY_BYTES, COMMAND_AT, Cell};
@@ -72,7 +72,7 @@ pub(super) fn xor_prf(keys: &UivKeys, input: &Block, skip: u128, bytes: &mut [u8
 /// Absorbs one block into each Keccak state that is in use, one state after another, in
 /// general-purpose registers.
 #[inline(never)]
-pub(super) fn absorb(states: &mut States<4>, step: &Step<'_, 4>) {
+pub(super) fn absorb(states: &mut States<4>, step: &KeccakStep<'_, 4>) {
     absorb_each(states, step);
 }
 

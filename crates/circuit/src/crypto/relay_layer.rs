@@ -3,7 +3,7 @@
 
 use super::cgo::{Cgo, SEED_BYTES};
 use super::tor1::Tor1;
-use super::{Backend, bytes_at};
+use super::{CipherBackend, bytes_at};
 use crate::cell::Cell;
 
 /// One relay's layer in both directions, on the side that built the circuit. Its keys are wiped
@@ -11,7 +11,7 @@ use crate::cell::Cell;
 ///
 /// A cell's command must be set before the cell is encrypted: CGO authenticates it.
 pub struct RelayLayer {
-    backend: Backend,
+    backend: CipherBackend,
     protocol: Protocol,
 }
 
@@ -29,14 +29,14 @@ struct Directions<T> {
 
 impl RelayLayer {
     /// Creates a tor1 layer from tor-spec's key material `Df | Db | Kf | Kb`.
-    pub fn tor1(backend: Backend, keys: &[u8; 72]) -> Self {
+    pub fn tor1(backend: CipherBackend, keys: &[u8; 72]) -> Self {
         let forward = Tor1::new(bytes_at(keys, 0), bytes_at(keys, 40));
         let backward = Tor1::new(bytes_at(keys, 20), bytes_at(keys, 56));
         Self { backend, protocol: Protocol::Tor1(Box::new(Directions { forward, backward })) }
     }
 
     /// Creates a CGO layer. `keys` holds the forward keys, followed by the backward keys.
-    pub fn cgo(backend: Backend, keys: &[u8; 160]) -> Self {
+    pub fn cgo(backend: CipherBackend, keys: &[u8; 160]) -> Self {
         let forward = Cgo::new(bytes_at(keys, 0));
         let backward = Cgo::new(bytes_at(keys, SEED_BYTES));
         Self { backend, protocol: Protocol::Cgo(Box::new(Directions { forward, backward })) }

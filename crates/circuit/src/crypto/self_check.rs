@@ -1,7 +1,7 @@
 //! Compares a vector back end with the portable one, before the process uses it. A compiler's or a
 //! processor's fault would otherwise put wrong bytes on the wire, or weakly encrypted ones.
 //!
-//! [`Backend::detect`] runs the comparison once. The inputs are constant, and none is secret.
+//! [`CipherBackend::detect`] runs the comparison once. The inputs are constant, and none is secret.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
 use super::uiv_keys::UivKeys;
-use super::{BLOCK_BYTES, Backend, KeyPair, Run, Tag, VirtualHop, seal};
+use super::{BLOCK_BYTES, CipherBackend, KeyPair, Run, Tag, VirtualHop, seal};
 use crate::cell::{CELL_BYTES, Cell};
 
 /// The sizes of the ciphers' batches. The larger has a body at each offset within an AES block, and
@@ -29,7 +29,7 @@ static CHECKED: LazyLock<CheckedBackend> = LazyLock::new(CheckedBackend::choose)
 
 /// The back end that a process uses, and the faster ones that it must not use.
 struct CheckedBackend {
-    backend: Backend,
+    backend: CipherBackend,
     mismatches: Vec<BackendMismatch>,
 }
 
@@ -37,7 +37,7 @@ struct CheckedBackend {
 /// operator.
 #[derive(Debug)]
 pub struct BackendMismatch {
-    backend: Backend,
+    backend: CipherBackend,
     algorithm: VectorAlgorithm,
 }
 
@@ -50,7 +50,7 @@ enum VectorAlgorithm {
     X25519,
 }
 
-impl Backend {
+impl CipherBackend {
     /// Returns the fastest back end that this processor supports, and whose results equal those of
     /// the portable code. The first call in a process compares them.
     pub fn detect() -> Self {
@@ -67,13 +67,13 @@ impl CheckedBackend {
     /// Chooses the fastest back end whose results equal those of the portable code.
     fn choose() -> Self {
         let mut mismatches = Vec::new();
-        for backend in Backend::vectorized().rev() {
+        for backend in CipherBackend::vectorized().rev() {
             match VectorAlgorithm::ALL.into_iter().find(|algorithm| !algorithm.is_right(backend)) {
                 Some(algorithm) => mismatches.push(BackendMismatch { backend, algorithm }),
                 None => return Self { backend, mismatches },
             }
         }
-        Self { backend: Backend::PORTABLE, mismatches }
+        Self { backend: CipherBackend::PORTABLE, mismatches }
     }
 }
 
@@ -103,8 +103,10 @@ impl VectorAlgorithm {
     }
 
     /// Whether `backend` computes what the portable code computes.
-    fn is_right(self, backend: Backend) -> bool {
-        let is_same = |output: fn(Backend) -> Vec<u8>| output(backend) == output(Backend::PORTABLE);
+    fn is_right(self, backend: CipherBackend) -> bool {
+        let is_same = |output: fn(CipherBackend) -> Vec<u8>| {
+            output(backend) == output(CipherBackend::PORTABLE)
+        };
         match self {
             Self::AesCtr => is_same(aes_ctr::<16>) && is_same(aes_ctr::<32>),
             Self::Uiv => is_same(uiv),
@@ -115,7 +117,7 @@ impl VectorAlgorithm {
 }
 
 /// Returns encrypted cells. Their counters pass 2^32.
-fn aes_ctr<const KEY: usize>(backend: Backend) -> Vec<u8> {
+fn aes_ctr<const KEY: usize>(backend: CipherBackend) -> Vec<u8> {
     let mut rng = StdRng::seed_from_u64(0);
     let key: [u8; KEY] = rng.random();
     let mut output = Vec::new();
@@ -128,7 +130,7 @@ fn aes_ctr<const KEY: usize>(backend: Backend) -> Vec<u8> {
 }
 
 /// Returns decrypted cells, and the tweak after each batch.
-fn uiv(backend: Backend) -> Vec<u8> {
+fn uiv(backend: CipherBackend) -> Vec<u8> {
     let mut rng = StdRng::seed_from_u64(0);
     let [kb, ku, k, b, mut tweak] = rng.random();
     let keys = UivKeys { kb, ku, k, b };
@@ -143,7 +145,7 @@ fn uiv(backend: Backend) -> Vec<u8> {
 }
 
 /// Returns the running digests of several circuits. Handshakes hash with the same vector code.
-fn digests(backend: Backend) -> Vec<u8> {
+fn digests(backend: CipherBackend) -> Vec<u8> {
     let mut rng = StdRng::seed_from_u64(0);
     let mut output = Vec::new();
     for circuits in DIGESTS_TOGETHER {
@@ -161,7 +163,7 @@ fn digests(backend: Backend) -> Vec<u8> {
 }
 
 /// Compares the vector code of X25519, if `backend` has any, with `curve25519-dalek`.
-fn are_agreements_right(backend: Backend) -> bool {
+fn are_agreements_right(backend: CipherBackend) -> bool {
     let keys: [[[u8; 32]; 2]; AGREEMENTS] = StdRng::seed_from_u64(0).random();
     let pairs = keys.each_ref().map(|[secret, public]| KeyPair { secret, public });
     let mut shared = [[0; 32]; AGREEMENTS];

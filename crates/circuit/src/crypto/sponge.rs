@@ -19,7 +19,7 @@ use std::array;
 
 use zeroize::ZeroizeOnDrop;
 
-use super::keccak::{Absorb, LANES, RATE_BYTES, States, Step, xor_block};
+use super::keccak::{Absorb, KeccakStep, LANES, RATE_BYTES, States, xor_block};
 use super::{Tag, bytes_at};
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 
@@ -53,7 +53,7 @@ type Joint = [[u8; RATE_BYTES]; 2];
 /// The states of the running chains and of their copies, and the input of their next step.
 struct Slots<'a, const SLOTS: usize> {
     states: States<SLOTS>,
-    /// For each slot, the slot whose state it starts from; see [`Step::sources`].
+    /// For each slot, the slot whose state it starts from; see [`KeccakStep::sources`].
     sources: [u8; SLOTS],
     /// One bit for each slot that the next step uses.
     used_slots: u8,
@@ -238,7 +238,7 @@ impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
     fn new() -> Self {
         Self {
             states: States::default(),
-            sources: Step::OWN_SOURCES,
+            sources: KeccakStep::OWN_SOURCES,
             used_slots: 0,
             blocks: [None; SLOTS],
             offsets: [0; SLOTS],
@@ -275,9 +275,9 @@ impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
         let blocks = array::from_fn(|slot| {
             self.blocks[slot].unwrap_or_else(|| bytes_at(joints, self.offsets[slot]))
         });
-        let step = Step { sources: self.sources, used_slots: self.used_slots, blocks };
+        let step = KeccakStep { sources: self.sources, used_slots: self.used_slots, blocks };
         backend.absorb(&mut self.states, &step);
-        self.sources = Step::OWN_SOURCES;
+        self.sources = KeccakStep::OWN_SOURCES;
         self.used_slots = 0;
         self.digests.report(&self.states, on_digest);
     }
@@ -300,7 +300,8 @@ impl<const SLOTS: usize> DeferredCopies<SLOTS> {
 
     fn step(&mut self, backend: impl Absorb<SLOTS>, on_digest: &mut impl FnMut(usize, Tag)) {
         let blocks = [&[0; RATE_BYTES]; SLOTS];
-        let step = Step { sources: Step::OWN_SOURCES, used_slots: self.digests.mask, blocks };
+        let step =
+            KeccakStep { sources: KeccakStep::OWN_SOURCES, used_slots: self.digests.mask, blocks };
         backend.absorb(&mut self.states, &step);
         self.digests.report(&self.states, on_digest);
     }

@@ -23,12 +23,12 @@ fn random_cells(rng: &mut StdRng, count: usize) -> Vec<Cell> {
     cells
 }
 
-fn portable() -> Backend {
-    Backend::available()[0]
+fn portable() -> CipherBackend {
+    CipherBackend::available()[0]
 }
 
 /// The hop of the client that shares `keys` with a service: the directions change places.
-fn client_hop(backend: Backend, keys: &[u8; 128]) -> VirtualHop {
+fn client_hop(backend: CipherBackend, keys: &[u8; 128]) -> VirtualHop {
     let mut keys = *keys;
     keys.chunks_mut(64).for_each(|pair| pair.rotate_left(32));
     VirtualHop::new(backend, &keys)
@@ -40,16 +40,16 @@ fn run(hop: VirtualHop) -> Run {
 
 #[test]
 fn the_portable_back_end_is_first_and_the_detected_one_last() {
-    let names: Vec<_> = Backend::available().iter().map(Backend::name).collect();
+    let names: Vec<_> = CipherBackend::available().iter().map(CipherBackend::name).collect();
     println!("{names:?}");
-    assert_eq!((names[0], names[names.len() - 1]), ("portable", Backend::detect().name()));
+    assert_eq!((names[0], names[names.len() - 1]), ("portable", CipherBackend::detect().name()));
 }
 
-/// The other tests take their back ends from [`Backend::available`].
+/// The other tests take their back ends from [`CipherBackend::available`].
 #[test]
 fn each_back_end_is_tested_or_named_as_skipped() {
     let all = ["portable", "avx2", "avx512vl", "avx2-vaes", "avx512"];
-    let available = Vec::from_iter(Backend::available().iter().map(Backend::name));
+    let available = Vec::from_iter(CipherBackend::available().iter().map(CipherBackend::name));
     let (tested, missing): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|name| available.contains(name));
     assert_eq!(tested, available, "a back end is missing from this test's list");
@@ -61,7 +61,7 @@ fn each_back_end_is_tested_or_named_as_skipped() {
 #[test]
 fn a_batch_of_any_size_gives_what_single_cells_give() {
     let mut rng = seeded();
-    for backend in Backend::available() {
+    for backend in CipherBackend::available() {
         for is_cgo in [false, true] {
             let keys: [u8; 160] = rng.random();
             let [mut ours, mut single] = [backend, portable()].map(|backend| {
@@ -91,7 +91,7 @@ fn a_batch_of_any_size_gives_what_single_cells_give() {
 #[test]
 fn counters_carry_beyond_32_bits() {
     let mut rng = seeded();
-    for backend in Backend::available() {
+    for backend in CipherBackend::available() {
         for before in 0..1100 {
             let (key, at): ([u8; 32], u64) = (rng.random(), (16 << 32) - before);
             let mut cells = random_cells(&mut rng, 2);
@@ -107,7 +107,7 @@ fn counters_carry_beyond_32_bits() {
 fn runs_of_any_number_and_length_are_sealed_and_opened() {
     let mut rng = seeded();
     for (backend, circuits) in
-        Backend::available().into_iter().flat_map(|b| (0..20).map(move |n| (b, n)))
+        CipherBackend::available().into_iter().flat_map(|b| (0..20).map(move |n| (b, n)))
     {
         let keys: Vec<[u8; 128]> = (0..circuits).map(|_| rng.random()).collect();
         let mut services: Vec<_> = keys.iter().map(|k| run(VirtualHop::new(backend, k))).collect();
@@ -144,7 +144,7 @@ fn runs_of_any_number_and_length_are_sealed_and_opened() {
 #[test]
 fn a_changed_byte_ends_its_own_run_there_and_no_other() {
     let mut rng = seeded();
-    for backend in Backend::available() {
+    for backend in CipherBackend::available() {
         for at in BODY_AT..CELL_BYTES {
             let keys: [[u8; 128]; 2] = rng.random();
             let mut services = keys.map(|keys| run(VirtualHop::new(backend, &keys)));

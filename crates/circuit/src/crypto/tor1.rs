@@ -10,7 +10,7 @@ use sha1::{Digest, Sha1};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroize;
 
-use super::{Backend, bytes_at};
+use super::{CipherBackend, bytes_at};
 use crate::cell::{BODY_AT, BODY_BYTES, Cell};
 
 /// The field `recognized` of a cell: zero in plain text.
@@ -35,7 +35,7 @@ impl<const KEY: usize> KeyStream<KEY> {
         Self { key: *key, used_bytes: 0 }
     }
 
-    pub(super) fn apply(&mut self, backend: Backend, cells: &mut [Cell]) {
+    pub(super) fn apply(&mut self, backend: CipherBackend, cells: &mut [Cell]) {
         backend.aes_ctr(&self.key, self.used_bytes, cells);
         self.used_bytes += (cells.len() * BODY_BYTES) as u64;
     }
@@ -53,7 +53,7 @@ impl Tor1 {
     }
 
     /// Authenticates a cell that is addressed to this hop, and applies the layer.
-    pub(super) fn originate(&mut self, backend: Backend, cell: &mut Cell) {
+    pub(super) fn originate(&mut self, backend: CipherBackend, cell: &mut Cell) {
         cell[RECOGNIZED].fill(0);
         cell[DIGEST].fill(0);
         self.digest.update(&cell[BODY_AT..]);
@@ -62,12 +62,12 @@ impl Tor1 {
     }
 
     /// Applies the layer to cells, without authenticating them.
-    pub(super) fn apply_layer(&mut self, backend: Backend, cells: &mut [Cell]) {
+    pub(super) fn apply_layer(&mut self, backend: CipherBackend, cells: &mut [Cell]) {
         self.stream.apply(backend, cells);
     }
 
     /// Removes the layer; returns the index of the first cell that this hop has sent, if any.
-    pub(super) fn receive(&mut self, backend: Backend, cells: &mut [Cell]) -> Option<usize> {
+    pub(super) fn receive(&mut self, backend: CipherBackend, cells: &mut [Cell]) -> Option<usize> {
         self.apply_layer(backend, cells);
         cells.iter().position(|cell| is_marked_recognized(cell) && self.verify_digest(cell))
     }

@@ -12,7 +12,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::sponge::{self, Chain, Sponge};
 use super::tor1::{DIGEST, KeyStream, is_marked_recognized};
-use super::{Backend, Tag, bytes_at};
+use super::{CipherBackend, Tag, bytes_at};
 use crate::cell::Cell;
 
 /// The placeholder tag of a cell whose field `digest` is wrong.
@@ -20,12 +20,12 @@ const NO_TAG: Tag = [0; 20];
 
 /// The service's side of the hop to the client. Its keys are wiped when it is dropped.
 pub struct VirtualHop {
-    backend: Backend,
-    forward: Direction,
-    backward: Direction,
+    backend: CipherBackend,
+    forward: HopDirection,
+    backward: HopDirection,
 }
 
-struct Direction {
+struct HopDirection {
     stream: KeyStream<32>,
     digest: Sponge,
 }
@@ -43,8 +43,8 @@ pub struct Run {
 
 impl VirtualHop {
     /// Creates a hop from the key material `Df | Db | Kf | Kb`.
-    pub fn new(backend: Backend, keys: &[u8; 128]) -> Self {
-        let direction = |at| Direction {
+    pub fn new(backend: CipherBackend, keys: &[u8; 128]) -> Self {
+        let direction = |at| HopDirection {
             digest: Sponge::new(bytes_at(keys, at)),
             stream: KeyStream::new(bytes_at(keys, 64 + at)),
         };
@@ -124,7 +124,7 @@ pub(crate) fn locate(parts: &[&mut [Cell]], cells: &Range<usize>) -> (usize, Ran
 /// cell's index and tag.
 fn update_digests(
     runs: &mut [Run],
-    direction: impl Fn(&mut VirtualHop) -> &mut Direction,
+    direction: impl Fn(&mut VirtualHop) -> &mut HopDirection,
     parts: &[&mut [Cell]],
     on_digest: impl FnMut(usize, Tag),
 ) {

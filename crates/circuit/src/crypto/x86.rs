@@ -35,7 +35,7 @@ use self::faults::VectorFault;
 use self::polyval::MESSAGE_BLOCKS;
 use self::vectors::Vectors;
 use self::words::Words;
-use super::keccak::{Absorb, States, Step, absorb_each};
+use super::keccak::{Absorb, KeccakStep, States, absorb_each};
 use super::uiv_keys::UivKeys;
 use super::{Block, KeyPair};
 use crate::cell::Cell;
@@ -168,7 +168,7 @@ impl Extensions {
     /// Absorbs a block into each of up to four Keccak states, with the fastest code for their
     /// number.
     #[inline(always)]
-    pub(super) fn absorb(self, states: &mut States<4>, step: &Step<'_, 4>) {
+    pub(super) fn absorb(self, states: &mut States<4>, step: &KeccakStep<'_, 4>) {
         match self.avx512f() {
             Some(proof) => {
                 // SAFETY: `proof` stands for AVX-512F and AVX-512VL.
@@ -230,9 +230,9 @@ impl Avx512F {
 
 impl Absorb<8> for Avx512F {
     #[inline(always)]
-    fn absorb(self, states: &mut States<8>, step: &Step<'_, 8>) {
+    fn absorb(self, states: &mut States<8>, step: &KeccakStep<'_, 8>) {
         #[target_feature(enable = "avx512f,avx512vl")]
-        fn run(proof: Avx512F, states: &mut States<8>, step: &Step<'_, 8>) {
+        fn run(proof: Avx512F, states: &mut States<8>, step: &KeccakStep<'_, 8>) {
             keccak::absorb(keccak::Wide(proof), states, step);
         }
         // SAFETY: `self` stands for AVX-512F and AVX-512VL.
@@ -260,16 +260,16 @@ fn agree_first<const SLOTS: usize>(
 }
 
 #[target_feature(enable = "bmi1,bmi2")]
-fn absorb_bmi(states: &mut States<4>, step: &Step<'_, 4>) {
+fn absorb_bmi(states: &mut States<4>, step: &KeccakStep<'_, 4>) {
     absorb_each(states, step);
 }
 
 #[target_feature(enable = "avx2")]
-fn absorb_avx2(proof: Avx2, states: &mut States<4>, step: &Step<'_, 4>) {
+fn absorb_avx2(proof: Avx2, states: &mut States<4>, step: &KeccakStep<'_, 4>) {
     keccak::absorb(proof, states, step);
 }
 
 #[target_feature(enable = "avx512f,avx512vl")]
-fn absorb_avx512(proof: Avx512F, states: &mut States<4>, step: &Step<'_, 4>) {
+fn absorb_avx512(proof: Avx512F, states: &mut States<4>, step: &KeccakStep<'_, 4>) {
     keccak::absorb(proof, states, step);
 }

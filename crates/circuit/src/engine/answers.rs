@@ -6,7 +6,7 @@ use super::NativeEngine;
 use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
 use crate::circuit::{Circuit, PendingHandshake, PointState};
 use crate::crypto::RelayLayer;
-use crate::event::{CircuitKey, CloseCause, Event};
+use crate::event::{CircuitKey, CloseCause, EngineEvent};
 use crate::handshake::HandshakeReply;
 use crate::message::{self, Message, command};
 
@@ -81,7 +81,7 @@ impl NativeEngine {
             }
             (command::INTRO_ESTABLISHED, _, Some(PointState::Requested)) => {
                 circuit.point = Some(PointState::Established);
-                self.events.push_back(Event::Established(key));
+                self.events.push_back(EngineEvent::Established(key));
             }
             _ => return Err(close_cause_for(Some(message))),
         }

@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use super::{Hop, NativeEngine};
 use crate::answer::ClientArrival;
 use crate::circuit::{Circuit, Client, PendingHandshake, PointState};
-use crate::congestion::Window;
+use crate::congestion::CircuitWindow;
 use crate::crypto::VirtualHop;
 use crate::event::{CircuitKey, LinkKey};
 use crate::handshake::{Binding, padded_answer};
@@ -108,7 +108,7 @@ impl NativeEngine {
         let data =
             [&rendezvous.cookie[..], &padded_answer(rendezvous.answer, &mut self.rng)].concat();
         let circuit = self.send_to_last_relay(key, command::RENDEZVOUS1, &data)?;
-        let window = Window::new(&rendezvous.parameters);
+        let window = CircuitWindow::new(&rendezvous.parameters);
         let Rendezvous { streams_max, arrival, .. } = *rendezvous;
         let client = Client::new(circuit.id, hop, window, streams_max, arrival, now);
         circuit.client = Some(Box::new(client));

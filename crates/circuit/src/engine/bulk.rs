@@ -21,7 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 
 use super::client;
-use super::table::Table;
+use super::table::EngineTable;
 use crate::answer::{AnswerRank, AnswerSize, CircuitPreference};
 use crate::circuit::{Circuit, Client};
 use crate::event::CircuitKey;
@@ -117,7 +117,7 @@ impl BulkQueue {
     pub(super) fn set_overloaded(
         &mut self,
         is_overloaded: bool,
-        circuits: &mut Table<Circuit>,
+        circuits: &mut EngineTable<Circuit>,
         now: Instant,
     ) {
         if is_overloaded == self.is_overloaded() {
@@ -164,7 +164,7 @@ impl BulkQueue {
 
     /// Takes the circuit whose turn it is. Returns `None` if there is no circuit, or if the turn
     /// belongs to one that is in the batch already.
-    pub(super) fn pop(&mut self, circuits: &mut Table<Circuit>) -> Option<CircuitKey> {
+    pub(super) fn pop(&mut self, circuits: &mut EngineTable<Circuit>) -> Option<CircuitKey> {
         let Some(order) = &mut self.overloaded else { return self.equal.pop_front() };
         let turns = TURNS.as_flattened();
         for class in std::iter::once(turns[order.turn]).chain(HEIRS) {
@@ -205,7 +205,7 @@ impl OverloadOrder {
     fn next_selected(
         &mut self,
         size: AnswerSize,
-        circuits: &mut Table<Circuit>,
+        circuits: &mut EngineTable<Circuit>,
     ) -> Option<CircuitKey> {
         loop {
             let queue = self.queue(size);

@@ -8,7 +8,7 @@
 use super::{Hop, NativeEngine};
 use crate::cell::{self, BODY_AT};
 use crate::circuit::PendingHandshake;
-use crate::event::{CircuitKey, CloseCause, Event, LinkKey};
+use crate::event::{CircuitKey, CloseCause, EngineEvent, LinkKey};
 use crate::handshake::Handshake;
 use crate::message::{Message, command};
 
@@ -55,7 +55,7 @@ impl NativeEngine {
                 (Some(circuit), Ok((layer, binding))) => {
                     circuit.layers.push(layer);
                     circuit.binding = binding;
-                    self.events.push_back(Event::Extended(key));
+                    self.events.push_back(EngineEvent::Extended(key));
                 }
                 _ => self.close_with(key, CloseCause::Handshake),
             }

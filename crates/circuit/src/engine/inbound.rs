@@ -16,10 +16,10 @@ use crate::buffer::wipe;
 use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
 use crate::circuit::Slot;
 use crate::crypto::{self, Run, Tag};
-use crate::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
+use crate::event::{CircuitKey, CloseCause, EngineEvent, LinkKey, StreamError, StreamKey};
 use crate::limits;
 use crate::message::{self, Message, command, reason};
-use crate::stream::{Signal, Stream};
+use crate::stream::{Signal, StreamState};
 
 impl NativeEngine {
     /// Handle cells that were received on a link. Cells of closed circuits are dropped.
@@ -27,8 +27,8 @@ impl NativeEngine {
         self.receive_together(&[(link, cells.as_flattened())], now);
     }
 
-    /// [`Self::receive`] for several inputs, each a link and the bytes of whole cells from it.
-    /// All inputs form one batch, so that the SIMD code can hash several circuits at once.
+    /// [`NativeEngine::receive`] for several inputs, each a link and the bytes of whole cells from
+    /// it. All inputs form one batch, so that the SIMD code can hash several circuits at once.
     pub fn receive_together(&mut self, inputs: &[(LinkKey, impl AsRef<[u8]>)], now: Instant) {
         self.received_at = Some(now);
         let mut batch = std::mem::take(&mut self.batch);
@@ -200,16 +200,16 @@ impl NativeEngine {
         if matches!(client.slots.get(&begin.stream), Some(Slot::Open(_))) {
             return Err(CloseCause::Unexpected);
         }
-        let stream = Stream::new(circuit, begin.stream, client.window.congestion_control());
+        let stream = StreamState::new(circuit, begin.stream, client.window.congestion_control());
         if client.stream_count >= client.streams_max {
             self.send_end(&stream, reason::RESOURCELIMIT, now);
-            self.events.push_back(Event::StreamRefused(circuit));
+            self.events.push_back(EngineEvent::StreamRefused(circuit));
             return Ok(());
         }
         let stream = StreamKey(self.streams.insert(stream));
         client.stream_count += 1;
         client.set_slot(begin.stream, Slot::Open(stream), &mut self.memory, now);
-        self.events.push_back(Event::Begin { circuit, stream, port });
+        self.events.push_back(EngineEvent::Begin { circuit, stream, port });
         Ok(())
     }
 

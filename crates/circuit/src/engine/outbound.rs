@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Batch, NativeEngine, Timer, client, wake_writer};
+use super::{Batch, NativeEngine, TimerTarget, client, wake_writer};
 use crate::answer::Answer;
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 use crate::crypto::{self, Run, Tag};
@@ -21,7 +21,7 @@ use crate::message::command;
 
 /// The size of a link's next batch.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Backlog {
+pub struct BatchSize {
     /// The number of cells.
     pub cells: usize,
     /// The number of rendezvous circuits that have cells for the link.
@@ -59,8 +59,8 @@ impl NativeEngine {
     }
 
     /// Returns the size of the batch that [`NativeEngine::transmit`] would make for `cells_max`.
-    pub fn backlog(&self, link: LinkKey, cells_max: usize) -> Backlog {
-        let Some(link) = self.links.get(link.0) else { return Backlog::default() };
+    pub fn backlog(&self, link: LinkKey, cells_max: usize) -> BatchSize {
+        let Some(link) = self.links.get(link.0) else { return BatchSize::default() };
         let scheduled = link.sparse.iter().chain(link.bulk.iter());
         let mut clients = scheduled.filter_map(|key| self.circuits.get(key.0)?.client.as_ref());
         let mut cells = link.control_cell_count();
@@ -69,7 +69,7 @@ impl NativeEngine {
         {
             cells += client.queued_cells();
         }
-        Backlog {
+        BatchSize {
             cells: cells.min(cells_max),
             circuits: link.sparse.len() + link.bulk.len(),
             has_urgent: link.control_cell_count() + link.sparse.len() > 0,
@@ -123,8 +123,8 @@ impl NativeEngine {
         [LinkBatch { wire: *wire, .. }] = batches;
     }
 
-    /// [`Self::transmit`] for several links. Their cells are encrypted together, so that the SIMD
-    /// code can hash several circuits at once.
+    /// [`NativeEngine::transmit`] for several links. Their cells are encrypted together, so that
+    /// the SIMD code can hash several circuits at once.
     pub fn transmit_together(&mut self, outputs: &mut [LinkBatch], now: Instant) {
         self.begin_handshakes();
         let mut batch = std::mem::take(&mut self.batch);
@@ -287,7 +287,7 @@ impl NativeEngine {
             && !std::mem::replace(&mut client.has_writers_timer, true)
         {
             let at = now + Duration::from_millis(limits::TURN_MS_MAX);
-            self.timers.insert((at, Timer::Writers(key)));
+            self.timers.insert((at, TimerTarget::Writers(key)));
         }
     }
 }

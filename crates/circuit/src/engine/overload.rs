@@ -7,10 +7,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Link, NativeEngine, client};
+use super::{EngineLink, NativeEngine, client};
 use crate::answer::{AnswerStage, CircuitPreference};
 use crate::circuit::Client;
-use crate::event::{CircuitKey, Event, LinkKey};
+use crate::event::{CircuitKey, EngineEvent, LinkKey};
 use crate::limits;
 
 /// What one engine has seen of a link since it last reviewed it.
@@ -133,7 +133,7 @@ impl NativeEngine {
 
     /// Records the cells of a link's batch.
     pub(super) fn note_batch(&mut self, key: LinkKey, cells: usize) {
-        let Some(Link { review, .. }) = self.links.get_mut(key.0) else { return };
+        let Some(EngineLink { review, .. }) = self.links.get_mut(key.0) else { return };
         review.sent_cells += cells;
         if review.counts_answers {
             let sent_cells = &mut self.build_allowance.sent_cells;
@@ -178,7 +178,7 @@ impl NativeEngine {
 
     fn count_abandoned(&mut self, link: LinkKey, now: Instant) {
         self.links.get(link.0).inspect(|link| link.pressure.note_answers(1, 0, now));
-        self.events.push_back(Event::Abandoned);
+        self.events.push_back(EngineEvent::Abandoned);
     }
 }
 

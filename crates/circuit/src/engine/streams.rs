@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rustbalance_types::copy;
 
-use super::{NativeEngine, Timer, client};
+use super::{NativeEngine, TimerTarget, client};
 use crate::circuit::Slot;
 use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
 use crate::limits;
 use crate::message::{DATA_BYTES_MAX, Message, command, reason};
-use crate::stream::{Allowance, Stream};
+use crate::stream::{SendAllowance, StreamState};
 
 /// The error of a stream that the caller has ended.
 const ENDED_LOCALLY: StreamError = StreamError::Closed(CloseCause::Local);
@@ -119,8 +119,8 @@ impl NativeEngine {
         self.queue_write(key, bytes, None, now)
     }
 
-    /// [`Self::write`] that keeps a reference to the bytes until they are sent, instead of a
-    /// copy. Their buffer must be no larger than [`limits::SHARED_BUFFER_BYTES_MAX`].
+    /// [`NativeEngine::write`] that keeps a reference to the bytes until they are sent, instead of
+    /// a copy. Their buffer must be no larger than [`limits::SHARED_BUFFER_BYTES_MAX`].
     ///
     /// # Errors
     /// [`StreamError`].
@@ -133,8 +133,9 @@ impl NativeEngine {
         self.queue_write(key, bytes, Some(bytes), now)
     }
 
-    /// Implements [`Self::write`] and [`Self::write_shared`]. `owner`, if given, is the buffer
-    /// that contains `bytes`; the queue may then keep a reference to it instead of a copy.
+    /// Implements [`NativeEngine::write`] and [`NativeEngine::write_shared`]. `owner`, if given, is
+    /// the buffer that contains `bytes`; the queue may then keep a reference to it instead of a
+    /// copy.
     fn queue_write(
         &mut self,
         key: StreamKey,
@@ -151,11 +152,11 @@ impl NativeEngine {
         }
         stream.writer_waits = true;
         let (stream_cells_max, length) = match stream.flow.allowance(bytes.len(), now) {
-            Allowance::Now(cells, length) => (cells, length),
-            Allowance::Stopped => return Err(StreamError::Blocked),
-            Allowance::At(at) => {
+            SendAllowance::Now(cells, length) => (cells, length),
+            SendAllowance::Stopped => return Err(StreamError::Blocked),
+            SendAllowance::At(at) => {
                 if !std::mem::replace(&mut stream.has_timer, true) {
-                    self.timers.insert((at, Timer::Rate(key)));
+                    self.timers.insert((at, TimerTarget::Rate(key)));
                 }
                 return Err(StreamError::Blocked);
             }
@@ -210,7 +211,7 @@ impl NativeEngine {
 
     /// Queue an END, and mark the stream ID as half closed, so that cells that the client sends
     /// before it sees the END are dropped.
-    pub(super) fn send_end(&mut self, stream: &Stream, reason: u8, now: Instant) {
+    pub(super) fn send_end(&mut self, stream: &StreamState, reason: u8, now: Instant) {
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
         let end = Message { command: command::END, stream: stream.id, data: &[reason] };
         client.queue_message(&end, &mut self.memory);

@@ -5,42 +5,42 @@
 
 use slab::Slab;
 
-use crate::event::Key;
+use crate::event::TableKey;
 
 /// The links, circuits or streams of an engine.
-pub(super) struct Table<T> {
+pub(super) struct EngineTable<T> {
     /// Each value with its serial number.
     values: Slab<(u32, T)>,
     /// The serial number of the value that was inserted last.
     serial: u32,
 }
 
-impl<T> Table<T> {
+impl<T> EngineTable<T> {
     /// Returns an empty table.
-    pub(super) fn new() -> Table<T> {
-        Table { values: Slab::new(), serial: 0 }
+    pub(super) fn new() -> EngineTable<T> {
+        EngineTable { values: Slab::new(), serial: 0 }
     }
 
     /// Add a value, and return its key.
-    pub(super) fn insert(&mut self, value: T) -> Key {
+    pub(super) fn insert(&mut self, value: T) -> TableKey {
         self.serial = self.serial.wrapping_add(1);
-        Key { index: self.values.insert((self.serial, value)) as u32, serial: self.serial }
+        TableKey { index: self.values.insert((self.serial, value)) as u32, serial: self.serial }
     }
 
     /// Returns the key's value, or `None` if it was removed.
-    pub(super) fn get(&self, key: Key) -> Option<&T> {
+    pub(super) fn get(&self, key: TableKey) -> Option<&T> {
         let (serial, value) = self.values.get(key.index as usize)?;
         (*serial == key.serial).then_some(value)
     }
 
     /// Returns the key's value mutably, or `None` if it was removed.
-    pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
+    pub(super) fn get_mut(&mut self, key: TableKey) -> Option<&mut T> {
         let (serial, value) = self.values.get_mut(key.index as usize)?;
         (*serial == key.serial).then_some(value)
     }
 
     /// Remove the key's value, and return it.
-    pub(super) fn remove(&mut self, key: Key) -> Option<T> {
+    pub(super) fn remove(&mut self, key: TableKey) -> Option<T> {
         self.get(key)?;
         Some(self.values.remove(key.index as usize).1)
     }
@@ -56,8 +56,8 @@ impl<T> Table<T> {
     }
 
     /// Iterate over all values, with their keys.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        let key_of = |index: usize, serial| Key { index: index as u32, serial };
+    pub(super) fn iter(&self) -> impl Iterator<Item = (TableKey, &T)> {
+        let key_of = |index: usize, serial| TableKey { index: index as u32, serial };
         self.values.iter().map(move |(index, (serial, value))| (key_of(index, *serial), value))
     }
 }

@@ -8,9 +8,9 @@
 use subtle::{Choice, ConditionallySelectable};
 use zeroize::Zeroizing;
 
-use super::x25519::{self, Exchange, Secret};
+use super::x25519::{self, Exchange, KeyBytes};
 use crate::crypto::portable::aes256_ctr;
-use crate::crypto::{Backend, HashBatch, HashFunction, KeyPair, are_equal};
+use crate::crypto::{CipherBackend, HashBatch, HashFunction, KeyPair, are_equal};
 
 const PROTOID: &[u8] = b"tor-hs-ntor-curve25519-sha3-256-1";
 const T_HSENC: &[u8] = b":hs_key_extract";
@@ -67,7 +67,7 @@ pub struct Introduced {
     /// `X`: the client's public key.
     client_key: [u8; 32],
     /// `EXP(X, b)`: the secret shared by the client's key and the point's key.
-    shared_secret: Secret,
+    shared_secret: KeyBytes,
 }
 
 impl<'a> EncryptedIntroduction<'a> {
@@ -87,7 +87,7 @@ impl Introduced {
     /// message whose MAC matches none of the subcredentials gives `None`. The running time does not
     /// reveal which subcredential matched.
     pub fn decrypt_all(
-        backend: Backend,
+        backend: CipherBackend,
         subcredentials: &[&[u8; 32]],
         messages: &[EncryptedIntroduction<'_>],
     ) -> Vec<Option<(Box<Introduced>, Vec<u8>)>> {
@@ -101,7 +101,7 @@ impl Introduced {
         let decrypt = |(index, message): (usize, &EncryptedIntroduction<'_>)| {
             let (x, ciphertext, claimed_mac) = message.parts();
             let shared_secret = x25519::nonzero(&shared[index]).ok()?;
-            let mut key = Secret::default();
+            let mut key = KeyBytes::default();
             let mut is_authentic = Choice::from(0);
             for entry in index * subcredentials.len()..(index + 1) * subcredentials.len() {
                 let is_match = are_equal(&macs[entry], claimed_mac);
@@ -127,11 +127,11 @@ impl Introduced {
     /// zero, or `keys` is longer than any layer's keys.
     pub fn answer(
         self,
-        backend: Backend,
+        backend: CipherBackend,
         rng: &mut impl rand::CryptoRng,
         keys: &mut [u8],
     ) -> Option<[u8; 64]> {
-        let mut secret = Secret::default();
+        let mut secret = KeyBytes::default();
         rng.fill_bytes(&mut *secret);
         let auth_key = &self.auth_key;
         let b = &self.point_key;
@@ -165,7 +165,7 @@ impl Introduced {
 /// Returns `ENC_KEY | MAC_KEY` for each message and subcredential. `shared` has each message's
 /// `EXP(X, b)`.
 fn derive_keys(
-    backend: Backend,
+    backend: CipherBackend,
     subcredentials: &[&[u8; 32]],
     messages: &[EncryptedIntroduction<'_>],
     shared: &[[u8; 32]],
@@ -197,7 +197,7 @@ fn derive_keys(
 /// Returns one MAC for each entry of `keys`. That list has `count` consecutive entries for each
 /// message, one for each subcredential.
 fn compute_macs(
-    backend: Backend,
+    backend: CipherBackend,
     count: usize,
     messages: &[EncryptedIntroduction<'_>],
     keys: &[[u8; 64]],

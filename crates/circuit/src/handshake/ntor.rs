@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 
 use super::error::HandshakeError;
 use super::relay_keys::RelayKeys;
-use super::x25519::{Exchange, Secret, agree, public_key};
+use super::x25519::{Exchange, KeyBytes, agree, public_key};
 
 const PROTOID: &[u8] = b"ntor-curve25519-sha256-1";
 const T_MAC: &[u8] = b"ntor-curve25519-sha256-1:mac";
@@ -38,7 +38,7 @@ impl Ntor {
     pub(super) fn finish(
         &self,
         reply: &[u8],
-        xy: &Secret,
+        xy: &KeyBytes,
         keys: &mut [u8],
     ) -> Result<(), HandshakeError> {
         let ([y, auth, ..], _) = reply.as_chunks::<32>() else {
@@ -81,10 +81,10 @@ pub(crate) fn answer_ntor(
     Some(([*y, *auth].concat(), keys))
 }
 
-fn hmac(key: &[u8], parts: &[&[u8]]) -> Secret {
+fn hmac(key: &[u8], parts: &[&[u8]]) -> KeyBytes {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     for part in parts {
         mac.update(part);
     }
-    Secret::new(mac.finalize().into_bytes().into())
+    KeyBytes::new(mac.finalize().into_bytes().into())
 }

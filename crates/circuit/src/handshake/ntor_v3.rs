@@ -8,9 +8,9 @@ use zeroize::Zeroizing;
 
 use super::error::HandshakeError;
 use super::relay_keys::RelayKeys;
-use super::x25519::{Exchange, Secret};
+use super::x25519::{Exchange, KeyBytes};
 use crate::crypto::portable::aes256_ctr;
-use crate::crypto::{Backend, HashFunction, are_equal, bytes_at};
+use crate::crypto::{CipherBackend, HashFunction, are_equal, bytes_at};
 
 const PROTOID: &[u8] = b"ntor3-curve25519-sha3_256-1";
 
@@ -29,7 +29,7 @@ pub(super) struct NtorV3 {
 impl NtorV3 {
     /// Starts the handshake, and appends `ID | B | X | encrypted message | MAC` to `request`.
     pub(super) fn begin(
-        backend: Backend,
+        backend: CipherBackend,
         exchange: Exchange,
         relay: &RelayKeys,
         verification: &'static [u8],
@@ -61,9 +61,9 @@ impl NtorV3 {
     /// `yx` is the secret that is shared with `Y`.
     pub(super) fn finish(
         &self,
-        backend: Backend,
+        backend: CipherBackend,
         reply: &[u8],
-        yx: &Secret,
+        yx: &KeyBytes,
         keys: &mut [u8],
     ) -> Result<Vec<u8>, HandshakeError> {
         let (y, rest) = reply.split_first_chunk::<32>().ok_or(HandshakeError::Malformed)?;
@@ -102,7 +102,7 @@ fn length(bytes: &[u8]) -> [u8; 8] {
 
 /// Returns the hash of `ENCAP(PROTOID | ":" | tweak)` and the parts, for each tweak.
 fn hash<const BYTES: usize, const TWEAKS: usize>(
-    backend: Backend,
+    backend: CipherBackend,
     function: HashFunction,
     tweaks: [&str; TWEAKS],
     parts: &[&[u8]],

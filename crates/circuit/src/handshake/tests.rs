@@ -14,7 +14,7 @@ fn array<const N: usize>(bytes: &[u8]) -> [u8; N] {
 }
 
 /// Returns the secret that is shared with the key of a reply, or zeros.
-fn shared_with(exchange: &Exchange, reply: &[u8]) -> Secret {
+fn shared_with(exchange: &Exchange, reply: &[u8]) -> KeyBytes {
     let KeyPair { secret, public } = exchange.pair_with(reply.first_chunk().unwrap_or(&[0; 32]));
     agree(secret, public).unwrap_or_default()
 }
@@ -83,11 +83,17 @@ fn ntor_v3_gives_the_test_vector() {
     };
     let exchange = Exchange::new(array(&secret).into(), &relay.ntor_key).expect("a good key");
     let (mut request, mut keys) = (Vec::new(), [0; 160]);
-    let state =
-        NtorV3::begin(Backend::detect(), exchange, &relay, b"xyzzy", b"hello world", &mut request);
+    let state = NtorV3::begin(
+        CipherBackend::detect(),
+        exchange,
+        &relay,
+        b"xyzzy",
+        b"hello world",
+        &mut request,
+    );
     assert_eq!(request, expected_request);
     let finish = |reply: &[u8], keys: &mut [u8]| {
-        state.finish(Backend::detect(), reply, &shared_with(&state.exchange, reply), keys)
+        state.finish(CipherBackend::detect(), reply, &shared_with(&state.exchange, reply), keys)
     };
     assert_eq!(finish(&reply, &mut keys), Ok(b"Hola Mundo".to_vec()));
     assert_eq!(keys[..], expected_keys);
@@ -114,7 +120,7 @@ fn a_request_has_its_type_and_length_and_a_reply_of_any_length_is_checked() {
             assert_eq!(request.len(), 5 + usize::from(length));
             assert_eq!(request.len(), 1 + kind.request_bytes());
             let reply = vec![9; reply_bytes];
-            let layer = handshake.expect("a good key").finish(Backend::detect(), &reply, 31);
+            let layer = handshake.expect("a good key").finish(CipherBackend::detect(), &reply, 31);
             assert_eq!(layer.err(), Some(error));
         }
     }

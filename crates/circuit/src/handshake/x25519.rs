@@ -8,34 +8,34 @@ use curve25519_dalek::MontgomeryPoint;
 use zeroize::Zeroizing;
 
 use super::error::HandshakeError;
-use crate::crypto::{Backend, KeyPair, are_equal};
+use crate::crypto::{CipherBackend, KeyPair, are_equal};
 
 /// A private key, a shared secret, or a key that is derived from a shared secret.
-pub(super) type Secret = Zeroizing<[u8; 32]>;
+pub(super) type KeyBytes = Zeroizing<[u8; 32]>;
 
 /// Our ephemeral key for one handshake, and its shared secret with the relay's onion key.
 pub(super) struct Exchange {
     /// `x`: our private key.
-    secret: Secret,
+    secret: KeyBytes,
     /// `X`: our public key.
     pub public: [u8; 32],
     /// `B`: the relay's onion key.
     pub onion_key: [u8; 32],
     /// `EXP(B, x)`: the secret shared with the onion key.
-    pub shared_secret: Secret,
+    pub shared_secret: KeyBytes,
 }
 
 impl Exchange {
-    pub(super) fn new(secret: Secret, onion_key: &[u8; 32]) -> Result<Self, HandshakeError> {
+    pub(super) fn new(secret: KeyBytes, onion_key: &[u8; 32]) -> Result<Self, HandshakeError> {
         let shared_secret = agree(&secret, onion_key)?;
         Ok(Self::with_shared_secret(secret, onion_key, shared_secret))
     }
 
     /// [`Self::new`], if the agreement with the onion key is already computed.
     pub(super) fn with_shared_secret(
-        secret: Secret,
+        secret: KeyBytes,
         onion_key: &[u8; 32],
-        shared_secret: Secret,
+        shared_secret: KeyBytes,
     ) -> Self {
         Self { public: public_key(&secret), secret, onion_key: *onion_key, shared_secret }
     }
@@ -47,7 +47,7 @@ impl Exchange {
 }
 
 /// Returns the shared secret of each pair. The caller passes each to [`nonzero`].
-pub(super) fn agree_all(backend: Backend, pairs: &[KeyPair<'_>]) -> Zeroizing<Vec<[u8; 32]>> {
+pub(super) fn agree_all(backend: CipherBackend, pairs: &[KeyPair<'_>]) -> Zeroizing<Vec<[u8; 32]>> {
     let mut shared = Zeroizing::new(vec![[0; 32]; pairs.len()]);
     let mut done = 0;
     while let count @ 1.. = backend.agree_together(&pairs[done..], &mut shared[done..]) {
@@ -60,11 +60,11 @@ pub(super) fn agree_all(backend: Backend, pairs: &[KeyPair<'_>]) -> Zeroizing<Ve
 }
 
 /// Refuses a shared secret of zero, which results from a public key of small order.
-pub(super) fn nonzero(shared: &[u8; 32]) -> Result<Secret, HandshakeError> {
+pub(super) fn nonzero(shared: &[u8; 32]) -> Result<KeyBytes, HandshakeError> {
     if are_equal(shared, &[0; 32]).into() {
         Err(HandshakeError::WeakKey)
     } else {
-        Ok(Secret::new(*shared))
+        Ok(KeyBytes::new(*shared))
     }
 }
 
@@ -78,12 +78,12 @@ pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
 
 /// Returns the shared secret of the private key `secret` and the public key `point`. Fails if it is
 /// zero.
-pub(super) fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<Secret, HandshakeError> {
+pub(super) fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<KeyBytes, HandshakeError> {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     if let Some(key) = graviola_key(secret) {
         let point = graviola::key_agreement::x25519::PublicKey::from_array(point);
         let shared = key.diffie_hellman(&point).map_err(|_| HandshakeError::WeakKey)?;
-        return Ok(Secret::new(shared.0));
+        return Ok(KeyBytes::new(shared.0));
     }
     agree_portably(secret, point)
 }
@@ -92,8 +92,8 @@ pub(super) fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<Secret, Hands
 pub(super) fn agree_portably(
     secret: &[u8; 32],
     point: &[u8; 32],
-) -> Result<Secret, HandshakeError> {
-    nonzero(&Secret::new(MontgomeryPoint(*point).mul_clamped(*secret).0))
+) -> Result<KeyBytes, HandshakeError> {
+    nonzero(&KeyBytes::new(MontgomeryPoint(*point).mul_clamped(*secret).0))
 }
 
 /// Converts a private key for `graviola`. Returns `None` on a processor on which `graviola` would

@@ -12,11 +12,11 @@ use rustbalance_types::clock;
 
 use super::{BATCH_CELLS, PERIOD_BYTES};
 use crate::cell::{self, BODY_AT, Cell};
-use crate::crypto::{self, Backend, RelayLayer, Run, Tag, VirtualHop};
+use crate::crypto::{self, CipherBackend, RelayLayer, Run, Tag, VirtualHop};
 use crate::handshake::{self, HandshakeKind, RelayKeys};
 use crate::message::{Message, command};
 use crate::{
-    ClientArrival, Event, Hop, LinkKey, NativeEngine, Parameters, Rendezvous, StreamKey,
+    ClientArrival, EngineEvent, Hop, LinkKey, NativeEngine, Parameters, Rendezvous, StreamKey,
     VegasParameters,
 };
 
@@ -50,7 +50,7 @@ impl FarCircuit {
     pub(super) fn build(
         engine: &mut NativeEngine,
         link: LinkKey,
-        backend: Backend,
+        backend: CipherBackend,
         relay_count: u8,
     ) -> Option<(FarCircuit, StreamKey)> {
         let now = clock::now();
@@ -94,7 +94,7 @@ impl FarCircuit {
         let begin = Message { command: command::BEGIN, stream: STREAM_ID, data: b":80\0" };
         engine.receive(link, &[far.client_cell(&begin)], now);
         let stream = std::iter::from_fn(|| engine.poll_event()).find_map(|event| match event {
-            Event::Begin { stream, .. } => Some(stream),
+            EngineEvent::Begin { stream, .. } => Some(stream),
             _ => None,
         })?;
         engine.accept(stream, now).ok()?;
@@ -137,7 +137,12 @@ impl FarCircuit {
     }
 
     /// Adds a relay, and returns its answer to the handshake `request`: CREATED2 or EXTENDED2.
-    fn add_relay(&mut self, backend: Backend, secret: &[u8; 32], request: &[u8]) -> Option<Cell> {
+    fn add_relay(
+        &mut self,
+        backend: CipherBackend,
+        secret: &[u8; 32],
+        request: &[u8],
+    ) -> Option<Cell> {
         let request = &request[HANDSHAKE_AT..];
         let (reply, keys) =
             handshake::answer_ntor(secret, &self.rng.random::<[u8; 32]>(), request)?;

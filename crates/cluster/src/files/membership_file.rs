@@ -99,7 +99,7 @@ impl MembershipFile {
             // Write on another thread, so that a slow disk delays no heartbeat.
             let file = Arc::clone(self);
             if let Ok(Err(error)) = crate::blocking::run(move || file.flush()).await {
-                if let Some(more) = failures.say() {
+                if let Some(more) = failures.allow() {
                     tracing::warn!("{error}: a restart would forget a change of the members{more}");
                 }
                 tokio::time::sleep(Duration::from_millis(VAULT_POLL_MS)).await;

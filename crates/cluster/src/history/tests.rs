@@ -38,7 +38,8 @@ struct ObservedCluster {
 impl ObservedCluster {
     fn new(level: RouletteLevel) -> ObservedCluster {
         let epoch = Duration::from_secs(600);
-        let rules = Rules { level, draw: 2, epoch, standby: 2, replaces: true, swaps_per_hour: 12 };
+        let rules =
+            Rules { level, draw: Some(2), epoch, standby: 2, replaces: true, swaps_per_hour: 12 };
         let mut cluster = ObservedCluster {
             rules,
             scheduler: Scheduler::new(rules),
@@ -69,7 +70,7 @@ impl ObservedCluster {
     fn draw(&mut self, machine: u8, reason: Reason) {
         let epoch = self.state.selection().epoch + 1;
         let named = vec![Name32([machine; 32])];
-        self.select(Selection { epoch, named, ..Selection::default() }, Some(reason));
+        self.select(Selection { epoch, published: named, ..Selection::default() }, Some(reason));
     }
 
     fn poll(&mut self) -> Vec<SelectionEvent> {
@@ -100,7 +101,7 @@ impl ObservedCluster {
 
     /// Returns a published member other than member 1.
     fn published(&self) -> MemberId {
-        let ids = self.state.selection().named.iter().map(|machine| u64::from(machine.0[0]));
+        let ids = self.state.selection().published.iter().map(|machine| u64::from(machine.0[0]));
         ids.max().expect("two are published")
     }
 }

@@ -34,7 +34,7 @@ impl Member {
 
     /// Logs that member `id` is refused, at most once a minute.
     pub(super) fn warn_of_old_release(&self, id: MemberId) {
-        if let Some(more) = self.old_release_warnings.say() {
+        if let Some(more) = self.old_release_warnings.allow() {
             let state = self.log.current();
             let name = state.members().get(&id).map_or("unknown", |member| &member.name);
             tracing::warn!("node {name:?} is refused: {OLD_RELEASE}{more}");

@@ -85,7 +85,7 @@ impl Node {
         let mut timers = self.failure_timers.lock();
         let mut able = timers.poll(clock::boot_time(), state.selection(), sets.pool());
         // A machine that stops needs a successor at once, unless another published machine serves.
-        let named = &state.selection().named;
+        let named = &state.selection().published;
         let is_served = named.iter().any(|machine| sets.able.contains(machine));
         for machine in self.stopping_machines(state).filter(|machine| named.contains(machine)) {
             if is_served {
@@ -126,7 +126,7 @@ impl Node {
         let state = self.member.current();
         let members = state.machines();
         let now = clock::boot_time();
-        self.scheduler.lock().look(now, (state.selection(), &members), &mut rand::rng());
+        self.scheduler.lock().observe(now, state.selection(), &members, &mut rand::rng());
         self.observe_selection(&state);
     }
 
@@ -201,7 +201,7 @@ impl Node {
             let why_kept_before = scheduler.kept();
             let decided =
                 scheduler.decide(clock::boot_time(), state.selection(), pool, &mut rand::rng());
-            (why_kept_before, decided, scheduler.kept(), scheduler.is_put_off())
+            (why_kept_before, decided, scheduler.kept(), scheduler.is_postponed())
         };
         if is_postponed && !self.report(self.member.id()).is_draw_postponed {
             let lacking = state.members().values().filter(|node| !ready.contains(&node.machine));
@@ -225,7 +225,9 @@ impl Node {
         let Some(selection) = decided else { return };
         // While the last selection is still being uploaded, leave the change to a later call,
         // unless a published machine is dead or has no points.
-        if self.awaits_uploads() && state.selection().named.iter().all(|node| able.contains(node)) {
+        if self.awaits_uploads()
+            && state.selection().published.iter().all(|node| able.contains(node))
+        {
             return;
         }
         let services = &self.services_by_member();
@@ -266,7 +268,7 @@ impl Node {
     /// [`MemberError`]; nothing has changed then.
     pub async fn set_level(&self, level: RouletteLevel) -> Result<(), MemberError> {
         let state = self.member.current();
-        let selection = state.selection().at(level, self.waits.selection.level);
+        let selection = state.selection().with_level(level, self.waits.selection.level);
         self.commit_selection(&state, selection, None).await.map(drop)
     }
 
@@ -299,7 +301,7 @@ impl Node {
         let wait_max = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
         let change = self.observe_selection(&state).change;
         change.is_some_and(|(_, at)| clock::boot_time() < at + wait_max)
-            && members.get(&id).is_some_and(|member| selection.names(member.machine))
+            && members.get(&id).is_some_and(|member| selection.publishes(member.machine))
             && members.values().any(|member| selection.replaced.contains(&member.machine))
     }
 
@@ -310,14 +312,14 @@ impl Node {
         let MachineSets { mut able, flooded, points, .. } = self.machine_sets(&state);
         // A flood may stay on a machine of an earlier draw. That machine needs no successor, and
         // only closes its points.
-        if flooded.contains(&machine) && !state.selection().names(machine) {
+        if flooded.contains(&machine) && !state.selection().publishes(machine) {
             let mut selection = state.selection().clone();
             selection.replaced.push(machine);
             return self.commit_selection(&state, selection, None).await;
         }
         // A flooded machine is no standby. One that was just replaced may still be flooded.
         able.retain(|id| !flooded.contains(id));
-        let selection = state.selection().without(machine, (&able, &points), &mut rand::rng());
+        let selection = state.selection().replacing(machine, &able, &points, &mut rand::rng());
         let selection = selection.ok_or(MemberError::NoStandby)?;
         self.note_epoch_start();
         if !self.scheduler.lock().may_replace(clock::boot_time()) {
@@ -331,7 +333,8 @@ impl Node {
         let state = self.member.current();
         let (level, length) = self.waits.selection.level(state.selection());
         let epoch = self.observe_selection(&state).epoch;
-        let length = length.filter(|_| !state.selection().named.is_empty() && !self.is_put_off());
+        let length =
+            length.filter(|_| !state.selection().published.is_empty() && !self.is_put_off());
         // The scheduler lengthens each epoch by a random part, of at most a tenth.
         (level, length.zip(epoch).map(|(length, (_, since))| since + length.mul_f64(1.1)))
     }

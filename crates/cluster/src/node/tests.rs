@@ -308,8 +308,9 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
             state.members()[&one.node.member().id()].machine
         };
         let selection = |one: &Worker| one.node.member().current().selection().clone();
-        until("one stands by", || workers.iter().all(|one| selection(one).named.len() == 2)).await;
-        let named = |one: &&Worker| selection(one).names(machine(one));
+        until("one stands by", || workers.iter().all(|one| selection(one).published.len() == 2))
+            .await;
+        let named = |one: &&Worker| selection(one).publishes(machine(one));
         let [flooded, second] = Vec::from_iter(workers.iter().filter(named))[..] else {
             panic!("two are named")
         };

@@ -152,9 +152,9 @@ fn commands() -> Vec<Command> {
     let selection = Selection {
         level: Some(RouletteLevel::Calm),
         epoch: 4,
-        named: vec![machine(1)],
+        published: vec![machine(1)],
         next: vec![machine(2)],
-        played: vec![machine(1)],
+        drawn: vec![machine(1)],
         ..Selection::default()
     };
     vec![

@@ -251,7 +251,7 @@ fn any(random: &mut SmallRng, state: &State) -> Command {
             let expect = if random.random_bool(0.8) { changed } else { random.random() };
             Command::Select {
                 expect,
-                selection: Selection { named, ..Selection::default() },
+                selection: Selection { published: named, ..Selection::default() },
                 note: None,
             }
         }

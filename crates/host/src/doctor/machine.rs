@@ -81,10 +81,11 @@ fn ntp_sign() -> Option<&'static str> {
 /// Checks that the date is plausible, and that there is a `sign` of a running NTP client.
 fn clock(now: SystemTime, sign: Option<&str>) -> Finding {
     let year_2025 = UNIX_EPOCH + Duration::from_secs(1_735_689_600);
+    if now < year_2025 {
+        let text = "the date is before 2025 -> set the clock, and run NTP";
+        return finding(Grade::Fail, "clock", text);
+    }
     match sign {
-        _ if now < year_2025 => {
-            finding(Grade::Fail, "clock", "the date is before 2025 -> set the clock, and run NTP")
-        }
         Some(sign) => finding(
             Grade::Ok,
             "clock",

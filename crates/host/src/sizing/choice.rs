@@ -44,7 +44,7 @@ pub struct ConfiguredCount {
 impl ConfiguredCount {
     /// Copies the values from `[turbo]`. `daemons` is the configured number of C tor daemons, if
     /// the choice is a number of daemons.
-    pub fn of(turbo: impl Into<TurboCount>, daemons: Option<u16>) -> ConfiguredCount {
+    pub(crate) fn of(turbo: impl Into<TurboCount>, daemons: Option<u16>) -> ConfiguredCount {
         let TurboCount { enabled, instances } = turbo.into();
         ConfiguredCount { enabled, instances, daemons }
     }

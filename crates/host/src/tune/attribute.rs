@@ -31,7 +31,7 @@ const IRQBALANCE_PROCESS: &str = "irqbalance";
 
 /// A place on the machine that holds one value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Attribute {
+pub(crate) enum Attribute {
     /// A file in `/proc` or `/sys`, by its path.
     File(String),
     /// The list of CPUs to which irqbalance must not assign interrupts.

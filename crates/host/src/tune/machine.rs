@@ -62,7 +62,7 @@ pub struct Machine {
 
 /// A network card.
 #[derive(Clone, Debug)]
-pub struct Card {
+pub(crate) struct Card {
     /// The interface name.
     pub name: String,
     /// The IRQ numbers of the card's MSI interrupts.
@@ -128,12 +128,12 @@ impl Machine {
     }
 
     /// Like [`Machine::read`], but returns `None` on any error.
-    pub fn try_read(&self, path: &str) -> Option<String> {
+    pub(crate) fn try_read(&self, path: &str) -> Option<String> {
         self.read(path).ok()
     }
 
     /// Returns the names in a directory, sorted. Trailing numbers sort numerically.
-    pub fn list_directory(&self, directory: &str) -> Vec<String> {
+    pub(crate) fn list_directory(&self, directory: &str) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(self.path(directory)) else { return Vec::new() };
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut names: Vec<String> = names.collect();
@@ -163,7 +163,7 @@ impl Machine {
     }
 
     /// Whether a process with this name is running.
-    pub fn is_running(&self, program: &str) -> bool {
+    pub(crate) fn is_running(&self, program: &str) -> bool {
         let is_number = |name: &String| name.bytes().all(|byte| byte.is_ascii_digit());
         let mut processes = self.list_directory("/proc").into_iter().filter(is_number);
         processes.any(|pid| self.try_read(&format!("/proc/{pid}/comm")).as_deref() == Some(program))

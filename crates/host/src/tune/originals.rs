@@ -92,9 +92,9 @@ fn remedy(error: &io::Error) -> &'static str {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Original {
     /// The attribute's name.
-    pub attribute: String,
+    pub(crate) attribute: String,
     /// The value before the first write.
-    pub before: String,
+    pub(crate) before: String,
     /// Every value that `tune` has written since, or was about to write. If the attribute has none
     /// of these values, something else has changed it.
     pub after: Vec<String>,
@@ -210,7 +210,7 @@ impl Originals {
 
     /// Records, in memory, that `attribute` is being changed from `before` to `after`. If the
     /// attribute already has an original, that one is kept and `before` is ignored.
-    pub fn record_write(&mut self, attribute: &str, before: &str, after: &str) {
+    pub(crate) fn record_write(&mut self, attribute: &str, before: &str, after: &str) {
         self.contents.refused.retain(|refused| refused != attribute);
         let original =
             self.contents.originals.iter_mut().find(|original| original.attribute == attribute);
@@ -231,7 +231,7 @@ impl Originals {
     }
 
     /// Forgets the original of `attribute`, once nothing is left to restore there.
-    pub fn forget(&mut self, attribute: &str) {
+    pub(crate) fn forget(&mut self, attribute: &str) {
         self.contents.originals.retain(|original| original.attribute != attribute);
     }
 
@@ -240,7 +240,7 @@ impl Originals {
     ///
     /// # Errors
     /// [`OriginalsError::Io`].
-    pub fn save(&mut self) -> Result<(), OriginalsError> {
+    pub(crate) fn save(&mut self) -> Result<(), OriginalsError> {
         if self.contents == self.on_disk {
             return Ok(());
         }
@@ -261,7 +261,7 @@ impl Originals {
 
     /// Called at the end of a rollback. If no original is left to restore, also forgets which
     /// values the kernel has refused.
-    pub fn clear_refusals_if_empty(&mut self) {
+    pub(crate) fn clear_refusals_if_empty(&mut self) {
         if self.contents.originals.is_empty() {
             self.contents.refused.clear();
         }

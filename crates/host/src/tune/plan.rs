@@ -79,17 +79,17 @@ pub struct PlanLine {
 #[derive(Clone, Debug)]
 pub struct Change {
     /// The attribute to write.
-    pub attribute: Attribute,
+    pub(crate) attribute: Attribute,
     pub(crate) notation: Notation,
     /// The current value, formatted for writing to the attribute.
-    pub before: String,
+    pub(crate) before: String,
     /// The new value, in the same format.
     pub after: String,
 }
 
 impl PlanLine {
     /// Creates a line for an attribute of `setting`, without a current value and without a change.
-    pub fn of(
+    pub(crate) fn of(
         setting: &Setting,
         attribute: &Attribute,
         step: TuneStep,

@@ -26,7 +26,7 @@ const BUILT_IN_FILES: &[(&str, &str)] = &[
 /// The kind of thing that a setting changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum SettingKind {
+pub(crate) enum SettingKind {
     /// The sysctl that has the setting's name.
     #[default]
     Sysctl,
@@ -80,7 +80,7 @@ pub(crate) enum Unit {
 
 /// One checked `[[setting]]` of the profile.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub(crate) struct Setting {
     /// The setting's name. For a sysctl, this is the sysctl's name.
     pub name: String,
     /// The kind of thing that the setting changes.
@@ -108,7 +108,7 @@ pub struct Setting {
 #[derive(Clone, Debug)]
 pub struct Profile {
     /// The settings.
-    pub settings: Vec<Setting>,
+    pub(crate) settings: Vec<Setting>,
 }
 
 /// A profile's file as parsed from TOML, before its settings are checked.

@@ -9,7 +9,7 @@ use crate::topology::parse_list;
 
 /// The value of a kernel setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub(crate) enum Value {
     /// One number, or several in a row.
     Numbers(Vec<u64>),
     /// A word.

@@ -17,7 +17,8 @@ use rustbalance_runtime::ring::pool;
 use rustbalance_runtime::time;
 
 use self::forwarding::Forwarding;
-use super::parties::{LinkParties, PortState};
+use super::engine_queues::PortState;
+use super::parties::LinkParties;
 use crate::creates::FirstHopObserver;
 use crate::limits;
 use crate::multiplexer::Multiplexer;
@@ -76,9 +77,9 @@ impl LinkConnection {
         port: &Arc<PortState>,
         padding_range: (Duration, Duration),
     ) -> Option<u32> {
-        let has_room = self.parties.ports.len() < limits::ENGINES_MAX;
+        let has_room = self.parties.engines.ports.len() < limits::ENGINES_MAX;
         self.last_port = self.last_port.checked_add(1).filter(|_| has_room)?;
-        self.parties.ports.insert(self.last_port, Arc::clone(port));
+        self.parties.engines.ports.insert(self.last_port, Arc::clone(port));
         self.multiplexer.take_over_padding(padding_range);
         Some(self.last_port)
     }
@@ -86,7 +87,7 @@ impl LinkConnection {
     /// Remove a port, and destroy its circuits.
     pub(super) fn detach(&mut self, port: u32) {
         let mut outgoing = Vec::new();
-        self.parties.ports.remove(&port);
+        self.parties.engines.ports.remove(&port);
         self.multiplexer.remove_engine(port, &mut outgoing, time::cached_now(), &mut self.parties);
         self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
     }

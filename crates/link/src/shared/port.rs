@@ -21,7 +21,7 @@ use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_runtime::current_core;
 use rustbalance_runtime::ring::pool;
 
-use super::parties::PortState;
+use super::engine_queues::PortState;
 use super::{PortMessage, SharedLink};
 use crate::limits;
 
@@ -158,7 +158,7 @@ impl LinkPort {
             connection.send_for_engine(self.number, batch);
             let task_has_work = !self.link.messages.is_empty()
                 || self.link.pipe_changed.load(Ordering::SeqCst)
-                || connection.parties.has_ports_to_wake();
+                || connection.parties.engines.has_ports_to_wake();
             // A direct send costs no credit, unless the engine has to wait: for room in the socket,
             // or for the link's task to do its pending work.
             if connection.stream.has_room() && !task_has_work {

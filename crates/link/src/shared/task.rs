@@ -148,7 +148,7 @@ impl LinkTask {
                 PortMessage::SentDirectly => {}
                 PortMessage::Detach => connection.detach(port),
             }
-            connection.parties.return_credit(port);
+            connection.parties.engines.return_credit(port);
             self.arti_sent_last = false;
         }
         cx.waker().wake_by_ref();
@@ -175,7 +175,7 @@ impl LinkTask {
             })
         });
         poll_timer(&mut self.turn_timer, cx, || {
-            let turns = budget.take_turns().map(|port| connection.parties.give_turn(port));
+            let turns = budget.take_turns().map(|port| connection.parties.engines.give_turn(port));
             (turns.count() > 0).then(|| time::cached_now() + Duration::from_millis(limits::TURN_MS))
         });
     }
@@ -261,7 +261,7 @@ impl LinkTask {
             drop(pipe);
             reader.into_iter().for_each(Waker::wake);
         }
-        parties.wake_engines() && !self.is_pipe_full
+        parties.engines.wake() && !self.is_pipe_full
     }
 }
 
@@ -307,7 +307,7 @@ impl Drop for LinkTask {
         }
         self.deliver(&mut connection.parties);
         self.link.is_closed.store(true, Ordering::SeqCst);
-        connection.parties.ports.values().for_each(|port| port.engine_waker.wake_by_ref());
+        connection.parties.engines.ports.values().for_each(|port| port.engine_waker.wake_by_ref());
         let mut pipe = self.link.pipe.lock();
         pipe.end = Some(self.end);
         let waiting = [pipe.reader.take(), pipe.writer.take()];

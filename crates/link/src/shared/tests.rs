@@ -210,8 +210,12 @@ fn an_engine_that_takes_nothing_stops_the_reading_and_loses_no_cell() {
         let (link, _pipe, _relay) = link_to(SUITES[0], flood).await;
         let port = attach(&link).await;
         port.send(numbered(1, 0).to_vec());
-        let is_stopped =
-            || link.connection.lock().as_ref().is_some_and(|open| open.parties.has_ports_to_wake());
+        let is_stopped = || {
+            link.connection
+                .lock()
+                .as_ref()
+                .is_some_and(|open| open.parties.engines.has_ports_to_wake())
+        };
         until(is_stopped).await;
         let mut got = Vec::new();
         until(|| {
@@ -245,7 +249,7 @@ fn a_download_gets_the_last_credit_only_after_an_urgent_batch_or_in_its_turn() {
         assert!(!port.has_room(), "other engines have used the budget up");
         link.budget.note_dequeued(BUDGET_BYTES_MAX);
         for number in link.budget.take_turns() {
-            link.with_connection(|open| open.parties.give_turn(number));
+            link.with_connection(|open| open.parties.engines.give_turn(number));
         }
         assert!(port.has_room());
         port.send(numbered(3, 1).to_vec());

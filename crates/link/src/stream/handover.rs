@@ -40,8 +40,11 @@ impl LinkStream {
     /// Creates, on the calling data core, the stream of a link that the other process has opened to
     /// the relay at `peer`. `socket` is the unix socket to that process. `is_direct` marks a link
     /// for the one-hop circuits of single onion mode.
-    #[doc(hidden)]
-    pub fn inherit(socket: OwnedFd, peer: SocketAddr, is_direct: bool) -> io::Result<LinkStream> {
+    pub(crate) fn inherit(
+        socket: OwnedFd,
+        peer: SocketAddr,
+        is_direct: bool,
+    ) -> io::Result<LinkStream> {
         Ok(LinkStream {
             socket: LinkSocket::Ring(Socket::adopt(socket)?),
             record: current_group().map(|group| group.record_link(peer, is_direct)),
@@ -52,8 +55,7 @@ impl LinkStream {
     /// Creates a stream that is never connected. To give arti a link that is already open, the
     /// link's handshake is replayed to arti. During that replay, arti gets this stream in place of
     /// a new connection.
-    #[doc(hidden)]
-    pub fn placeholder(peer: SocketAddr) -> io::Result<LinkStream> {
+    pub(crate) fn placeholder(peer: SocketAddr) -> io::Result<LinkStream> {
         let socket = new_socket(peer, None)?;
         socket.set_nonblocking(true)?;
         let socket = match ring::current_remote_queue() {
@@ -64,8 +66,7 @@ impl LinkStream {
     }
 
     /// Returns the socket, which the caller may replace. Fails for a link of the control core.
-    #[doc(hidden)]
-    pub fn ring_socket(&mut self) -> io::Result<&mut Socket> {
+    pub(crate) fn ring_socket(&mut self) -> io::Result<&mut Socket> {
         match &mut self.socket {
             LinkSocket::Ring(socket) => Ok(socket),
             LinkSocket::Tokio(..) => Err(io::ErrorKind::Unsupported.into()),
@@ -73,8 +74,7 @@ impl LinkStream {
     }
 
     /// End the connection, even if another process still has a file descriptor for it.
-    #[doc(hidden)]
-    pub fn shut_down(&mut self) -> io::Result<()> {
+    pub(crate) fn shut_down(&mut self) -> io::Result<()> {
         socket2::SockRef::from(&*self.ring_socket()?).shutdown(Shutdown::Both)
     }
 }

@@ -22,7 +22,7 @@ const STATE_BYTES_MAX: usize = RECORD_DATA_BYTES_MAX + 256;
 const FATAL: u8 = 2;
 
 /// Encrypts (seals) and decrypts (opens) a link's records in place.
-pub struct RecordLayer {
+pub(crate) struct RecordLayer {
     sending: TrafficKeys,
     /// The receiving direction, or its first error, after which no record is decrypted.
     receiving: Result<RecordOpener, RecordError>,
@@ -71,7 +71,7 @@ impl RecordLayer {
 
     /// Serialize the state, so that another process can continue the connection; `None` if the
     /// connection has ended. The bytes hold the traffic secrets, and may be imported only once.
-    pub fn export(self) -> Option<Zeroizing<Vec<u8>>> {
+    pub(crate) fn export(self) -> Option<Zeroizing<Vec<u8>>> {
         let mut state = Zeroizing::new(Vec::with_capacity(STATE_BYTES_MAX));
         state.push(STATE_VERSION);
         self.sending.export(&mut state);
@@ -80,7 +80,7 @@ impl RecordLayer {
     }
 
     /// Restore a state from [`Self::export`]; `None` if the bytes are malformed.
-    pub fn import(state: &[u8]) -> Option<RecordLayer> {
+    pub(crate) fn import(state: &[u8]) -> Option<RecordLayer> {
         let mut state = Reader::from_slice(state.strip_prefix(&[STATE_VERSION])?);
         let sending = TrafficKeys::import(&mut state)?;
         let receiving = Ok(RecordOpener::import(&mut state)?);

@@ -143,7 +143,7 @@ pub(super) fn can_side_serve(service: &ServiceShared) -> bool {
         let state = service.serving.lock();
         state.stops_all(ServingStep::Backend) || state.stops_all(ServingStep::Guards)
     };
-    !fails_here || service.service.best_percent_elsewhere() > 0
+    !fails_here || service.service.table.best_percent_elsewhere() > 0
 }
 
 /// Returns the part of `node` on its side, if it misses a machine or a publisher.
@@ -182,33 +182,32 @@ impl LocalNode {
             _ if self.is_ending() => return Some(Reason::NotDrawn),
             MembershipStage::Gathering => true,
             MembershipStage::Member(node) if !node.is_publisher() => {
-                let steps_in =
-                    node.lacks_publisher() && service.service.publish_right.is_unpublished();
+                let steps_in = node.lacks_publisher() && service.service.permit.is_unpublished();
                 return (!steps_in).then_some(Reason::NotDrawn);
             }
             MembershipStage::Member(node) => {
                 role_of_member(&node, service) == Some(PartitionRole::Prober)
             }
         };
-        (needs_probe && !service.service.publish_right.is_unpublished()).then_some(Reason::Alone)
+        (needs_probe && !service.service.permit.is_unpublished()).then_some(Reason::Alone)
     }
 
     /// Grant a service's publish permit if the cluster lets this node publish. Otherwise withhold
     /// the permit, and record why.
     pub(super) fn set_permit(&self, service: &ServiceShared) {
         let reason = self.why_no_permit(service);
-        let permit = &service.service.publish_right;
+        let permit = &service.service.permit;
         // Withhold for the new reason first, so that the permit is never granted in between.
         if let Some(reason) = reason {
             let is_unable = reason == Reason::Alone && !can_side_serve(service);
             let message =
                 is_unable.then_some(UNABLE_SIDE).or_else(|| self.rejoining_message(reason));
-            permit.withhold_with(reason, message);
+            permit.withhold(reason, message);
         }
         let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
         // Clear each of these reasons, except the one that applies now.
         let cleared = reasons.into_iter().filter(|candidate| Some(*candidate) != reason);
-        cleared.for_each(|reason| permit.give_back(reason));
+        cleared.for_each(|reason| permit.clear(reason));
     }
 
     /// Returns the message for a process that is about to rejoin its cluster. The usual message of

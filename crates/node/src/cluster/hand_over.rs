@@ -34,7 +34,8 @@ impl Cluster {
     pub async fn hand_over(&self) {
         let Some(local_node) = &self.0 else { return };
         local_node.hands_over.store(true, Ordering::Relaxed);
-        let has_other = |shared: &Arc<ServiceShared>| shared.service.do_hsdirs_list_another_node();
+        let has_other =
+            |shared: &Arc<ServiceShared>| shared.service.table.do_hsdirs_list_another_node();
         while self.can_hand_over() && !local_node.configured_services().iter().all(has_other) {
             runtime::sleep(POLL).await;
         }

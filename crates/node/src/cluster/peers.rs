@@ -48,9 +48,9 @@ fn follow_accepted_points(
     let leaves = |id: &MemberId| {
         node.is_some_and(|node| node.report(*id).cannot_publish == Some(Unable::Leaves))
     };
-    service.service.set_peer_stopping(peers.keys().any(leaves));
+    service.service.table.set_peer_stopping(peers.keys().any(leaves));
     let accepted = peers.keys().filter_map(reported).flatten();
-    service.service.set_accepted_points_of_peers(accepted.collect());
+    service.service.table.set_accepted_points_of_peers(accepted.collect());
 }
 
 /// Passes the other nodes' efforts of proof of work to the service, and returns the highest. A
@@ -83,7 +83,7 @@ impl LocalNode {
     ) -> Option<String> {
         let is_selected =
             |node: &Node| selection::is_selected(&node.member().current(), node.member().id());
-        service.service.set_selected_here(node.is_none_or(is_selected));
+        service.service.table.set_selected_here(node.is_none_or(is_selected));
         let peers = node.map(Node::live_peers).unwrap_or_default();
         let state = node.map(|node| node.member().current());
         self.warn_if_alone(service, peers.values());
@@ -97,7 +97,7 @@ impl LocalNode {
         follow_accepted_points(service, node, &peers);
         let comparison = self.compare_protections(service, node, &peers);
         let terms = protections::descriptor_terms(&service.service, &comparison, effort);
-        service.service.set_cluster_terms(terms);
+        service.service.table.set_cluster_terms(terms);
         // Leave out the nodes whose protections are weaker than those of the others.
         let protections_of = |id| node.and_then(|node| protections::of_member(node, id, service));
         offers.retain(|id, _| !comparison.is_left_out(protections_of(*id)));
@@ -105,7 +105,7 @@ impl LocalNode {
             let stays =
                 offers.get(id).is_some_and(|(_, served)| served.instances == peer.instances);
             if !stays {
-                service.service.remove_external(&peer.external);
+                service.service.table.remove_external(&peer.external);
             }
             stays
         });
@@ -122,14 +122,14 @@ impl LocalNode {
                 let label = record.map_or_else(|| id.to_string(), |member| member.name.clone());
                 let weight = served.instances.max(1);
                 let config = ExternalConfig { engine: Engine::Node, label, address: None, weight };
-                let external = service.service.add_external(config);
+                let external = service.service.table.add_external(config);
                 PeerNode { external, instances: served.instances, last_report: Serves::default() }
             });
             let external = &peer.external;
             // Apply the selection before the points are set: the points of a node that is not
             // selected must not wake the publisher.
             let is_selected = node.is_none_or(|node| selection::is_peer_selected(node, id));
-            service.service.set_external_selected(external, is_selected);
+            service.service.table.set_external_selected(external, is_selected);
             if Arc::ptr_eq(&peer.last_report, report) {
                 continue;
             }
@@ -137,8 +137,8 @@ impl LocalNode {
             // The value is a SENDME increment, but only its presence matters: every node takes the
             // real increment from the consensus.
             let congestion_control = served.congestion_control.then_some(NonZeroU8::MIN);
-            service.service.set_external_points(external, points, congestion_control);
-            service.service.set_external_percent(external, served.percent);
+            service.service.table.set_external_points(external, points, congestion_control);
+            service.service.table.set_external_percent(external, served.percent);
             peer.last_report = Arc::clone(report);
         }
         comparison.difference()

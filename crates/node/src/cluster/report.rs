@@ -37,7 +37,7 @@ impl LocalNode {
         self.remember_protections(node);
         // These points are in descriptors that HSDirs have accepted from this node.
         let accepted_points = |service: &Arc<ServiceShared>| {
-            (service.onion.clone(), service.service.accepted_points())
+            (service.onion.clone(), service.service.table.accepted_points())
         };
         node.note_accepted_points(services.iter().map(accepted_points).collect());
         self.point_recipients.lock().follow(&self.vault.known_machines(), services);
@@ -51,7 +51,7 @@ impl LocalNode {
             serves.iter_mut().for_each(|served| served.percent = 0);
         }
         node.note_serves(serves);
-        let clients = services.iter().map(|shared| shared.service.open_circuits() as u64);
+        let clients = services.iter().map(|shared| shared.service.table.open_circuits() as u64);
         node.member().note_clients(clients.sum());
         let lacks_keys = !self.keys.services_without_keys().is_empty();
         let unable = if hands_over {
@@ -80,13 +80,13 @@ pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
         // A standby node has just replaced this node, whose points are about to close. They cannot
         // replace another node's points, so ask for 0 % of the points in the descriptors.
         _ if selection::is_closing_points(service) => {
-            OwnPoints { percent: 0, ..service.service.own_points() }
+            OwnPoints { percent: 0, ..service.service.table.own_points() }
         }
         // A node keeps its share while it hears no other one, but must not seem to serve.
         _ if service.serving.lock().stops_all(ServingStep::Backend) => {
-            OwnPoints { percent: 0, ..service.service.own_points() }
+            OwnPoints { percent: 0, ..service.service.table.own_points() }
         }
-        _ => service.service.own_points(),
+        _ => service.service.table.own_points(),
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
     // that the publisher has no directory, and the cluster would drop this node's points.
     let is_offline =
         serving::lacks_directory(service, &publisher) || state.stops_all(ServingStep::Guards);
-    let permit = &service.service.publish_right;
+    let permit = &service.service.permit;
     let is_recent = |at: Instant| clock::since(at).as_secs() < limits::CLUSTER_DISK_SECONDS;
     if is_offline {
         Some(Unable::Offline)
@@ -124,7 +124,11 @@ fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
         instances: status::reported_instances(service, offered.instances),
         // A node with weaker protections than the others is left out of the descriptors. It reports
         // 0 %, so that the other nodes neither select it nor send it clients.
-        percent: if service.service.cluster_terms().is_left_out { 0 } else { offered.percent },
+        percent: if service.service.table.cluster_terms().is_left_out {
+            0
+        } else {
+            offered.percent
+        },
         congestion_control: offered.congestion_control,
         usual_introductions: hydra.rounded_baseline(service),
         accepted: service.peer_state.accepted_selection(),
@@ -158,7 +162,7 @@ fn publishable(
 fn can_sign(service: &ServiceShared) -> bool {
     // `live` has the time periods that are published now. They are unknown without a Tor directory.
     let has_directory = service.publisher.borrow().live.is_some();
-    has_directory && !service.service.publish_right.is_withheld(Reason::NoKeys)
+    has_directory && !service.service.permit.is_withheld(Reason::NoKeys)
 }
 
 /// Whether both the relays and another node report that this machine's clock is slow. Both must

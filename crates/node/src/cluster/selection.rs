@@ -30,7 +30,7 @@ use crate::registry::ServiceShared;
 
 /// Whether a member is selected.
 pub(super) fn is_selected(state: &State, id: MemberId) -> bool {
-    state.members().get(&id).is_none_or(|member| state.selection().names(member.machine))
+    state.members().get(&id).is_none_or(|member| state.selection().publishes(member.machine))
 }
 
 /// The selection rules from `[cluster.roulette]` and `[cluster.hydra]`.
@@ -41,7 +41,7 @@ pub(super) fn rules(config: &ClusterConfig) -> Rules {
     let epoch = config.roulette.epoch;
     Rules {
         level: config.roulette.level,
-        draw: config.roulette.draw.map_or(Rules::DRAW_AUTO, usize::from),
+        draw: config.roulette.draw.map(usize::from),
         epoch,
         standby: match config.hydra.mode {
             HydraMode::Off => 0,
@@ -57,8 +57,8 @@ pub(super) fn rules(config: &ClusterConfig) -> Rules {
 pub(super) fn is_peer_selected(node: &Node, id: MemberId) -> bool {
     let state = node.member().current();
     match state.members().get(&id) {
-        Some(member) => state.selection().names(member.machine),
-        None => state.selection().named.is_empty(),
+        Some(member) => state.selection().publishes(member.machine),
+        None => state.selection().published.is_empty(),
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn standing(cluster: Option<(&Node, &State)>, mode: HydraMode) -> Nod
     let is_auto = mode == HydraMode::Auto;
     match member.map(|member| member.machine) {
         None => NodeStanding::Independent,
-        Some(machine) if selection.names(machine) => NodeStanding::Selected,
+        Some(machine) if selection.publishes(machine) => NodeStanding::Selected,
         Some(machine) if selection.replaced.contains(&machine) => {
             NodeStanding::Replaced { is_auto }
         }
@@ -84,8 +84,13 @@ pub(super) fn standing(cluster: Option<(&Node, &State)>, mode: HydraMode) -> Nod
 /// The points stay open if descriptors still lead clients to this node (`is_found_here`).
 pub(super) fn is_closing_points(service: &ServiceShared) -> bool {
     service.peer_state.is_just_replaced(clock::now())
-        && !service.service.is_found_here()
-        && service.service.local_instances().iter().any(|local| local.role() == Role::Replaced)
+        && !service.service.table.is_found_here()
+        && service
+            .service
+            .table
+            .local_instances()
+            .iter()
+            .any(|local| local.role() == Role::Replaced)
 }
 
 /// Record whether the descriptors at the HSDirs still list this node, and retire this node's points
@@ -97,18 +102,19 @@ pub(super) fn follow_hsdirs(
 ) {
     let Some((node, state)) = cluster else { return service.peer_state.note_hsdirs(None, false) };
     let selection = state.selection();
-    // `last_round` is the log index at which descriptors were last announced. `named_since` is the
-    // log index at which the set of selected nodes last changed.
+    // `last_round` is the log index at which descriptors were last announced. `published_since` is
+    // the log index at which the set of selected nodes last changed.
     let hsdirs_have_selection = || {
         let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
-        last_round > selection.named_since && node.is_accepted(&service.onion, selection.changed)
+        last_round > selection.published_since
+            && node.is_accepted(&service.onion, selection.changed)
     };
     // `Leaving`: HSDirs may still have descriptors with this node's points. `Left`: HSDirs have
     // accepted descriptors without those points. Even new descriptors list this node
     // (`is_found_here`) if no selected node has points.
     let visibility = if is_selected(state, node.member().id()) {
         Visibility::Selected
-    } else if hsdirs_have_selection() && !service.service.is_found_here() {
+    } else if hsdirs_have_selection() && !service.service.table.is_found_here() {
         Visibility::Left
     } else {
         Visibility::Leaving
@@ -124,7 +130,7 @@ pub(super) fn follow_hsdirs(
             "this node's turn is over: its published introduction points close in {} s",
             delay.as_secs()
         );
-        service.service.retire_points(clock::now() + delay);
+        service.service.table.retire_points(clock::now() + delay);
     }
 }
 
@@ -139,7 +145,9 @@ fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
     let own_descriptors = &publisher.descriptors;
     let is_done = |descriptor: &LiveDescriptor| {
         descriptor.is_accepted()
-            && descriptor.named().all(|instance| service.service.is_machine_selected(instance))
+            && descriptor
+                .named()
+                .all(|instance| service.service.table.is_machine_selected(instance))
     };
     let mut latest =
         publisher.live_keys.iter().filter_map(|key| state.published().of(Name32(*key)));
@@ -162,7 +170,7 @@ impl LocalNode {
         let accepted = async {
             // The swap of a node that is not published changes no descriptor.
             let state = states.wait_for(|state| state.last() >= index).await;
-            let index = state.map_or(index, |state| index.min(state.selection().named_since));
+            let index = state.map_or(index, |state| index.min(state.selection().published_since));
             while !self.has_announced_after(&node, index, |onion| node.is_accepted(onion, index)) {
                 tokio::time::sleep(POLL).await;
             }
@@ -244,12 +252,13 @@ impl LocalNode {
         let state = node.member().current();
         let selection = state.selection();
         let (level, next_draw) = node.level();
-        let selected = state.members().values().filter(|member| selection.names(member.machine));
+        let selected =
+            state.members().values().filter(|member| selection.publishes(member.machine));
         let mut status = RouletteStatus::default();
         status.level = level;
         status.state = match level {
             RouletteLevel::Off => RouletteState::Off,
-            _ if selection.named.is_empty() => RouletteState::PoolTooSmall,
+            _ if selection.published.is_empty() => RouletteState::PoolTooSmall,
             // The next epoch is postponed until enough nodes can be drawn, and can agree on
             // that.
             _ if node.is_put_off() || !node.has_quorum() => RouletteState::PutOff,

@@ -39,7 +39,7 @@ fn sharing_of(service: &ServiceShared) -> SharingService {
     let reaches_tor = why_unable_to_publish(service) != Some(Unable::Offline);
     let role = if is_locked(service) {
         ClosingRole::Locked
-    } else if reaches_tor && service.service.is_found_here() && can_side_serve(service) {
+    } else if reaches_tor && service.service.table.is_found_here() && can_side_serve(service) {
         ClosingRole::Published
     } else {
         ClosingRole::Unpublished

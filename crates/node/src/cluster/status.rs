@@ -45,11 +45,11 @@ pub(super) fn reported_instances(service: &ServiceShared, with_points: u16) -> u
     if with_points > 0 {
         return with_points;
     }
-    let locals = service.service.local_instances();
+    let locals = service.service.table.local_instances();
     let wanted = locals
         .iter()
-        .filter(|local| local.role() == Role::Named && local.entry.stage() == Stage::Serves);
-    let without_points = service.service.instances_without_points().len();
+        .filter(|local| local.role() == Role::Published && local.entry.stage() == Stage::Serves);
+    let without_points = service.service.table.instances_without_points().len();
     u16::try_from(wanted.count() + without_points).unwrap_or(u16::MAX)
 }
 
@@ -59,7 +59,7 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
     let state = node.member().current();
     let live_peers = node.live_peers();
     let reports = node.member().served().borrow().clone();
-    let externals = service.service.external_instances();
+    let externals = service.service.table.external_instances();
     // A silent member remains one of the service's external instances until the next poll, and is
     // counted with those. Count it here only after that poll, so that it is not counted twice.
     let is_no_instance = |member: &MemberRecord| {

@@ -86,7 +86,7 @@ impl LocalNode {
             match on_file(path.clone(), move |path| write(path, wanted)).await {
                 Ok(()) => on_disk = wanted,
                 Err(error) => {
-                    let Some(more) = failures.say() else { continue };
+                    let Some(more) = failures.allow() else { continue };
                     let path = path.display();
                     tracing::warn!("cannot store Roulette's level in {path}: {error}{more}");
                 }

@@ -58,7 +58,7 @@ async fn verify_service(shared: &ServiceShared) -> VerifiedStatus {
     } else {
         Some("nothing is published yet".to_owned())
     };
-    let externals = shared.service.external_instances();
+    let externals = shared.service.table.external_instances();
     let nodes = externals.iter().filter(|external| external.config.engine == Engine::Node);
     VerifiedStatus {
         nodes: nodes.map(|external| (external.number, external.config.label.clone())).collect(),

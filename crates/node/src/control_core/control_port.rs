@@ -204,7 +204,7 @@ async fn open(
             Ok((listener, secrets)) => return (listener, Arc::new(secrets)),
             Err(error) => {
                 // `repeats` limits how often the same error is logged.
-                if let Some(suffix) = repeats.say() {
+                if let Some(suffix) = repeats.allow() {
                     tracing::error!("there is no control port: {error}{suffix}");
                 }
             }

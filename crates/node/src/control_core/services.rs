@@ -11,6 +11,7 @@ use crate::health;
 use crate::keys::vault::renewal;
 use crate::registry::{ControlPart, ServiceShared};
 use rustbalance_onion::Publisher;
+use rustbalance_onion::PublisherOptions;
 use rustbalance_onion::external::remote;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_onion::service::permit::Reason;
@@ -84,7 +85,7 @@ impl ServiceRunner<'_> {
             wait_for_points(service).await;
             wait_for_keys(service).await;
             for old in old_generations.iter().filter_map(Weak::upgrade) {
-                old.service.publish_right.withhold(Reason::Replaced);
+                old.service.permit.withhold(Reason::Replaced, None);
                 service.service.inherit_descriptors(&old.service);
             }
         }
@@ -92,17 +93,18 @@ impl ServiceRunner<'_> {
         if let Err(error) = revisions.reload() {
             tracing::warn!("{error}");
         }
-        let onion = Arc::clone(&service.service);
-        let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
         let observer = upload_observer(self.components, service.keys.borrow().onion_address());
         let stacks = Arc::clone(&self.components.stacks);
-        // The key of a service that was added at run time may have been used elsewhere before. So
-        // the publisher has no history of the descriptors that the HSDirs may hold.
-        let publisher = publisher
-            .beside(fence)
-            .without_history(service.is_added)
-            .observed_by(observer)
-            .with_spare_pool(Arc::new(move || stacks.spare_pool()));
+        let options = PublisherOptions {
+            fence,
+            observer: Some(observer),
+            spare_pool: Some(Arc::new(move || stacks.spare_pool())),
+            // The key of a service that was added at run time may have been used elsewhere.
+            has_unknown_history: service.is_added,
+        };
+        let onion = Arc::clone(&service.service);
+        let (publisher, mut status) =
+            Publisher::new(onion, service.keys.subscribe(), revisions, options);
         let forward_status = async {
             while status.changed().await.is_ok() {
                 let latest = status.borrow_and_update().clone();
@@ -122,7 +124,7 @@ impl ServiceRunner<'_> {
         let is_replaced = service.command() == RunCommand::HandedOver;
         service.advance_to(RunCommand::Drain);
         let clients_gone = async {
-            while service.service.is_busy() || service.service.open_circuits() > 0 {
+            while service.service.is_busy() || service.service.table.open_circuits() > 0 {
                 sleep(CLIENTS_POLL).await;
             }
         };
@@ -144,7 +146,7 @@ impl ServiceRunner<'_> {
                 }
             }
         }
-        service.service.close_circuits();
+        service.service.table.close_circuits();
         service.advance_to(RunCommand::Stop);
         if service.is_added {
             crate::added::files::erase(&service.directory);
@@ -193,8 +195,13 @@ pub(super) async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool
 async fn wait_for_points(service: &ServiceShared) {
     let deadline = clock::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
     let onion = &service.service;
-    let has_enough_points =
-        || if clock::now() < deadline { onion.has_points_everywhere() } else { onion.has_points() };
+    let has_enough_points = || {
+        if clock::now() < deadline {
+            onion.table.has_points_everywhere()
+        } else {
+            onion.table.has_points()
+        }
+    };
     while !has_enough_points() {
         sleep(POINTS_POLL).await;
     }

@@ -196,7 +196,7 @@ impl LocalKeys for KeyTransfer {
             let is_sealed = self.vault.is_sealed(shared);
             let is_memory_only =
                 is_sealed && self.vault.unlocker().is_memory_only(keys.onion_address());
-            let clients = shared.service.client_entries();
+            let clients = shared.service.clients.entries();
             LocalService {
                 name,
                 onion,
@@ -252,7 +252,7 @@ impl LocalKeys for KeyTransfer {
 
     fn merge_clients(&self, onion: &str, entries: &ClientEntries) {
         for shared in self.registry.generations(onion) {
-            if let Err(error) = shared.service.merge_clients(entries) {
+            if let Err(error) = shared.service.clients.merge(entries) {
                 tracing::error!(
                     service = shared.name(),
                     "cannot apply the authorized clients from another node: {error}"
@@ -377,7 +377,7 @@ impl KeyTransfer {
         let mut bytes_in = 0;
         let mut bytes_out = 0;
         for service in self.registry.served() {
-            for local in service.service.local_instances().iter() {
+            for local in service.service.table.local_instances().iter() {
                 bytes_in += local.counters.bytes_in_total();
                 bytes_out += local.counters.bytes_out_total();
             }

@@ -345,7 +345,10 @@ mod tests {
         };
         process.set_services(with(3)).expect("it serves");
         let proxy = Arc::clone(&process.registry.all()[0].proxy);
-        assert_eq!(proxy.set_order(&address.to_string(), None, BackendCommand::Maintenance), 1);
+        assert_eq!(
+            proxy.set_backend_command(&address.to_string(), None, BackendCommand::Maintenance),
+            1
+        );
         process.set_services(with(4)).expect("it serves");
         let generations = process.registry.all();
         let generations: Vec<_> =

@@ -21,7 +21,7 @@ use crate::registry::{Common, KeyedService, ServiceRegistry};
 use crate::stacks::Stacks;
 use crate::turbo::Turbo;
 use futures::FutureExt as _;
-use rustbalance_circuit::crypto::Backend;
+use rustbalance_circuit::crypto::CipherBackend;
 use rustbalance_config::FullConfig;
 use rustbalance_host::sizing::choice;
 use rustbalance_link::CoreGroup;
@@ -185,7 +185,7 @@ pub(crate) fn prepare(
 /// Checks the ciphers' vector code, and starts the data cores and the cluster's thread.
 pub(crate) fn start_data_cores(process: &ProcessContext) -> Result<(), StartError> {
     let components = &process.components;
-    for mismatch in Backend::mismatches() {
+    for mismatch in CipherBackend::mismatches() {
         tracing::warn!("{mismatch}");
     }
     // The new process of an upgrade does this later: the old process still uses the listeners'

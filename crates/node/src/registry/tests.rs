@@ -24,7 +24,7 @@ fn of_an_address_the_generation_that_publishes_is_served() {
     registry.add(vec![Arc::clone(&old), other]);
     registry.add(vec![new]);
     assert_eq!(served(&registry), ["old", "other"]);
-    old.service.publish_right.withhold(Reason::Replaced);
+    old.service.permit.withhold(Reason::Replaced, None);
     assert_eq!(served(&registry), ["new", "other"]);
     old.advance_to(RunCommand::HandedOver);
     assert_eq!((served(&registry).len(), registry.all().len()), (2, 3));

@@ -25,16 +25,16 @@ impl InstanceCounts {
         } else {
             publisher.descriptors.iter().map(|descriptor| listed_in(service, descriptor)).min()
         };
-        let locals = service.local_instances();
+        let locals = service.table.local_instances();
         let selected = || locals.iter().filter(|local| is_selected(service, local.role()));
         let serving = selected().filter(|local| local.entry.stage() == Stage::Serves).count();
         let draining = selected().filter(|local| local.entry.stage() == Stage::Drains).count();
         let mut wanted = serving + draining;
-        if is_selected(service, Role::Named) {
-            wanted += service.instances_without_points().len();
+        if is_selected(service, Role::Published) {
+            wanted += service.table.instances_without_points().len();
         }
-        for external in service.external_instances().iter() {
-            if service.is_external_selected(external) && !external.leaves() {
+        for external in service.table.external_instances().iter() {
+            if service.table.is_external_selected(external) && !external.leaves() {
                 wanted += weight(external);
             }
         }
@@ -45,7 +45,9 @@ impl InstanceCounts {
 /// Whether a local instance with this role is selected for the descriptors. A node of a cluster is
 /// left out if it lacks a protection that the cluster requires.
 fn is_selected(service: &Service, role: Role) -> bool {
-    role == Role::Named && service.is_selected_here() && !service.cluster_terms().is_left_out
+    role == Role::Published
+        && service.table.is_selected_here()
+        && !service.table.cluster_terms().is_left_out
 }
 
 /// An external instance counts once, but another node counts as all of its instances.
@@ -59,15 +61,19 @@ fn weight(external: &ExternalInstance) -> usize {
 /// Counts the instances that one of this process's descriptors lists, without those that the next
 /// descriptor will leave out.
 fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
-    let locals = service.local_instances();
-    let externals = service.external_instances();
+    let locals = service.table.local_instances();
+    let externals = service.table.external_instances();
     let count = |number: usize| {
         if let Some(local) = locals.iter().find(|local| local.number() == number) {
             let stays = local.entry.stage() == Stage::Serves && is_selected(service, local.role());
             return usize::from(stays);
         }
         match externals.iter().find(|external| external.number == number) {
-            Some(external) if external.leaves() || !service.is_external_selected(external) => 0,
+            Some(external)
+                if external.leaves() || !service.table.is_external_selected(external) =>
+            {
+                0
+            }
             Some(external) => weight(external),
             None => 1,
         }
@@ -76,7 +82,7 @@ fn listed_in(service: &Service, descriptor: &LiveDescriptor) -> usize {
     let leads_here = locals
         .iter()
         .any(|local| numbers.contains(&local.number()) && is_selected(service, local.role()));
-    let without_points = if leads_here { service.serving_without_points() } else { 0 };
+    let without_points = if leads_here { service.table.serving_without_points() } else { 0 };
     numbers.into_iter().map(count).sum::<usize>() + without_points
 }
 
@@ -91,16 +97,16 @@ fn listed_by_other_node(service: &Service) -> usize {
             with_share += instances;
         }
     };
-    let mut holders = service.point_holders();
+    let mut holders = service.table.point_holders();
     holders.retain(|local| !local.is_draining() && !local.points().is_empty());
     holders.retain(|local| is_selected(service, local.role()));
     if !holders.is_empty() {
-        add(holders.len() + service.serving_without_points(), service.local_percent());
+        add(holders.len() + service.table.serving_without_points(), service.table.local_percent());
     }
-    for external in service.external_instances().iter() {
-        if service.is_external_selected(external) && !external.points().is_empty() {
+    for external in service.table.external_instances().iter() {
+        if service.table.is_external_selected(external) && !external.points().is_empty() {
             match external.config.engine {
-                Engine::Ctor => add(1, external.percent().min(service.local_percent())),
+                Engine::Ctor => add(1, external.percent().min(service.table.local_percent())),
                 _ => add(weight(external), external.percent()),
             }
         }

@@ -22,8 +22,8 @@ pub(super) fn of_service(
     shared: &Arc<ServiceShared>,
 ) -> Vec<InstanceStatus> {
     let draining = components.command.borrow().is_draining();
-    let locals = shared.service.local_instances();
-    let externals = shared.service.external_instances();
+    let locals = shared.service.table.local_instances();
+    let externals = shared.service.table.external_instances();
     let local_statuses =
         locals.iter().map(|local| local_status(components, shared, local, draining));
     // Other nodes report their own instances.
@@ -84,8 +84,8 @@ fn local_status(
 fn role(service: &Service, local: &LocalInstance) -> InstanceRole {
     match local.role() {
         // This machine is no longer selected, but its points still answer for a while.
-        Role::Named if service.is_in_grace(clock::now()) => InstanceRole::Grace,
-        Role::Named => InstanceRole::Named,
+        Role::Published if service.table.is_in_grace(clock::now()) => InstanceRole::Grace,
+        Role::Published => InstanceRole::Named,
         Role::Standby => InstanceRole::Standby,
         Role::Replaced | Role::Closed => InstanceRole::Out,
     }

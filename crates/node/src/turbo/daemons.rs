@@ -66,7 +66,7 @@ impl Turbo {
                 if numbers != existing
                     && let Err(error) = self.set_daemons(numbers, listeners)
                 {
-                    if let Some(more) = error_log.say() {
+                    if let Some(more) = error_log.allow() {
                         tracing::error!("the number of daemons cannot change: {error}{more}");
                     }
                     pause = Duration::from_secs(limits::TURBO_RETRY_SECONDS);
@@ -82,7 +82,7 @@ impl Turbo {
         for shared in self.registry.all() {
             for number in self.daemons.numbers() {
                 if let Some(external) = shared.daemon_external(number) {
-                    shared.service.set_external_leaves(&external, !chosen.contains(&number));
+                    shared.service.table.set_external_leaves(&external, !chosen.contains(&number));
                 }
             }
         }
@@ -152,11 +152,11 @@ impl Turbo {
         }
         for shared in self.registry.all_configured() {
             for number in after.difference(&before) {
-                shared.service.add_external(daemon_config(*number));
+                shared.service.table.add_external(daemon_config(*number));
             }
             for number in before.difference(&after) {
                 if let Some(external) = shared.daemon_external(*number) {
-                    shared.service.remove_external(&external);
+                    shared.service.table.remove_external(&external);
                 }
             }
         }

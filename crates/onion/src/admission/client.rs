@@ -87,7 +87,7 @@ pub(super) fn count_error(error: &IntroductionError, counters: &InstanceCounters
         E::Overloaded => counters.note_queue_full(),
         E::DiskStalled => {
             counters.note_queue_full();
-            if let Some(more) = DISK_WARNINGS.say() {
+            if let Some(more) = DISK_WARNINGS.allow() {
                 tracing::warn!(target: LOG_TARGET, "new clients are refused: {error}{more}");
             }
         }

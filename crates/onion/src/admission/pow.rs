@@ -271,13 +271,12 @@ impl PowDefence {
     }
 
     /// Returns the current queue rate, in clients per second.
-    #[doc(hidden)]
     pub fn queue_rate(&self) -> u32 {
         self.queue.with(|queue| queue.rate())
     }
 
     /// The effort that descriptors suggest: the highest that this process or another node needs.
-    pub fn suggested_effort(&self) -> u32 {
+    pub(crate) fn suggested_effort(&self) -> u32 {
         self.own_effort().max(self.others_effort.load(Relaxed))
     }
 
@@ -287,13 +286,12 @@ impl PowDefence {
     }
 
     /// Sets the highest effort that any other node of the cluster needs.
-    pub fn set_others_effort(&self, effort: u32) {
+    pub(crate) fn set_others_effort(&self, effort: u32) {
         self.others_effort.store(effort.min(POW_EFFORT_MAX), Relaxed);
     }
 
     /// Sets the efforts that the other nodes need, by machine. This process takes over the
     /// effort of a node that is no longer among them.
-    #[doc(hidden)]
     pub fn set_peer_efforts(&self, efforts: BTreeMap<Name32, u32>, now: Instant) {
         self.set_others_effort(self.peer_efforts.lock().update(efforts, now));
     }

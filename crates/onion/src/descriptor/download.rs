@@ -26,8 +26,8 @@ pub(crate) async fn download(
     hsdir: OwnedCircTarget,
     blinded: HsBlindId,
 ) -> Result<Option<String>, RequestError> {
-    // Wait until the rate limit allows a new circuit. `Purpose::Look` is the lowest priority.
-    pool.turn(Purpose::Look).await?;
+    // Wait until the rate limit allows a new circuit. `Purpose::Poll` is the lowest priority.
+    pool.turn(Purpose::Poll).await?;
     let request = HsDescDownloadRequest::new(blinded);
     let answer = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await;
     let is_too_large = match &answer {

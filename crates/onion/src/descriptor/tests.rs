@@ -52,7 +52,7 @@ fn points(count: u8) -> Vec<(usize, IntroPointDesc)> {
 }
 
 /// The public network's period of this day: certificates of another one would not be timely.
-pub fn period() -> TimePeriod {
+pub(crate) fn period() -> TimePeriod {
     let hours = |hours: u64| Duration::from_secs(hours * 3600);
     TimePeriod::new(hours(24), clock::wall(), hours(12)).expect("it is after 1970")
 }

@@ -45,9 +45,9 @@ pub enum ForeignError {
 #[derive(Clone, Copy)]
 pub struct ForeignKeys {
     /// The period.
-    pub period: TimePeriod,
+    pub(crate) period: TimePeriod,
     /// The key under which HSDirs store the descriptor.
-    pub blinded: HsBlindId,
+    pub(crate) blinded: HsBlindId,
     /// The subcredential that decrypts the descriptor.
     pub(crate) subcredential: Subcredential,
 }
@@ -56,11 +56,11 @@ pub struct ForeignKeys {
 #[derive(Clone, Debug)]
 pub struct Foreign {
     /// The descriptor's revision counter.
-    pub revision: u64,
+    pub(crate) revision: u64,
     /// The usable introduction points, without duplicates.
     pub points: Vec<IntroPointDesc>,
     /// The SENDME increment (`cc_sendme_inc`), if the descriptor offers congestion control.
-    pub congestion_control: Option<NonZeroU8>,
+    pub(crate) congestion_control: Option<NonZeroU8>,
 }
 
 impl ForeignKeys {

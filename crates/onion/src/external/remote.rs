@@ -82,7 +82,7 @@ struct Remote {
 /// Run it on the control core.
 pub async fn keep(service: &Arc<Service>, pool: &CircuitPool) {
     let permits = Arc::new(Semaphore::new(limits::REMOTE_FETCHES_AT_ONCE_MAX));
-    let externals = service.external_instances();
+    let externals = service.table.external_instances();
     let externals = externals.iter().filter(|external| external.config.engine == Engine::Remote);
     let remotes = externals.zip(&service.settings.remotes).map(|(external, config)| Remote {
         service: Arc::clone(service),
@@ -202,7 +202,7 @@ impl Remote {
                         "the remote instance is serving"
                     );
                 }
-                self.service.set_external_points(&self.external, points, congestion_control);
+                self.service.table.set_external_points(&self.external, points, congestion_control);
             }
             Err(reason) => {
                 if previous_state == ExternalState::Serving {
@@ -216,7 +216,11 @@ impl Remote {
                 } else {
                     ExternalState::Starting
                 };
-                self.service.set_external_state(&self.external, state, Some(reason.to_owned()));
+                self.service.table.set_external_state(
+                    &self.external,
+                    state,
+                    Some(reason.to_owned()),
+                );
             }
         }
     }

@@ -40,13 +40,11 @@ impl InstanceTable {
     }
 
     /// Returns the accepted points of this process's publisher, for reporting to the other nodes.
-    #[doc(hidden)]
     pub fn accepted_points(&self) -> Vec<u32> {
         self.accepted.lock().own.clone()
     }
 
     /// Set the accepted points that the other nodes report.
-    #[doc(hidden)]
     pub fn set_accepted_points_of_peers(&self, ids: Vec<u32>) {
         let mut lists = self.accepted.lock();
         if !ids.is_empty() && ids != lists.of_peers {
@@ -56,7 +54,6 @@ impl InstanceTable {
     }
 
     /// Records whether another node is about to stop.
-    #[doc(hidden)]
     pub fn set_peer_stopping(&self, is_stopping: bool) {
         self.accepted.lock().is_peer_stopping = is_stopping;
     }
@@ -67,7 +64,6 @@ impl InstanceTable {
 
     /// Whether clients find a working point: the most recently accepted descriptors have not
     /// expired, and list a point that an instance still has.
-    #[doc(hidden)]
     pub fn do_hsdirs_list_a_point(&self, now: Instant) -> bool {
         let instances = self.instance_points();
         let current = Vec::from_iter(instances.iter().flat_map(|entry| short_ids(&entry.points)));
@@ -86,7 +82,6 @@ impl InstanceTable {
     }
 
     /// Whether the most recently accepted descriptors list another node that serves every port.
-    #[doc(hidden)]
     pub fn do_hsdirs_list_another_node(&self) -> bool {
         let mut others = Vec::new();
         for external in self.external_instances().iter() {
@@ -102,7 +97,6 @@ impl InstanceTable {
     }
 
     /// Whether HSDirs have descriptors without the points of this instance.
-    #[doc(hidden)]
     pub fn have_hsdirs_dropped(&self, local: &LocalInstance) -> bool {
         self.have_hsdirs_replaced(&short_ids(&local.points()))
     }
@@ -148,38 +142,38 @@ mod tests {
         let service = service(1);
         let points = [0, 1].map(point);
         let [own, theirs] = points.each_ref().map(|point| short_point_id(point.ipt_sid_key()));
-        service.set_points(&service.local_instances()[0], vec![points[0].clone()]);
+        service.table.set_points(&service.table.local_instances()[0], vec![points[0].clone()]);
         let label = "node".to_owned();
         let config = ExternalConfig { engine: Engine::Node, label, address: None, weight: 1 };
-        let other = service.add_external(config);
-        service.set_external_points(&other, vec![points[1].clone()], None);
+        let other = service.table.add_external(config);
+        service.table.set_external_points(&other, vec![points[1].clone()], None);
         let lists_other = |listed: &[u32]| {
-            service.set_accepted_points(listed.to_vec());
-            service.do_hsdirs_list_another_node()
+            service.table.set_accepted_points(listed.to_vec());
+            service.table.do_hsdirs_list_another_node()
         };
         let lists: [&[u32]; 3] = [&[own], &[own, theirs], &[theirs]];
         assert_eq!(lists.map(lists_other), [false, true, true]);
-        service.set_external_percent(&other, 50);
+        service.table.set_external_percent(&other, 50);
         assert_eq!(lists.map(lists_other), [false; 3], "it does not serve every port");
-        service.set_external_percent(&other, 100);
-        service.set_external_leaves(&other, true);
+        service.table.set_external_percent(&other, 100);
+        service.table.set_external_leaves(&other, true);
         assert_eq!(lists.map(lists_other), [false; 3], "it stops as well");
     }
 
     #[test]
     fn hsdirs_list_a_point_after_its_publisher_has_gone_until_it_closes_or_they_drop_it() {
         let service = service(1);
-        let local = &service.local_instances()[0];
+        let local = &service.table.local_instances()[0];
         let after_hours = |hours: u64| clock::now() + Duration::from_secs(3600 * hours);
         let listed = point(0);
-        service.set_points(local, vec![listed.clone()]);
-        assert!(!service.do_hsdirs_list_a_point(after_hours(0)));
-        service.set_accepted_points_of_peers(vec![short_point_id(listed.ipt_sid_key())]);
-        service.set_accepted_points_of_peers(Vec::new());
-        assert!(service.do_hsdirs_list_a_point(after_hours(2)));
-        assert!(!service.do_hsdirs_list_a_point(after_hours(3)));
-        service.set_points(local, vec![point(1)]);
-        assert!(!service.do_hsdirs_list_a_point(after_hours(0)));
+        service.table.set_points(local, vec![listed.clone()]);
+        assert!(!service.table.do_hsdirs_list_a_point(after_hours(0)));
+        service.table.set_accepted_points_of_peers(vec![short_point_id(listed.ipt_sid_key())]);
+        service.table.set_accepted_points_of_peers(Vec::new());
+        assert!(service.table.do_hsdirs_list_a_point(after_hours(2)));
+        assert!(!service.table.do_hsdirs_list_a_point(after_hours(3)));
+        service.table.set_points(local, vec![point(1)]);
+        assert!(!service.table.do_hsdirs_list_a_point(after_hours(0)));
     }
 
     #[test]
@@ -188,17 +182,17 @@ mod tests {
         let points = [0, 1, 2].map(point);
         let [old, new, foreign] =
             points.each_ref().map(|point| short_point_id(point.ipt_sid_key()));
-        service.set_points(&service.local_instances()[0], vec![points[1].clone()]);
+        service.table.set_points(&service.table.local_instances()[0], vec![points[1].clone()]);
         let is_replaced = |listed: &[u32]| {
-            service.set_accepted_points_of_peers(listed.to_vec());
-            service.have_hsdirs_replaced(&[old])
+            service.table.set_accepted_points_of_peers(listed.to_vec());
+            service.table.have_hsdirs_replaced(&[old])
         };
         let lists: [&[u32]; 5] = [&[], &[old], &[old, new], &[foreign], &[new, foreign]];
         assert_eq!(lists.map(is_replaced), [false, false, false, false, true]);
-        service.set_selected_here(false);
+        service.table.set_selected_here(false);
         assert_eq!(lists.map(is_replaced), [false, false, false, true, true]);
-        service.set_selected_here(true);
-        service.set_given_up(&service.local_instances()[0], Some("overloaded"));
+        service.table.set_selected_here(true);
+        service.table.set_given_up(&service.table.local_instances()[0], Some("overloaded"));
         assert_eq!(lists.map(is_replaced), [false, false, false, true, true]);
     }
 }

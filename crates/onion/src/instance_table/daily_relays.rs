@@ -63,17 +63,17 @@ mod tests {
             at.iter().map(point).collect()
         };
         let service = service(2);
-        let locals = service.local_instances();
+        let locals = service.table.local_instances();
         let change = |local: usize, at: &[usize]| {
-            service.set_points(&locals[local], points(at));
-            service.relays_today()
+            service.table.set_points(&locals[local], points(at));
+            service.table.relays_today()
         };
-        assert_eq!(service.relays_today(), 0);
+        assert_eq!(service.table.relays_today(), 0);
         assert_eq!(change(0, &[0, 1]), 2);
         assert_eq!(change(1, &[1, 2]), 3);
         assert_eq!(change(0, &[3]), 4);
         let day = |days: u64| clock::wall() + Duration::from_secs(days * 24 * 3600);
-        assert_eq!(service.note_relays(day(1)), 3, "those that had points at midnight");
-        assert_eq!(service.note_relays(day(2)), 3);
+        assert_eq!(service.table.note_relays(day(1)), 3, "those that had points at midnight");
+        assert_eq!(service.table.note_relays(day(2)), 3);
     }
 }

@@ -13,12 +13,12 @@ use rustbalance_types::role::Role;
 use super::{InstanceTable, LocalInstance};
 
 impl InstanceTable {
-    /// Returns the local instances that should have points. Published instances (`Role::Named`)
+    /// Returns the local instances that should have points. Published instances (`Role::Published`)
     /// come first.
     fn instances_by_priority(&self) -> Vec<Arc<LocalInstance>> {
         let mut locals = self.local_instances().to_vec();
         locals.retain(|local| !local.is_draining() && local.role() != Role::Closed);
-        locals.sort_by_key(|local| (local.role() != Role::Named, local.number()));
+        locals.sort_by_key(|local| (local.role() != Role::Published, local.number()));
         locals
     }
 
@@ -49,17 +49,17 @@ mod tests {
     fn one_descriptor_of_points_is_essential_however_many_instances_there_are() {
         for (instances, with_points, points) in [(1, 1, 3), (5, 5, 15), (8, 8, 20), (127, 20, 20)] {
             let service = service(instances);
-            let locals = service.local_instances();
-            let of = |local| (0..3).filter(|slot| service.is_essential(local, *slot)).count();
+            let locals = service.table.local_instances();
+            let of = |local| (0..3).filter(|slot| service.table.is_essential(local, *slot)).count();
             let essential: Vec<usize> = locals.iter().map(|local| of(local.as_ref())).collect();
             assert_eq!(essential.iter().sum::<usize>(), points, "{instances}");
             assert!(essential[..with_points].iter().all(|count| *count > 0), "{essential:?}");
             for (number, local) in (0..).zip(&locals[..with_points]) {
-                assert!(!service.has_essential_points(), "{instances}: {number}");
-                service.set_points(local, vec![point(number)]);
+                assert!(!service.table.has_essential_points(), "{instances}: {number}");
+                service.table.set_points(local, vec![point(number)]);
             }
-            assert!(service.has_essential_points(), "{instances}");
-            assert_eq!(service.has_points_everywhere(), instances == with_points);
+            assert!(service.table.has_essential_points(), "{instances}");
+            assert_eq!(service.table.has_points_everywhere(), instances == with_points);
         }
     }
 }

@@ -56,7 +56,7 @@ pub struct ExternalReport {
     pub points: Arc<Vec<IntroPointDesc>>,
     /// If the instance offers congestion control to clients, its SENDME increment
     /// (`cc_sendme_inc`). A descriptor can state only one such value for all its points.
-    pub congestion_control: Option<NonZeroU8>,
+    pub(crate) congestion_control: Option<NonZeroU8>,
     /// When the points were last reported.
     pub received_at: Option<SystemTime>,
     /// When the points last changed.

@@ -39,7 +39,6 @@ impl InstanceTable {
 
     /// Returns the highest [`ExternalInstance::percent`] among the instances on other machines. The
     /// result is 100 if such an instance serves every port, and 0 if none serves any client.
-    #[doc(hidden)]
     pub fn best_percent_elsewhere(&self) -> u8 {
         let externals = self.external_instances();
         let serving = externals.iter().filter(|external| {

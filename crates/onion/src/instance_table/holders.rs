@@ -89,7 +89,6 @@ impl Holders {
 impl InstanceTable {
     /// Returns the local instances that are chosen to have introduction points, whether these are
     /// published or on standby.
-    #[doc(hidden)]
     pub fn point_holders(&self) -> Vec<Arc<LocalInstance>> {
         let mut locals = self.local_instances().to_vec();
         locals.retain(|local| local.is_point_holder());
@@ -98,7 +97,6 @@ impl InstanceTable {
 
     /// Returns the local instances that are no holders and do not drain. They serve the clients
     /// that come through the holders' points.
-    #[doc(hidden)]
     pub fn instances_without_points(&self) -> Vec<Arc<LocalInstance>> {
         let mut locals = self.local_instances().to_vec();
         locals.retain(|local| !local.is_point_holder() && !local.is_draining());
@@ -106,13 +104,11 @@ impl InstanceTable {
     }
 
     /// Counts the [instances without points](Self::instances_without_points) that run.
-    #[doc(hidden)]
     pub fn serving_without_points(&self) -> usize {
         self.instances_without_points().iter().filter(|local| local.is_alive()).count()
     }
 
     /// Returns for how many instances a published holder receives introductions, rounded up.
-    #[doc(hidden)]
     pub fn load_factor(&self) -> u32 {
         self.holders.load_factor.get()
     }
@@ -124,7 +120,6 @@ impl InstanceTable {
 
     /// Brings the number of holders to the wanted one. Draining instances neither count nor are
     /// chosen, and a surplus holder is released only while no descriptor lists it.
-    #[doc(hidden)]
     pub fn choose_holders(&self) {
         let _choosing = self.holders.choosing.lock();
         self.choose_among(self.candidates());
@@ -162,7 +157,7 @@ impl InstanceTable {
         let (holders, others): (Vec<_>, Vec<_>) =
             candidates.into_iter().partition(|local| local.is_point_holder());
         // With standbys, Hydra decides which holders are published.
-        let role = if standbys > 0 { Role::Standby } else { Role::Named };
+        let role = if standbys > 0 { Role::Standby } else { Role::Published };
         let missing = wanted.saturating_sub(holders.len());
         others.iter().take(missing).for_each(|local| local.set_holder(Some(role)));
         let unlisted =

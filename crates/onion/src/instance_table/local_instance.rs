@@ -78,7 +78,6 @@ impl LocalInstance {
     }
 
     /// Whether the instance is chosen to have introduction points.
-    #[doc(hidden)]
     pub fn is_point_holder(&self) -> bool {
         self.is_point_holder.load(Ordering::Relaxed)
     }
@@ -91,9 +90,9 @@ impl LocalInstance {
     }
 
     /// Whether the instance gets its share of the points in a descriptor. It must be selected for
-    /// the descriptors (`Role::Named`), must not drain, and must not have given up its share.
-    pub fn has_share(&self) -> bool {
-        !self.is_draining() && self.given_up().is_none() && self.role() == Role::Named
+    /// the descriptors (`Role::Published`), must not drain, and must not have given up its share.
+    pub(crate) fn has_share(&self) -> bool {
+        !self.is_draining() && self.given_up().is_none() && self.role() == Role::Published
     }
 
     /// Returns the load, for comparing instances. It counts the circuits that are open, being built
@@ -129,13 +128,11 @@ impl LocalInstance {
     }
 
     /// Records whether circuits fail through every guard of the instance's Tor stack.
-    #[doc(hidden)]
     pub fn set_lacks_guards(&self, lacks_guards: bool) {
         self.lacks_guards.store(lacks_guards, Ordering::Relaxed);
     }
 
     /// Closes the client circuit `serial`, unless it has a stream besides the caller's.
-    #[doc(hidden)]
     pub fn close_circuit_of_last_stream(&self, serial: u32) {
         self.circuits.close_if_last_stream(serial);
     }

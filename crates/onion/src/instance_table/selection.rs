@@ -20,7 +20,7 @@ impl InstanceTable {
     /// be selected. But while no instance with a share has points, even a standby's points are
     /// published.
     pub(super) fn is_published(&self, local: &LocalInstance) -> bool {
-        (local.role() == Role::Named && self.is_selected_here()) || !self.has_published_points()
+        (local.role() == Role::Published && self.is_selected_here()) || !self.has_published_points()
     }
 
     /// Whether an instance with a share has points.
@@ -118,8 +118,9 @@ impl InstanceTable {
         }
         // `Named` adds an instance to the descriptors, and `Replaced` takes it out. The other roles
         // do not change the descriptors.
-        let changes_descriptors =
-            |(_, role): &(Arc<LocalInstance>, Role)| matches!(role, Role::Named | Role::Replaced);
+        let changes_descriptors = |(_, role): &(Arc<LocalInstance>, Role)| {
+            matches!(role, Role::Published | Role::Replaced)
+        };
         if roles.iter().any(changes_descriptors) && self.is_found_here() {
             self.points_changed.notify_one();
         }
@@ -185,39 +186,41 @@ mod tests {
     #[test]
     fn the_publisher_hears_of_what_clients_find_and_of_nothing_else() {
         let service = service(3);
-        let locals = service.local_instances();
-        let is_woken = || service.points_changed().now_or_never().is_some();
+        let locals = service.table.local_instances();
+        let is_woken = || service.table.points_changed().now_or_never().is_some();
         let shares =
-            || service.instance_points().iter().map(|entry| entry.share).collect::<Vec<_>>();
-        service.set_roles(&[(Arc::clone(&locals[2]), Role::Standby)]);
-        service.set_points(&locals[2], vec![point(2)]);
+            || service.table.instance_points().iter().map(|entry| entry.share).collect::<Vec<_>>();
+        service.table.set_roles(&[(Arc::clone(&locals[2]), Role::Standby)]);
+        service.table.set_points(&locals[2], vec![point(2)]);
         assert!(is_woken(), "there is no other point");
-        service.set_points(&locals[0], vec![point(0)]);
-        service.set_points(&locals[1], vec![point(1)]);
+        service.table.set_points(&locals[0], vec![point(0)]);
+        service.table.set_points(&locals[1], vec![point(1)]);
         assert!(is_woken());
         assert_eq!(shares(), [100, 100, 0]);
-        service.set_points(&locals[2], vec![point(3)]);
-        assert!(service.set_given_up(&locals[2], Some("why")) && !is_woken());
-        assert!(service.set_given_up(&locals[2], None) && !is_woken());
+        service.table.set_points(&locals[2], vec![point(3)]);
+        assert!(service.table.set_given_up(&locals[2], Some("why")) && !is_woken());
+        assert!(service.table.set_given_up(&locals[2], None) && !is_woken());
 
         let swap =
-            [(Arc::clone(&locals[2]), Role::Named), (Arc::clone(&locals[0]), Role::Replaced)];
-        service.set_roles(&swap);
+            [(Arc::clone(&locals[2]), Role::Published), (Arc::clone(&locals[0]), Role::Replaced)];
+        service.table.set_roles(&swap);
         assert!(is_woken());
         assert_eq!(shares(), [0, 100, 100]);
         assert_eq!(locals[0].points().len(), 1, "clients with an older descriptor come to it");
-        service.set_roles(&[(Arc::clone(&locals[0]), Role::Closed)]);
-        service.set_points(&locals[0], vec![point(0)]);
+        service.table.set_roles(&[(Arc::clone(&locals[0]), Role::Closed)]);
+        service.table.set_points(&locals[0], vec![point(0)]);
         assert!(locals[0].points().is_empty() && !is_woken());
-        assert!(service.has_points_everywhere());
+        assert!(service.table.has_points_everywhere());
     }
 
     #[test]
     fn a_machine_lacks_points_until_four_of_five_are_up() {
         let service = service(2);
         let lacks = |local: usize, points: std::ops::Range<u8>| {
-            service.set_points(&service.local_instances()[local], points.map(point).collect());
-            service.own_points().lacks_points
+            service
+                .table
+                .set_points(&service.table.local_instances()[local], points.map(point).collect());
+            service.table.own_points().lacks_points
         };
         assert_eq!([lacks(0, 0..3), lacks(1, 3..4), lacks(1, 3..5)], [true, true, false]);
     }
@@ -229,12 +232,12 @@ mod tests {
         let relay = netdir.relays().next().expect("the test network has relays");
         let relay = OwnedCircTarget::from_circ_target(&relay);
         let (service, keys) = (service(1), [PointKeys::generate(), PointKeys::generate()]);
-        keys.iter().for_each(|keys| service.note_unpublished_point(keys));
+        keys.iter().for_each(|keys| service.table.note_unpublished_point(keys));
         let listed = describe(&relay, &keys[1]).expect("a relay has an address");
-        service.note_published_points([&listed].into_iter());
+        service.table.note_published_points([&listed].into_iter());
         assert_eq!([keys[0].is_published(), keys[1].is_published()], [false, true]);
         // A point that is established again with the same keys stays published.
-        service.note_unpublished_point(&keys[1]);
+        service.table.note_unpublished_point(&keys[1]);
         assert!(keys[1].is_published());
     }
 }

@@ -204,7 +204,7 @@ mod tests {
         let settings = crate::ServiceSettings::new("main");
         let limit = Some(crate::IntroInstances::OneDescriptor);
         let service = instances.create_service(settings, Vec::new(), Arc::default(), limit);
-        let backlog = Backlog::with_limit(10, service.shared_load_factor(), &Arc::default());
+        let backlog = Backlog::with_limit(10, service.table.shared_load_factor(), &Arc::default());
         let timed = Timed { backlog, ..Timed::new() };
         (0..30).for_each(|ms| timed.add(ms));
         assert_eq!(timed.counts(), (10, 20));

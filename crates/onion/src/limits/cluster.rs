@@ -16,37 +16,31 @@ pub const CLUSTER_ROTATION_SECONDS_MIN: u64 = 60;
 
 /// A publisher announces new descriptors to the other nodes before it uploads them. If the
 /// announcement fails, it is retried after this long.
-pub const ANNOUNCE_RETRY_MS: u64 = 200;
+pub(crate) const ANNOUNCE_RETRY_MS: u64 = 200;
 
 /// When the cluster has refused an announcement for this long, the publisher reports that as the
 /// reason why it uploads nothing. The cluster elects a new leader in less time, so an election
 /// alone causes no report.
-pub const ANNOUNCE_REFUSED_SECONDS: u64 = 5;
+pub(crate) const ANNOUNCE_REFUSED_SECONDS: u64 = 5;
 
 /// Nodes begin their partition probes this far apart, in the order of their *ranks*. A node's rank
 /// is its index among the nodes that have the service's key. If the first node has not published
 /// when the second probes, both publish, and HSDirs keep one of the two working descriptors. A
 /// longer wait would avoid the second upload. But a surviving node waits this long for each dead
 /// node of a lower rank.
-pub const PARTITION_RANK_SECONDS: u64 = 4;
+pub(crate) const PARTITION_RANK_SECONDS: u64 = 4;
 
 /// A higher rank waits no longer than this one.
 pub(crate) const PARTITION_RANK_MAX: u64 = 2;
 
-/// Unused; kept for programs that were written against a release.
-pub const PARTITION_LEFT_OUT_SECONDS: u64 = 3600;
-
 /// The first pause before other HSDirs are tried, if none has answered. It then doubles.
-pub const PARTITION_PROBE_SECONDS: u64 = 5;
-
-/// Unused; kept for programs that were written against a release.
-pub const PARTITION_PROBES_MAX: usize = 4;
+pub(crate) const PARTITION_PROBE_SECONDS: u64 = 5;
 
 /// The pause between two partition probes.
 pub(crate) const PARTITION_WATCH_SECONDS: RangeInclusive<u64> = 50..=60;
 
 /// The time between two regular partition probes that ask the HSDirs of all time periods.
-pub const PARTITION_POLL_SECONDS: u64 = 600;
+pub(crate) const PARTITION_POLL_SECONDS: u64 = 600;
 
 /// How long a partition probe waits for an HSDir.
 pub(crate) const PARTITION_FETCH_SECONDS_MAX: u64 = 10;
@@ -91,12 +85,12 @@ pub(crate) const PARTITION_OWN_DESCRIPTORS_MAX: usize = 4 * 2 * DOCUMENTS_PER_PE
 pub(crate) const STANDBY_FALLBACK_SECONDS: u64 = 10;
 
 /// The number of HSDirs of each time period that a partition probe asks before an upload.
-pub const PARTITION_HSDIRS_ASKED: usize = 2;
+pub(crate) const PARTITION_HSDIRS_ASKED: usize = 2;
 
 /// If a partition probe finds only a descriptor that is older than this, the node publishes its
 /// own. A working publisher would have replaced that descriptor after two hours, and HSDirs drop it
 /// after `DESCRIPTOR_LIFETIME_MINUTES`.
-pub const PARTITION_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
+pub(crate) const PARTITION_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
 
 /// A node waits this much longer before it replaces a descriptor that is not its side's own. If
 /// the side that has published it lives, that side has renewed it by then. Without the wait, two
@@ -106,24 +100,24 @@ pub(crate) const PARTITION_RENEWAL_WAIT_SECONDS: u64 =
 
 /// How long a node keeps trying to upload its descriptors after a partition probe. Then it probes
 /// again.
-pub const PARTITION_ROUND_SECONDS_MAX: u64 = 120;
+pub(crate) const PARTITION_ROUND_SECONDS_MAX: u64 = 120;
 
 /// The most clients of one service that wait to be *referred*: passed to another node, which serves
 /// them. A further client is served by this node, or dropped.
-pub const REFERRALS_WAITING_MAX: usize = 256;
+pub(crate) const REFERRALS_WAITING_MAX: usize = 256;
 
 /// A client that has waited for longer than this is not passed to another node.
-pub const REFERRAL_AGE_MS_MAX: u64 = 10_000;
+pub(crate) const REFERRAL_AGE_MS_MAX: u64 = 10_000;
 
 /// Roulette, which rotates the published nodes, considers a node's introduction points ready when
 /// this percentage of them is up. A node with three points needs all three. The percentage is below
 /// 100 because a node with a hundred points is always replacing some.
-pub const ROULETTE_POINTS_PERCENT_MIN: usize = 80;
+pub(crate) const ROULETTE_POINTS_PERCENT_MIN: usize = 80;
 
 /// A service counts the relays at which it has had introduction points on one day. This is the most
 /// relays that it remembers for that count. The network has fewer relays, so the bound is reached
 /// only if a node of the cluster reports invented ones.
-pub const INTRODUCTION_RELAYS_MAX: usize = 16_384;
+pub(crate) const INTRODUCTION_RELAYS_MAX: usize = 16_384;
 
 // A point *lingers* while it is open but no longer published. Roulette changes the published nodes
 // at intervals (*epochs*), and a node's old points linger for at most one epoch. The flood defence

@@ -14,7 +14,7 @@ pub const SHORT_GOAL_PERCENT: u64 = 72;
 
 /// Memory of a rendezvous circuit on arti without a stream: 100 such circuits were measured at 107
 /// kB each, with full vanguards.
-pub const CIRCUIT_BYTES: u64 = 107_000;
+pub(crate) const CIRCUIT_BYTES: u64 = 107_000;
 
 /// Memory of a native circuit without a stream. The benchmark `clients.memory` checks this bound.
 pub(crate) const NATIVE_CIRCUIT_BYTES: u64 = 4_000;
@@ -28,17 +28,17 @@ pub(crate) const USED_CIRCUIT_BYTES: u64 = 12_000;
 pub(crate) const NATIVE_CIRCUITS_MAX: u64 = 250_000;
 
 /// A circuit that never had a stream may be closed after this long.
-pub const CIRCUIT_UNUSED_MS: u64 = 10_000;
+pub(crate) const CIRCUIT_UNUSED_MS: u64 = 10_000;
 
 /// Replaces [`CIRCUIT_UNUSED_MS`] when no other circuit is left to close, and new clients would
 /// otherwise be refused.
-pub const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
+pub(crate) const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
 
 /// How long a circuit is spared after its last stream has ended, because that stream's last bytes
 /// may still be on their way. A client that reads 13 kB/s needs this long for the 64 kB in
 /// tor-proto's queue. Eviction closes the circuit earlier only if memory is full, or the core is at
 /// its limit of circuits.
-pub const CIRCUIT_ENDED_MS: u64 = 5_000;
+pub(crate) const CIRCUIT_ENDED_MS: u64 = 5_000;
 
 /// How often a circuit on which a stream has ended checks for the client's acknowledgements.
 pub(crate) const DELIVERY_POLL_MS: u64 = 250;
@@ -48,38 +48,38 @@ pub(crate) const DELIVERY_MS_MAX: u64 = 120_000;
 
 /// Lower bound of the idle time after which a circuit without a stream closes while memory is
 /// short. The time is drawn at random for each circuit.
-pub const CIRCUIT_IDLE_MS_MIN: u64 = 60_000;
+pub(crate) const CIRCUIT_IDLE_MS_MIN: u64 = 60_000;
 /// The upper end of the range that begins at [`CIRCUIT_IDLE_MS_MIN`].
-pub const CIRCUIT_IDLE_MS_MAX: u64 = 120_000;
+pub(crate) const CIRCUIT_IDLE_MS_MAX: u64 = 120_000;
 
 /// One eviction pass closes at most one in this many open circuits.
-pub const EVICT_ONE_OF: usize = 8;
+pub(crate) const EVICT_ONE_OF: usize = 8;
 
 /// One eviction pass may always close this many circuits, regardless of [`EVICT_ONE_OF`].
-pub const EVICT_AT_ONCE_MIN: usize = 32;
+pub(crate) const EVICT_AT_ONCE_MIN: usize = 32;
 
 /// A stream counts as stuck if it has queued bytes, and has transferred none for this long.
-pub const STREAM_STUCK_MS: u64 = 10_000;
+pub(crate) const STREAM_STUCK_MS: u64 = 10_000;
 
 /// Bytes that a stream holds if its client reads nothing: 128 cells in tor-proto's queue, one relay
 /// buffer, and the received bytes of the backend's socket. A stream whose backend reads nothing
 /// holds about as much: tor-proto stops a client after 500 cells.
-pub const STREAM_STUCK_BYTES: u64 =
+pub(crate) const STREAM_STUCK_BYTES: u64 =
     128 * 498 + (RELAY_BUFFER_BYTES + SOCKET_RECEIVED_BYTES_MAX) as u64;
 
 /// The most INTRODUCE2 messages that wait for decryption on one instance. At 5.3 ms for each
 /// rendezvous (proposal 327) they are five seconds of work, or more on a core that also carries
 /// streams. A full queue drops the oldest.
-pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
+pub(crate) const INTRODUCTIONS_WAITING_MAX: usize = 1024;
 
 /// Once the oldest INTRODUCE2 has waited for longer than this, the newest is decrypted first.
-pub const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
+pub(crate) const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
 
 /// A core builds a limited number of rendezvous circuits at a time. When it is at that limit and a
 /// newer rendezvous waits, the core abandons a build that has run for this long. It may abandon a
 /// build earlier if that build's first attempt has failed. Most builds only add the last hop to a
 /// prebuilt circuit, which takes a second on the public network.
-pub const RENDEZVOUS_SLOT_MS: u64 = 5_000;
+pub(crate) const RENDEZVOUS_SLOT_MS: u64 = 5_000;
 
 const _: () = assert!(INTRODUCTIONS_IN_ORDER_MS < RENDEZVOUS_WAIT_MS_MAX);
 const _: () = assert!(RENDEZVOUS_SLOT_MS < RENDEZVOUS_ATTEMPT_MS_MAX);

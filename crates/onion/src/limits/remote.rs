@@ -17,34 +17,34 @@ pub const REMOTE_INTERVAL_SECONDS_MIN_DEFAULT: u64 = 60;
 pub const REMOTE_INTERVAL_SECONDS_MAX_DEFAULT: u64 = 600;
 
 /// The most instances of a service outside this process: remote instances and C tor daemons.
-pub const EXTERNAL_INSTANCES_MAX: usize = REMOTES_MAX + 256;
+pub(crate) const EXTERNAL_INSTANCES_MAX: usize = REMOTES_MAX + 256;
 
 /// The most link specifiers of a remote instance's introduction point: IPv4, IPv6 and two
 /// identities.
-pub const LINK_SPECIFIERS_MAX: usize = 4;
+pub(crate) const LINK_SPECIFIERS_MAX: usize = 4;
 
 /// The total encoded size of those four link specifiers.
-pub const LINK_SPECIFIERS_BYTES_MAX: usize = 8 + 20 + 22 + 34;
+pub(crate) const LINK_SPECIFIERS_BYTES_MAX: usize = 8 + 20 + 22 + 34;
 
 /// The most fetches and probes that one service runs at the same time.
-pub const REMOTE_FETCHES_AT_ONCE_MAX: usize = 16;
+pub(crate) const REMOTE_FETCHES_AT_ONCE_MAX: usize = 16;
 
 /// One fetch tries at most this many of a descriptor's six HSDirs.
-pub const REMOTE_HSDIRS_TRIED_MAX: usize = 4;
+pub(crate) const REMOTE_HSDIRS_TRIED_MAX: usize = 4;
 
 /// After this many failed fetches in a row, a remote instance's points are no longer published,
 /// unless a probe has shown that one of them still exists.
-pub const REMOTE_FAILURES_MAX: u32 = 5;
+pub(crate) const REMOTE_FAILURES_MAX: u32 = 5;
 
 /// The wait after the first failed fetch. It doubles with each further failure, up to the time
 /// between two probes.
-pub const REMOTE_RETRY_SECONDS_MIN: u64 = 5;
+pub(crate) const REMOTE_RETRY_SECONDS_MIN: u64 = 5;
 
 /// Points of one remote instance that are probed at a time: a C tor service has three.
-pub const PROBES_AT_ONCE_MAX: usize = 4;
+pub(crate) const PROBES_AT_ONCE_MAX: usize = 4;
 
 /// The timeout of one probe, up to the relay's answer.
-pub const PROBE_MS_MAX: u64 = 30_000;
+pub(crate) const PROBE_MS_MAX: u64 = 30_000;
 
 /// A relay also refuses a probe that exceeds the point's rate limit. So a point that may have a
 /// rate limit counts as gone only after this many refusals in a row.
@@ -56,6 +56,6 @@ pub(crate) const PROBE_PAUSE_MS: u64 = 1_000;
 
 /// The size of the encrypted part of a probe's INTRODUCE1: a client's key, a payload that is padded
 /// to 246 bytes as in C tor, and a MAC.
-pub const PROBE_BODY_BYTES: usize = 32 + 246 + 32;
+pub(crate) const PROBE_BODY_BYTES: usize = 32 + 246 + 32;
 
 const _: () = assert!(REMOTE_INTERVAL_SECONDS_MIN_DEFAULT <= REMOTE_INTERVAL_SECONDS_MAX_DEFAULT);

@@ -13,13 +13,13 @@ const _: () = assert!(INTRO_POINTS_PER_INSTANCE_DEFAULT <= INTRO_POINTS_DEFAULT)
 
 /// Above this size the vanguards add-on of C tor clients closes the circuit that fetches a
 /// descriptor.
-pub const DESCRIPTOR_BYTES_GOOD_MAX: usize = 30_000;
+pub(crate) const DESCRIPTOR_BYTES_GOOD_MAX: usize = 30_000;
 
 /// An introduction point is replaced after it has served a random number of INTRODUCE2. This is the
 /// lower end of that range (C tor: `INTRO_POINT_MIN_LIFETIME_INTRODUCTIONS`).
-pub const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
+pub(crate) const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
 /// The upper end of the range that begins at [`INTRODUCTIONS_PER_POINT_MIN`].
-pub const INTRODUCTIONS_PER_POINT_MAX: u32 = 32_768;
+pub(crate) const INTRODUCTIONS_PER_POINT_MAX: u32 = 32_768;
 
 /// The largest factor by which the limits of a holder and of its points grow. With points on every
 /// instance, clients spread over six descriptors at most, and the holders fill over half of one.
@@ -48,7 +48,7 @@ pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 /// twice the point's limit of introductions, because a replaced point keeps serving while it
 /// lingers, and a reserve. With a full cache the point could not detect a replay, and accepts
 /// nothing. Both limits are multiplied by the load factor of the point's holder.
-pub const INTRODUCTIONS_SEEN_MAX: usize =
+pub(crate) const INTRODUCTIONS_SEEN_MAX: usize =
     2 * INTRODUCTIONS_PER_POINT_MAX as usize / (SEEN_RESERVE_DIVISOR - 1) * SEEN_RESERVE_DIVISOR;
 
 /// A lingering point is closed once only this part of its replay cache is free. It serves the
@@ -66,7 +66,7 @@ pub(crate) const TAGS_UNWRITTEN_MAX: usize = 4096;
 
 /// The most lingering points of one instance. Only a flood replaces points fast enough to reach
 /// this limit. Each further point then closes the oldest.
-pub const POINTS_LINGERING_MAX: usize = 40;
+pub(crate) const POINTS_LINGERING_MAX: usize = 40;
 
 /// Lingering points of one instance that are re-established after a restart or a panic; older
 /// points end. Each outage adds a lingering point, so this bounds the circuits of a process that
@@ -78,7 +78,7 @@ pub(crate) const POINTS_LINGERING_AFTER_OUTAGE_MAX: usize = 6;
 pub(crate) const POINT_FILES_POLL_SECONDS: u64 = 30;
 
 /// How often lingering points are checked, and closed if they are no longer useful.
-pub const POINTS_LINGERING_POLL_MS: u64 = 5_000;
+pub(crate) const POINTS_LINGERING_POLL_MS: u64 = 5_000;
 
 /// A point that is lost after being up for this long is established again at once. An earlier loss
 /// counts as a failed attempt at the point's relay, unless the cause was that the connection to the
@@ -90,14 +90,14 @@ pub const POINT_STEADY_SECONDS: u64 = 300;
 pub const POINT_RETRIES_SAME_RELAY: u32 = 3;
 
 /// The first wait between attempts to establish an introduction point.
-pub const POINT_BACKOFF_MS_MIN: u64 = 500;
+pub(crate) const POINT_BACKOFF_MS_MIN: u64 = 500;
 /// The longest wait between attempts to establish an introduction point.
-pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
+pub(crate) const POINT_BACKOFF_MS_MAX: u64 = 60_000;
 
 /// When the service shuts down, its points close this far apart, because a relay may delay a
 /// DESTROY cell that closely follows another. This gap is longer than a relay needs to write one
 /// cell.
-pub const POINT_CLOSE_GAP_MS: u64 = 30;
+pub(crate) const POINT_CLOSE_GAP_MS: u64 = 30;
 
 /// An instance's lingering points that no client can use any more close within about this time.
 /// They must close soon, because a client fetches a new descriptor only when all points of its
@@ -113,13 +113,13 @@ pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
 pub(crate) const ACCEPTED_BY_ALL_IN_STOP_SECONDS_MAX: u64 = 15;
 
 /// The most rendezvous requests that wait for one core; a further request is refused.
-pub const RENDEZVOUS_WAITING_MAX: usize = 512;
+pub(crate) const RENDEZVOUS_WAITING_MAX: usize = 512;
 
 /// The most rendezvous circuits that one core builds at the same time: 42 kB each, so 22 MB. If a
 /// client's rendezvous point never answers, that client counts against this limit, and uses two
 /// circuits, for up to `RENDEZVOUS_BUILD_MS_MAX`. While newer clients wait, it is dropped after
 /// `RENDEZVOUS_SLOT_MS`.
-pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
+pub(crate) const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
 /// A client's *home* is the core that serves the clients of its circuit's guard. A
 /// core has a limit of circuits being built, and a limit of open circuits. The home is preferred to
@@ -144,56 +144,56 @@ pub(crate) const INTRODUCTIONS_BATCH: usize = 8;
 /// The most open rendezvous circuits on one core with arti's circuit engine: at `CIRCUIT_BYTES`
 /// each, about 880 MB. RustBalance's own engine may have more, if they fit into the core's share of
 /// the memory.
-pub const RENDEZVOUS_OPEN_MAX: u64 = 8192;
+pub(crate) const RENDEZVOUS_OPEN_MAX: u64 = 8192;
 
 /// A request older than this is not served any more: the client has given up.
-pub const RENDEZVOUS_WAIT_MS_MAX: u64 = 30_000;
+pub(crate) const RENDEZVOUS_WAIT_MS_MAX: u64 = 30_000;
 
 /// The timeout of one attempt to reach a rendezvous point: longer than a circuit takes to build on
 /// the public network.
-pub const RENDEZVOUS_ATTEMPT_MS_MAX: u64 = 15_000;
+pub(crate) const RENDEZVOUS_ATTEMPT_MS_MAX: u64 = 15_000;
 
 /// The timeout of all attempts at one rendezvous together. The client's own wait is longer, because
 /// it began before the first attempt.
-pub const RENDEZVOUS_BUILD_MS_MAX: u64 = 30_000;
+pub(crate) const RENDEZVOUS_BUILD_MS_MAX: u64 = 30_000;
 
 /// After a client's circuit has closed, the bytes that it sent before are still delivered to
 /// backends until they have taken none for this long. A slow backend takes them in large steps.
-pub const RENDEZVOUS_LINGER_SECONDS: u64 = 3600;
+pub(crate) const RENDEZVOUS_LINGER_SECONDS: u64 = 3600;
 
 /// A graceful shutdown (drain) waits this long for the first stream of a client whose rendezvous
 /// was just built: two round trips through twelve relays, and a margin.
-pub const RENDEZVOUS_FIRST_STREAM_SECONDS: u64 = 5;
+pub(crate) const RENDEZVOUS_FIRST_STREAM_SECONDS: u64 = 5;
 
 /// A rendezvous circuit without a stream is closed after this long. That is ample: a C tor client
 /// reuses a circuit for at most 10 minutes after its last stream began.
-pub const RENDEZVOUS_IDLE_SECONDS: u64 = 3600;
+pub(crate) const RENDEZVOUS_IDLE_SECONDS: u64 = 3600;
 
 /// Streams that one client circuit may have open, unless configured.
 pub const STREAMS_PER_CIRCUIT_DEFAULT: u32 = 1024;
 
 /// A rendezvous cookie that was used once is refused for at least this long.
-pub const COOKIE_MEMORY_SECONDS: u64 = 300;
+pub(crate) const COOKIE_MEMORY_SECONDS: u64 = 300;
 
 /// Used cookies are kept in two sets, a young and an old generation. This bounds each set: 20 bytes
 /// for each cookie, about 3 MB with the hash table.
-pub const COOKIES_PER_GENERATION_MAX: usize = 65_536;
+pub(crate) const COOKIES_PER_GENERATION_MAX: usize = 65_536;
 
 /// A descriptor is published again after a random time of at least this, as in C tor. Each period
 /// draws its own time.
-pub const REPUBLISH_SECONDS_MIN: u64 = 60 * 60;
+pub(crate) const REPUBLISH_SECONDS_MIN: u64 = 60 * 60;
 /// The upper end of the range that begins at [`REPUBLISH_SECONDS_MIN`].
-pub const REPUBLISH_SECONDS_MAX: u64 = 120 * 60;
+pub(crate) const REPUBLISH_SECONDS_MAX: u64 = 120 * 60;
 
 /// The republish times of two periods are at least this far apart, so that an observer of HSDirs of
 /// both periods does not see both descriptors arrive together.
-pub const REPUBLISH_APART_SECONDS: u64 = 120;
+pub(crate) const REPUBLISH_APART_SECONDS: u64 = 120;
 
 /// The first descriptor is uploaded when every instance has a point, or after this long.
-pub const FIRST_PUBLISH_WAIT_MS: u64 = 5_000;
+pub(crate) const FIRST_PUBLISH_WAIT_MS: u64 = 5_000;
 
 /// Changes are collected for this long before a round of uploads begins.
-pub const PUBLISH_DEBOUNCE_MS: u64 = 1_000;
+pub(crate) const PUBLISH_DEBOUNCE_MS: u64 = 1_000;
 
 /// How many rounds may follow each other with no other pause than [`PUBLISH_DEBOUNCE_MS`].
 pub const PUBLISH_ROUNDS_BURST: u32 = 4;
@@ -204,7 +204,7 @@ pub const PUBLISH_ROUNDS_BURST: u32 = 4;
 pub const LOSS_ROUNDS_BURST: u32 = 3;
 
 /// The interval between such rounds once [`LOSS_ROUNDS_BURST`] is used up.
-pub const LOSS_ROUND_INTERVAL_SECONDS: u64 = 30;
+pub(crate) const LOSS_ROUND_INTERVAL_SECONDS: u64 = 30;
 
 /// The room for results of uploads in the publisher's queue. The publisher handles each result
 /// within milliseconds. The room is enough for all rounds that may begin within a minute, and a
@@ -213,18 +213,18 @@ pub const UPLOADS_ENDED_MAX: usize = 1024;
 
 /// How often the publisher checks the clock skew and the connections to relays, whose changes cause
 /// no event.
-pub const PUBLISHER_POLL_SECONDS: u64 = 5;
+pub(crate) const PUBLISHER_POLL_SECONDS: u64 = 5;
 
 /// The first wait between attempts to upload to one HSDir.
 pub const UPLOAD_BACKOFF_MS_MIN: u64 = 1_000;
 /// The longest wait between attempts to upload to one HSDir.
-pub const UPLOAD_BACKOFF_MS_MAX: u64 = 300_000;
+pub(crate) const UPLOAD_BACKOFF_MS_MAX: u64 = 300_000;
 
 /// The first wait before a new round after an HSDir has refused a descriptor. If the HSDir holds a
 /// higher revision counter, the new round uses a counter above that.
-pub const REFUSED_WAIT_SECONDS_MIN: u64 = 5;
+pub(crate) const REFUSED_WAIT_SECONDS_MIN: u64 = 5;
 /// The longest wait before a new round after an HSDir has refused a descriptor.
-pub const REFUSED_WAIT_SECONDS_MAX: u64 = 3600;
+pub(crate) const REFUSED_WAIT_SECONDS_MAX: u64 = 3600;
 
 /// A warning is logged when our clock's skew is at least this large.
 pub const CLOCK_SKEW_WARN_MS: u64 = 60_000;

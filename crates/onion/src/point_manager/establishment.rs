@@ -60,8 +60,8 @@ impl PointManager {
         };
         let is_essential =
             slot.is_some_and(|slot| self.table.is_essential(&self.local, slot.into()));
-        // `Look` is the lowest priority.
-        let purpose = if is_essential { Purpose::Point } else { Purpose::Look };
+        // `Poll` is the lowest priority.
+        let purpose = if is_essential { Purpose::Point } else { Purpose::Poll };
         let description = intro_point::describe(relay, &claim.keys).map_err(failure_event)?;
         let path = self.paths.slot(slot);
         let circuit = self.pool.build_point_circuit(purpose, self.is_direct, relay, path).await;
@@ -140,8 +140,10 @@ impl PointManager {
             self.reported.set_point(slot.into(), Some(description.clone()));
         }
         self.store.until(|| !must_wait()).await;
+        if !claim.is_wanted_in(slot) {
+            return Err(PointEvent::Spent);
+        }
         match self.store.phase() {
-            _ if !claim.is_wanted_in(slot) => Err(PointEvent::Spent),
             GenerationPhase::Active => Ok(()),
             _ => Err(PointEvent::Yielded),
         }

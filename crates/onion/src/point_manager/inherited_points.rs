@@ -43,14 +43,14 @@ impl PointManager {
 
     /// Whether this instance inherits the stored point at `place`. A point normally stays with the
     /// instance that had it. If that instance is draining or keeps no points any more, the point
-    /// goes to one of the instances that descriptors list (`Role::Named`).
+    /// goes to one of the instances that descriptors list (`Role::Published`).
     fn inherits(&self, place: &PointPlace) -> bool {
         let mut candidates = self.table.point_holders();
         candidates.retain(|local| !local.is_draining());
         if candidates.iter().any(|local| local.entry.number == place.instance) {
             return place.instance == self.local.entry.number;
         }
-        candidates.retain(|local| local.role() == Role::Named);
+        candidates.retain(|local| local.role() == Role::Published);
         let heir = usize::from(place.instance).checked_rem(candidates.len());
         heir.is_some_and(|heir| candidates[heir].number() == self.local.number())
     }

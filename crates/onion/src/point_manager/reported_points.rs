@@ -71,13 +71,13 @@ mod tests {
 
     /// Whether the publisher has been woken since the last call.
     fn is_woken(service: &Service) -> bool {
-        service.points_changed().now_or_never().is_some()
+        service.table.points_changed().now_or_never().is_some()
     }
 
     #[test]
     fn the_publisher_hears_of_what_is_news_and_of_every_slot_that_is_up() {
         let service = service(1);
-        let local = Arc::clone(&service.local_instances()[0]);
+        let local = Arc::clone(&service.table.local_instances()[0]);
         let reported = ReportedPoints::new(&service.table, &local, 3);
         let names = || local.points().iter().map(point_id).collect::<Vec<_>>();
         let (first, second) = (point(1), point(2));
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_point_leaves_the_descriptor_unless_it_still_answers() {
         let service = service(1);
-        let local = Arc::clone(&service.local_instances()[0]);
+        let local = Arc::clone(&service.table.local_instances()[0]);
         let reported = ReportedPoints::new(&service.table, &local, 2);
         let old = point(1);
         reported.withdraw(0, |_| panic!("there is nothing to ask about"));

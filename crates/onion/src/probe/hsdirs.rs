@@ -89,7 +89,7 @@ async fn ask_unless_late(
 async fn ask(pool: &CircuitPool, hsdir: OwnedCircTarget, keys: &ReadKeys) -> StepResult<HsDesc> {
     let request = HsDescDownloadRequest::new(keys.blinded);
     let response = loop {
-        pool.turn(Purpose::Look).await.map_err(failed)?;
+        pool.turn(Purpose::Poll).await.map_err(failed)?;
         match pool.ask_hsdir(hsdir.clone(), DirCircuit::Client, &request).await {
             // arti chooses vanguards in a task of its own, and has no call that waits for them.
             // The step's time limit ends this loop.

@@ -137,7 +137,7 @@ impl ProbedService<'_> {
     async fn establish(&self) -> StepResult<EstablishedCircuit> {
         let netdir = self.netdir()?;
         let build = Box::pin(self.pool.circuits().get_or_launch_client_rend(&netdir));
-        let (tunnel, relay) = self.pool.launch(Purpose::Look, build).await.map_err(failed)?;
+        let (tunnel, relay) = self.pool.launch(Purpose::Poll, build).await.map_err(failed)?;
         let specifiers = relay.linkspecs().map_err(failed)?;
         let onion_key = *relay.ntor_onion_key();
         let cookie: RendCookie = rand::random();
@@ -174,7 +174,7 @@ impl ProbedService<'_> {
         );
         let handshake = HsNtorClientState::new(&mut rand::rng(), service);
         let body = handshake.client_send_intro(&header, &plaintext).map_err(failed)?;
-        self.pool.turn(Purpose::Look).await.map_err(failed)?;
+        self.pool.turn(Purpose::Poll).await.map_err(failed)?;
         match self.pool.introduce(point, body).await.map_err(failed)? {
             IntroduceAckStatus::SUCCESS => Ok((handshake, "passed on to the service".to_owned())),
             IntroduceAckStatus::NOT_RECOGNIZED => Err(ProbeStepError::UnknownPoint),

@@ -108,13 +108,17 @@ async fn decide(
             second => (second, None),
         },
     };
-    let verdict = match last {
-        Served => VisitVerdict::Served,
-        NotAsked | Busy => VisitVerdict::Wait,
-        _ if contested.is_some() && last != Refused => VisitVerdict::Wait,
-        _ if network.visit_own().await != Served => VisitVerdict::Wait,
-        _ if first.max(last) == Refused => VisitVerdict::Unable,
-        _ => VisitVerdict::Dead,
+    let verdict = if last == Served {
+        VisitVerdict::Served
+    } else if matches!(last, NotAsked | Busy)
+        || (contested.is_some() && last != Refused)
+        || network.visit_own().await != Served
+    {
+        VisitVerdict::Wait
+    } else if first.max(last) == Refused {
+        VisitVerdict::Unable
+    } else {
+        VisitVerdict::Dead
     };
     VisitResult { verdict, contested: contested.unwrap_or_default() }
 }

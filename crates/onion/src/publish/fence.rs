@@ -43,7 +43,6 @@ pub enum NotAnnounced {
 
 /// The situation of a machine while some machines of its cluster do not answer. Its *side* is the
 /// machines that still work with it, itself included.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// This machine's part on its side.
@@ -55,7 +54,6 @@ pub struct Partition {
 }
 
 /// A machine's part on its side of a [`Partition`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionRole {
     /// It publishes as usual.
@@ -94,21 +92,14 @@ pub trait Fence: Send + Sync {
     ) -> BoxFuture<'static, Result<(), NotAnnounced>>;
 
     /// Returns `None` while all machines answer, and while this machine stops.
-    #[doc(hidden)]
-    fn partition(&self) -> Option<Partition> {
-        None
-    }
+    fn partition(&self) -> Option<Partition>;
 
     /// Returns the owner of an absent machine's point, and the text with which it can be
     /// established.
-    #[doc(hidden)]
-    fn shared_point(&self, _id: u32) -> Option<([u8; 32], Arc<SecretText>)> {
-        None
-    }
+    fn shared_point(&self, id: u32) -> Option<([u8; 32], Arc<SecretText>)>;
 
     /// Begins to close the points of the machines that do not answer.
-    #[doc(hidden)]
-    fn close_absent_points(&self) {}
+    fn close_absent_points(&self);
 }
 
 impl From<Digest> for u128 {

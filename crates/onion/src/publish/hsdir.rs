@@ -19,7 +19,6 @@ use crate::descriptor::period::ReadKeys;
 
 /// Why an HSDir does not have our descriptor.
 #[derive(Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum UploadError {
     /// The descriptor was not sent.
     #[error(transparent)]
@@ -27,6 +26,7 @@ pub enum UploadError {
     /// The descriptor was sent and no response arrived: the HSDir may have it.
     #[error("no receipt: {0}")]
     NoReceipt(#[source] RequestError),
+    /// The HSDir has answered with this error.
     #[error("the HSDir refused the descriptor: {0}")]
     Refused(String),
     /// The upload was cancelled, because this process may no longer publish.

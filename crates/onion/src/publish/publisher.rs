@@ -20,7 +20,7 @@
 //!   wait before that round doubles with each refusal, because there may be another cause.
 //!
 //! Several processes or cluster nodes may have a publisher for the same address. Only the one with
-//! the *publish permit* (`Service::publish_right`) uploads.
+//! the *publish permit* (`Service::permit`) uploads.
 //!
 //! All cores have a period's subcredential before the period's first descriptor is uploaded, and
 //! keep it until the period's last descriptor has expired.
@@ -39,7 +39,7 @@ mod keys;
 mod live_periods;
 pub(crate) mod network_view;
 mod now;
-pub mod pacing;
+pub(crate) mod pacing;
 mod partition_probe;
 mod probe_request;
 mod protections;
@@ -161,25 +161,43 @@ enum PublisherEvent {
 /// guard. Only that core may use the pool: a new link gets the source address of the calling core.
 type SparePool = Arc<dyn Fn() -> Option<(CoreId, CircuitPool)> + Send + Sync>;
 
+/// A publisher's ties to the rest of the process.
+#[derive(Default)]
+pub struct PublisherOptions {
+    /// Must approve each upload, if other machines have the same key.
+    pub fence: Option<Arc<dyn Fence>>,
+    /// Is notified when an upload begins and when it ends.
+    pub observer: Option<UploadObserver>,
+    /// While this returns a pool, requests to HSDirs use that pool, on its core.
+    pub spare_pool: Option<SparePool>,
+    /// Whether the key may have been used elsewhere before. HSDirs may then hold descriptors that
+    /// this publisher does not know. Such a descriptor raises the alarm about a stolen key only if
+    /// its revision counter is at least as high as ours.
+    pub has_unknown_history: bool,
+}
+
 impl Publisher {
     /// Creates a publisher and a receiver of its status. Call on the control core.
     pub fn new(
         service: Arc<Service>,
         keys: watch::Receiver<Arc<ServiceKeys>>,
         revisions: Revisions,
+        options: PublisherOptions,
     ) -> (Publisher, watch::Receiver<PublisherStatus>) {
+        let PublisherOptions { fence, observer, spare_pool, has_unknown_history } = options;
         let (status, reader) = watch::channel(PublisherStatus::default());
         let settings = &service.settings;
-        let verifier = Verifier::new(settings.verify_interval, settings.theft_check_interval);
+        let mut verifier = Verifier::new(settings.verify_interval, settings.theft_check_interval);
+        verifier.has_unknown_history = has_unknown_history;
         let pow_directory = revisions.sibling_path("pow").with_extension("");
         let publisher = Publisher {
             pow: PowControl::new(&settings.name, pow_directory, revisions.mask),
             seed_ends_at: None,
             protections: None,
             service,
-            fence: None,
-            observer: None,
-            spare_pool: None,
+            fence,
+            observer,
+            spare_pool,
             keys,
             keys_warning: None,
             published: DescriptorHistory::load(&revisions.sibling_path("published"))
@@ -202,37 +220,6 @@ impl Publisher {
             status,
         };
         (publisher, reader)
-    }
-
-    /// Sets the `fence`, for a publisher that runs beside other machines with the same key. The
-    /// fence must approve each upload.
-    #[must_use]
-    pub fn beside(self, fence: Option<Arc<dyn Fence>>) -> Publisher {
-        Publisher { fence, ..self }
-    }
-
-    /// Notifies `observer` when an upload begins and when it ends.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn observed_by(self, observer: UploadObserver) -> Publisher {
-        Publisher { observer: Some(observer), ..self }
-    }
-
-    /// While `spare_pool` returns a pool, requests to HSDirs use that pool, on its core.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_spare_pool(self, spare_pool: SparePool) -> Publisher {
-        Publisher { spare_pool: Some(spare_pool), ..self }
-    }
-
-    /// Pass `true` if the key may have been used elsewhere before. HSDirs may then hold descriptors
-    /// that this publisher does not know. Such a descriptor raises the alarm about a stolen key
-    /// only if its revision counter is at least as high as ours.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_history(mut self, has_unknown_history: bool) -> Publisher {
-        self.verifier.has_unknown_history = has_unknown_history;
-        self
     }
 
     /// Warn once each time that the clock becomes wrong.
@@ -308,7 +295,7 @@ impl Publisher {
         if obstacle.is_none() {
             self.begin_rounds(view, now, rng);
         }
-        self.note_obstacle(obstacle.or_else(|| self.service.publish_right.why_not()));
+        self.note_obstacle(obstacle.or_else(|| self.service.permit.why_not()));
         actions.extend(self.take_announcements(instant));
         actions.extend(self.take_uploads(instant));
         actions.extend(self.take_questions(view, now, rng));
@@ -321,7 +308,7 @@ impl Publisher {
     /// Whether the publish permit is with another process, another node, or a newer generation of
     /// the service.
     fn has_other_publisher(&self) -> bool {
-        self.service.publish_right.is_elsewhere()
+        self.service.permit.is_elsewhere()
     }
 
     /// Withholds or releases the publish permit for the causes that the publisher detects itself: a
@@ -330,7 +317,7 @@ impl Publisher {
     /// If the permit has returned from another publisher, also reloads the revision counters, which
     /// that publisher may have raised, and requests new rounds.
     fn update_permit(&mut self, view: &NetworkView, now: Instant) {
-        let permit = &self.service.publish_right;
+        let permit = &self.service.permit;
         permit.set_reason(Reason::Clock, view.fast_clock_message());
         let offline = view.netdir.is_none();
         permit.set_reason(
@@ -381,7 +368,7 @@ impl Publisher {
     /// Requests rounds after a change of the points. The more the change affects clients, the
     /// sooner the rounds begin.
     fn note_points(&mut self, now: Instant) {
-        if !self.service.has_points() {
+        if !self.service.table.has_points() {
             return;
         }
         self.first_point_at.get_or_insert(now);
@@ -405,14 +392,14 @@ impl Publisher {
 
     /// Whether all points that `round` has published are gone.
     fn has_lost_all_points(&self, round: &Round) -> bool {
-        let instance_points = self.service.instance_points();
+        let instance_points = self.service.table.instance_points();
         !instance_points.iter().any(|entry| entry.points.iter().any(|point| round.contains(point)))
     }
 
     /// Whether an instance whose points `round` has published now has no point, or is to be left
     /// out of the next round.
     fn has_lost_an_instance(&self, round: &Round) -> bool {
-        let instance_points = self.service.instance_points();
+        let instance_points = self.service.table.instance_points();
         let mut instances = round.instances();
         instances.any(|instance| {
             let entry = instance_points.iter().find(|entry| entry.instance == instance);
@@ -422,15 +409,15 @@ impl Publisher {
 
     /// Why no round can begin now, in words for the operator.
     fn find_obstacle(&self, view: &NetworkView, now: Instant) -> Option<String> {
-        let permit = &self.service.publish_right;
+        let permit = &self.service.permit;
         let permit_obstacle = permit.why_no_round();
         // If another node publishes (`NotDrawn`), the lack of points is the more useful reason.
         if permit_obstacle.is_some()
-            && (self.service.has_points() || !permit.is_withheld(Reason::NotDrawn))
+            && (self.service.table.has_points() || !permit.is_withheld(Reason::NotDrawn))
         {
             return permit_obstacle;
         }
-        if !self.service.has_points() {
+        if !self.service.table.has_points() {
             return Some(view.with_cause("no introduction point is up"));
         }
         if self.standbys_listed_from.is_some_and(|at| now < at) {
@@ -440,7 +427,10 @@ impl Publisher {
             now.saturating_duration_since(first)
                 >= Duration::from_millis(limits::FIRST_PUBLISH_WAIT_MS)
         });
-        if !self.periods.has_published() && !has_waited && !self.service.has_points_everywhere() {
+        if !self.periods.has_published()
+            && !has_waited
+            && !self.service.table.has_points_everywhere()
+        {
             return Some("waiting for every instance's first introduction point".to_owned());
         }
         None

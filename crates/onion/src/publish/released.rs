@@ -12,6 +12,7 @@ use tor_hscrypto::time::TimePeriod;
 
 use super::history::{DescriptorHistory, Digest};
 use super::revision::Revisions;
+use crate::FileMask;
 use crate::descriptor::period::PeriodKeys;
 use crate::released::{self, MASKED};
 
@@ -39,7 +40,7 @@ fn counters_go_on_above_those_that_a_release_has_published() {
         let reported: BTreeMap<String, Value> =
             serde_json::from_str(&read_text(&fixture(release, "told.json"))).expect("valid JSON");
         let path = fixture(release, "state/revisions-main.json");
-        let mut revisions = Revisions::load(&path).expect(release);
+        let mut revisions = Revisions::load(&path, FileMask::default()).expect(release);
         let last_counter = |hex_key: &str| {
             let byte = |at: usize| u8::from_str_radix(&hex_key[2 * at..][..2], 16).expect("hex");
             let key: [u8; 32] = std::array::from_fn(byte);
@@ -60,7 +61,7 @@ fn counters_are_written_as_the_releases_wrote_them() {
     for (release, _) in RELEASES {
         let released_text = read_text(&fixture(release, "state/revisions-main.json"));
         whole_file::replace(&path, released_text.as_bytes()).expect("the directory is writable");
-        let revisions = Revisions::load(&path).expect(release);
+        let revisions = Revisions::load(&path, FileMask::default()).expect(release);
         std::fs::remove_file(&path).expect("the file was just written");
         revisions.store().expect("the directory is writable");
         assert_eq!(read_text(&path), released_text, "{release}");
@@ -90,7 +91,7 @@ fn the_masked_files_of_a_release_have_the_counter_and_the_digest_of_its_descript
 
     let path = directory.join("revisions-mirror.json");
     let mut revisions =
-        Revisions::load_masked(&path, released::mask()).expect("the release's counters open");
+        Revisions::load(&path, released::mask()).expect("the release's counters open");
     let last = revisions.next(period.public.blinded.id(), 1, 0) - 1;
     assert!(descriptor.contains(&format!("\nrevision-counter {last}\n")), "{last}");
 
@@ -104,7 +105,8 @@ fn the_masked_files_of_a_release_have_the_counter_and_the_digest_of_its_descript
 fn files_that_get_a_later_version_while_a_process_runs_are_not_written() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let paths = ["revisions.json", "published.json"].map(|name| directory.path().join(name));
-    let mut revisions = Revisions::load(&paths[0]).expect("no file is an empty file");
+    let mut revisions =
+        Revisions::load(&paths[0], FileMask::default()).expect("no file is an empty file");
     let mut published = DescriptorHistory::load(&paths[1]);
     let later_version = "{\"version\":2}\n";
     for path in &paths {

@@ -103,17 +103,12 @@ fn hex_name(key: HsBlindId) -> String {
 }
 
 impl Revisions {
-    /// Reads the counters. A missing file counts as an empty one.
+    /// Reads the counters of a service whose files have this `mask`. A missing file counts as an
+    /// empty one.
     ///
     /// # Errors
     /// [`RevisionError::Read`], [`RevisionError::Damaged`].
-    pub fn load(path: &Path) -> Result<Revisions, RevisionError> {
-        Revisions::load_masked(path, FileMask::default())
-    }
-
-    /// As [`Revisions::load`], for a service whose files have this mask.
-    #[doc(hidden)]
-    pub fn load_masked(path: &Path, mask: FileMask) -> Result<Revisions, RevisionError> {
+    pub fn load(path: &Path, mask: FileMask) -> Result<Revisions, RevisionError> {
         let path = path.to_owned();
         let highest = match file_version::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
@@ -129,7 +124,7 @@ impl Revisions {
     /// # Errors
     /// As [`Revisions::load`]; nothing has changed then.
     pub fn reload(&mut self) -> Result<(), RevisionError> {
-        for (name, on_disk) in Revisions::load_masked(&self.path, self.mask)?.highest {
+        for (name, on_disk) in Revisions::load(&self.path, self.mask)?.highest {
             let in_memory = self.highest.entry(name).or_insert(on_disk);
             // The counter in memory may be the higher one: a counter seen at an HSDir is written
             // only with the next descriptor.
@@ -237,12 +232,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let path = directory.path().join("revisions.json");
         let (key, mask) = (HsBlindId::from([7; 32]), FileMask::random());
-        let mut revisions = Revisions::load_masked(&path, mask).expect("no file is an empty file");
+        let mut revisions = Revisions::load(&path, mask).expect("no file is an empty file");
         revisions.next(key, 123_456_789_012, 1);
         revisions.store().expect("the directory is writable");
         let text = std::fs::read_to_string(&path).expect("the file is written");
         assert!(!text.contains("070707070707") && !text.contains("123456789012"), "{text}");
-        let mut revisions = Revisions::load_masked(&path, mask).expect("the file is ours");
+        let mut revisions = Revisions::load(&path, mask).expect("the file is ours");
         assert_eq!(revisions.next(key, 5, 2), 123_456_789_013);
     }
 
@@ -251,12 +246,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let path = directory.path().join("revisions.json");
         let key = HsBlindId::from([7; 32]);
-        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        let mut revisions =
+            Revisions::load(&path, FileMask::default()).expect("no file is an empty file");
         assert_eq!(revisions.next(key, 100, 1), 100);
         assert_eq!(revisions.next(key, 100, 2), 101);
         revisions.store().expect("the directory is writable");
         drop(revisions);
-        let mut revisions = Revisions::load(&path).expect("the file is ours");
+        let mut revisions = Revisions::load(&path, FileMask::default()).expect("the file is ours");
         assert_eq!(revisions.next(key, 5, 3), 102);
         assert_eq!(revisions.next(key, 900, 4), 900);
         let other = HsBlindId::from([8; 32]);
@@ -268,7 +264,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let path = directory.path().join("revisions.json");
         let key = HsBlindId::from([7; 32]);
-        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        let mut revisions =
+            Revisions::load(&path, FileMask::default()).expect("no file is an empty file");
         assert!(revisions.note_seen(key, 5000, 1));
         assert_eq!(revisions.next(key, 100, 2), 5001);
         assert!(!revisions.note_seen(key, 7, 3));
@@ -280,7 +277,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let path = directory.path().join("revisions.json");
         let key = HsBlindId::from([7; 32]);
-        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        let mut revisions =
+            Revisions::load(&path, FileMask::default()).expect("no file is an empty file");
         assert_eq!(revisions.next(key, 100, 1), 100);
         revisions.store().expect("there is room");
         // No file can be made, as on a full disk.
@@ -289,11 +287,11 @@ mod tests {
         assert_eq!(revisions.next(key, 100, 2), 101);
         let error = revisions.store().expect_err("the disk is full");
         assert!(error.to_string().contains("revisions.json"), "{error}");
-        let on_disk = Revisions::load(&path).expect("the file is as it was");
+        let on_disk = Revisions::load(&path, FileMask::default()).expect("the file is as it was");
         assert_eq!(on_disk.highest.values().map(|one| one.counter).max(), Some(100));
         std::fs::remove_dir(&new).expect("it is there");
         revisions.store().expect("there is room again");
-        let on_disk = Revisions::load(&path).expect("the file is ours");
+        let on_disk = Revisions::load(&path, FileMask::default()).expect("the file is ours");
         assert_eq!(on_disk.highest.values().map(|one| one.counter).max(), Some(101));
     }
 
@@ -306,7 +304,7 @@ mod tests {
         let path = disk.path().join("revisions.json");
         let keys = [7, 8].map(|byte| HsBlindId::from([byte; 32]));
         let mask = FileMask::random();
-        let mut revisions = Revisions::load_masked(&path, mask).expect("no file is an empty file");
+        let mut revisions = Revisions::load(&path, mask).expect("no file is an empty file");
         revisions.next(keys[0], 100, 1);
         revisions.store().expect("there is room");
         disk.fill();
@@ -315,7 +313,7 @@ mod tests {
             assert_eq!(revisions.next(key, 900, 2), 900);
             revisions.store().expect_err("the disk is full");
             revisions.store_urgently().expect("the file's block has room");
-            let mut restarted = Revisions::load_masked(&path, mask).expect("the file is whole");
+            let mut restarted = Revisions::load(&path, mask).expect("the file is whole");
             assert_eq!(restarted.next(key, 5, 3), 901);
         }
     }
@@ -325,7 +323,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let path = directory.path().join("revisions.json");
         std::fs::write(&path, "{").expect("the directory is writable");
-        let error = Revisions::load(&path).expect_err("half a file is damaged");
+        let error =
+            Revisions::load(&path, FileMask::default()).expect_err("half a file is damaged");
         assert!(error.to_string().contains("revisions.json"), "{error}");
     }
 

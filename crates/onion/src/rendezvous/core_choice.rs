@@ -162,7 +162,7 @@ mod tests {
     impl Case {
         /// Returns how many of `clients` each instance gets.
         fn shares(self, clients: u64) -> Vec<u64> {
-            let locals = service(self.stems.len()).local_instances();
+            let locals = service(self.stems.len()).table.local_instances();
             for (local, stems) in locals.iter().zip(self.stems) {
                 local.entry.ready_stems.store(*stems, Ordering::Relaxed);
             }
@@ -191,7 +191,7 @@ mod tests {
     fn an_instance_without_guards_gets_a_client_only_if_no_other_has_guards() {
         let service = service(4);
         let mut clients = crate::service::tests::Clients::new();
-        let locals = service.local_instances();
+        let locals = service.table.local_instances();
         locals[..3].iter().for_each(|local| local.set_lacks_guards(true));
         locals[0].entry.ready_stems.store(20, Ordering::Relaxed);
         let mut dispatch = || service.dispatcher.dispatch(0, clients.next()).ok();
@@ -223,7 +223,7 @@ mod tests {
     /// eight cores. The last instance has so many `stems` ready. `draw` returns a client's home,
     /// and its stack if the relays are weighted.
     fn shares_of_four_stacks(stems: usize, draw: impl Fn(u16) -> (u16, Option<u16>)) -> Vec<u64> {
-        let locals = service(16).local_instances();
+        let locals = service(16).table.local_instances();
         locals[15].entry.ready_stems.store(stems, Ordering::Relaxed);
         let facts = CoreFacts {
             building_max: 400,

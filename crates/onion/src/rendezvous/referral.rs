@@ -101,7 +101,7 @@ pub enum Taken {
 }
 
 /// Encode a request; `None` if its rendezvous point or its handshake cannot be encoded.
-pub fn encode(request: RendezvousRequest) -> Option<String> {
+pub(crate) fn encode(request: RendezvousRequest) -> Option<String> {
     let RendezvousRequest { point, client, cookie, congestion_control, received, .. } = request;
     let age_ms = u32::try_from(clock::since(received).as_millis()).ok()?;
     let (keys, answer) = client.into_parts()?;
@@ -117,7 +117,7 @@ pub fn encode(request: RendezvousRequest) -> Option<String> {
 }
 
 /// Decode a request; `None` if the text is malformed.
-pub fn decode(text: &str, now: Instant) -> Option<RendezvousRequest> {
+pub(crate) fn decode(text: &str, now: Instant) -> Option<RendezvousRequest> {
     let bytes = Zeroizing::new(STANDARD_NO_PAD.decode(text).ok()?);
     let mut reader = Reader::from_slice(&bytes);
     let cookie: [u8; 20] = reader.extract().ok()?;
@@ -166,7 +166,7 @@ mod tests {
             here.dispatcher.place(0, clients.next(), ThisNode, true),
             "no other node serves, so this one does"
         );
-        assert_eq!((here.local_instances()[0].rendezvous_waiting(), next()), (1, None));
+        assert_eq!((here.table.local_instances()[0].rendezvous_waiting(), next()), (1, None));
         here.referrals.open(true);
         (0..2).for_each(|_| {
             assert!(
@@ -178,7 +178,7 @@ mod tests {
             here.dispatcher.place(0, clients.next(), ThisNode, false),
             "nor does it take memory"
         );
-        assert_eq!(here.local_instances()[0].counters.handed_to_nodes_total(), 3);
+        assert_eq!(here.table.local_instances()[0].counters.handed_to_nodes_total(), 3);
         let referred = next().expect("three referrals wait");
         assert_eq!(referred.len(), 3);
         assert_eq!(there.take_referral(&referred[0]), Taken::Served);
@@ -186,9 +186,9 @@ mod tests {
         there.referrals.prefer(true);
         assert_eq!(there.take_referral(&referred[1]), Taken::Unable, "it has no backend either");
         here.take_back(&referred[1]);
-        assert_eq!(there.local_instances()[0].rendezvous_waiting(), 1);
+        assert_eq!(there.table.local_instances()[0].rendezvous_waiting(), 1);
         assert_eq!(
-            here.local_instances()[0].rendezvous_waiting(),
+            here.table.local_instances()[0].rendezvous_waiting(),
             2,
             "the client is told here at least"
         );
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(next(), Some(Vec::new()));
         assert!(here.dispatcher.place(0, clients.next(), ThisNode, true), "there is another node");
         here.end_referrals();
-        assert_eq!(here.local_instances()[0].rendezvous_waiting(), 4);
+        assert_eq!(here.table.local_instances()[0].rendezvous_waiting(), 4);
     }
 
     #[test]

@@ -48,10 +48,7 @@ pub trait ServeStream: Clone + Send + Sync + 'static {
     fn closed(&self, circuit: CircuitId);
 
     /// Whether a stream beyond `streams_per_circuit_max` closes a circuit that opens now.
-    #[doc(hidden)]
-    fn closes_circuits(&self) -> bool {
-        false
-    }
+    fn closes_circuits(&self) -> bool;
 }
 
 /// Reports, when dropped, that a circuit has closed.

@@ -1,7 +1,7 @@
 //! The service's half of a client's handshake (hs-ntor). The core that decrypts the INTRODUCE2
 //! begins it, and the core that builds the circuit completes it.
 
-use rustbalance_tor::engine::{Backend, EncryptedIntroduction, Introduced, IntroductionKeys};
+use rustbalance_tor::engine::{CipherBackend, EncryptedIntroduction, Introduced, IntroductionKeys};
 use tor_bytes::SecretBuf;
 use tor_cell::relaycell::msg::Introduce2;
 use tor_hscrypto::Subcredential;
@@ -62,8 +62,11 @@ impl ClientHandshake {
             }
         });
         let subcredentials = Vec::from_iter(subcredentials.iter().map(AsRef::as_ref));
-        let decrypted =
-            Introduced::decrypt_all(Backend::detect(), &subcredentials, &Vec::from_iter(encrypted));
+        let decrypted = Introduced::decrypt_all(
+            CipherBackend::detect(),
+            &subcredentials,
+            &Vec::from_iter(encrypted),
+        );
         let to_handshake = |(client, plaintext)| (ClientHandshake::Introduced(client), plaintext);
         decrypted.into_iter().map(|message| message.map(to_handshake)).collect()
     }
@@ -75,7 +78,8 @@ impl ClientHandshake {
             ClientHandshake::Answered(keys, answer) => Some((keys.0, answer)),
             ClientHandshake::Introduced(client) => {
                 let mut keys = SecretBuf::from(vec![0; HOP_KEY_BYTES]);
-                let answer = client.answer(Backend::detect(), &mut rand::rng(), keys.as_mut())?;
+                let answer =
+                    client.answer(CipherBackend::detect(), &mut rand::rng(), keys.as_mut())?;
                 Some((keys, answer.to_vec()))
             }
         }

@@ -9,7 +9,7 @@ use tor_llcrypto::pk::curve25519;
 use tor_netdir::NetDir;
 
 /// A rendezvous point, exactly as the client gave it.
-pub struct RendezvousPoint {
+pub(crate) struct RendezvousPoint {
     pub(crate) specifiers: Vec<EncodedLinkSpec>,
     pub(crate) ntor_key: curve25519::PublicKey,
 }

@@ -24,17 +24,17 @@ fn service(instances: &Instances) -> Arc<Service> {
 fn seen(service: &Service) -> BTreeMap<u16, (u16, bool)> {
     let local =
         |local: &Arc<LocalInstance>| (local.entry.number, (local.entry.core, local.is_draining()));
-    service.local_instances().iter().map(local).collect()
+    service.table.local_instances().iter().map(local).collect()
 }
 
 /// Whether the publisher has been woken since the last call.
 fn is_told(service: &Service) -> bool {
-    service.points_changed().now_or_never().is_some()
+    service.table.points_changed().now_or_never().is_some()
 }
 
 /// Shares of the instances, by number.
 fn shares(service: &Service) -> Vec<(usize, u32)> {
-    service.instance_points().iter().map(|one| (one.instance, one.share)).collect()
+    service.table.instance_points().iter().map(|one| (one.instance, one.share)).collect()
 }
 
 /// The streams that a circuit may have.
@@ -100,10 +100,10 @@ fn there_may_be_more_instances_than_cores_and_none_has_an_external_or_a_listener
         numbers.push(instances.add(turn % 2).expect("there may be more"));
     }
     assert_eq!(instances.add(0), Err(InstancesError::Full));
-    assert_eq!(service.local_instances().len(), usize::from(limits::INSTANCES_MAX));
+    assert_eq!(service.table.local_instances().len(), usize::from(limits::INSTANCES_MAX));
     let (engine, label) = (Engine::Ctor, "ctor-1".to_owned());
-    service.add_external(ExternalConfig { engine, label, address: None, weight: 1 });
-    let first = service.external_instances()[0].number;
+    service.table.add_external(ExternalConfig { engine, label, address: None, weight: 1 });
+    let first = service.table.external_instances()[0].number;
     for number in numbers {
         assert!(!(first..first + externals).contains(&usize::from(number)), "{number}");
         assert!(number < limits::LISTEN_INSTANCE_FIRST, "{number}");
@@ -116,11 +116,11 @@ fn there_may_be_more_instances_than_cores_and_none_has_an_external_or_a_listener
 fn one_that_drains_leaves_its_share_and_keeps_its_circuits_until_it_is_removed() {
     let instances = Instances::new(2, 2);
     let service = service(&instances);
-    let locals = service.local_instances();
+    let locals = service.table.local_instances();
     for (local, key) in locals.iter().zip(0..) {
-        service.set_points(local, vec![point(key)]);
+        service.table.set_points(local, vec![point(key)]);
     }
-    assert!(is_told(&service) && service.has_points_everywhere());
+    assert!(is_told(&service) && service.table.has_points_everywhere());
     let circuit = CircuitId { instance: 1, serial: 7 };
     let place = locals[1].circuits.enter(circuit.serial, streams(), STREAMS, 0);
 
@@ -128,16 +128,16 @@ fn one_that_drains_leaves_its_share_and_keeps_its_circuits_until_it_is_removed()
     assert!(is_told(&service), "its points leave the descriptor");
     assert_eq!(shares(&service), [(0, 100), (1, 0)]);
     assert!(place.circuit.next_request().now_or_never().is_none());
-    assert!(service.has_circuit(circuit) && service.open_circuits() == 1);
+    assert!(service.table.has_circuit(circuit) && service.table.open_circuits() == 1);
     assert_eq!(seen(&service)[&1], (1, true), "status still has it");
-    service.set_points(&locals[1], Vec::new());
-    assert!(service.has_points_everywhere(), "its points are not waited for");
+    service.table.set_points(&locals[1], Vec::new());
+    assert!(service.table.has_points_everywhere(), "its points are not waited for");
     assert!(is_told(&service));
 
     instances.remove(1).expect("it is there");
     assert!(!is_told(&service), "nothing has changed for descriptors");
     assert!(place.circuit.next_request().now_or_never().is_some());
-    assert_eq!((service.has_circuit(circuit), service.open_circuits()), (false, 0));
+    assert_eq!((service.table.has_circuit(circuit), service.table.open_circuits()), (false, 0));
     assert_eq!(shares(&service), [(0, 100)]);
     assert_eq!(instances.drain(1), Err(InstancesError::Unknown(1)));
 }
@@ -146,40 +146,42 @@ fn one_that_drains_leaves_its_share_and_keeps_its_circuits_until_it_is_removed()
 fn one_that_leaves_has_no_points_for_any_descriptor() {
     let instances = Instances::new(2, 2);
     let service = service(&instances);
-    let locals = service.local_instances();
-    service.set_points(&locals[1], vec![point(1)]);
+    let locals = service.table.local_instances();
+    service.table.set_points(&locals[1], vec![point(1)]);
     instances.drain(1).expect("it is there");
-    assert!(is_told(&service) && service.has_points(), "its points are better than none");
+    assert!(is_told(&service) && service.table.has_points(), "its points are better than none");
     instances.leave(1).expect("it is there");
-    assert!(!service.has_points(), "they are about to close");
-    service.set_points(&locals[1], vec![point(1)]);
-    assert!(!service.has_points() && !is_told(&service));
+    assert!(!service.table.has_points(), "they are about to close");
+    service.table.set_points(&locals[1], vec![point(1)]);
+    assert!(!service.table.has_points() && !is_told(&service));
 }
 
 #[test]
 fn what_was_known_by_a_number_is_not_mistaken_once_another_instance_has_it() {
     let instances = Instances::new(2, 2);
     let service = service(&instances);
-    let old = Arc::clone(&service.local_instances()[1]);
+    let old = Arc::clone(&service.table.local_instances()[1]);
     let circuit = CircuitId { instance: 1, serial: 7 };
     let place = old.circuits.enter(circuit.serial, streams(), STREAMS, 0);
-    assert!(service.has_circuit(circuit));
+    assert!(service.table.has_circuit(circuit));
     instances.remove(1).expect("it is there");
     assert_eq!(instances.add(0), Ok(1), "the number is free");
 
-    assert!(!service.has_circuit(circuit) && !service.close_circuit(circuit));
+    assert!(!service.table.has_circuit(circuit) && !service.table.close_circuit(circuit));
     drop(place);
     // A circuit that was being built when its instance was removed closes as soon as it opens.
     let late = old.circuits.enter(8, streams(), STREAMS, 0);
     assert!(late.circuit.next_request().now_or_never().is_some());
     // Points that come up late are in no descriptor.
     is_told(&service);
-    service.set_points(&old, vec![point(1)]);
-    assert!(!service.has_points());
-    let new = service.local_instance(1).expect("it is in the table");
+    service.table.set_points(&old, vec![point(1)]);
+    assert!(!service.table.has_points());
+    let new = service.table.local_instance(1).expect("it is in the table");
     assert_eq!((old.entry.stage(), new.entry.stage()), (Stage::Gone, Stage::Serves));
-    assert!(service.local_instance_of(&old.entry).is_none());
-    assert!(service.local_instance_of(&new.entry).is_some_and(|local| Arc::ptr_eq(&local, &new)));
+    assert!(service.table.local_instance_of(&old.entry).is_none());
+    assert!(
+        service.table.local_instance_of(&new.entry).is_some_and(|local| Arc::ptr_eq(&local, &new))
+    );
     // Draining the new instance does not bring the old one back.
     instances.drain(1).expect("it is there");
     assert_eq!((old.entry.stage(), new.entry.stage()), (Stage::Gone, Stage::Drains));
@@ -190,14 +192,14 @@ fn a_core_that_ends_takes_all_its_instances_along_and_no_other() {
     let instances = Instances::new(2, 2);
     let more = instances.add(0).expect("there may be more");
     let service = service(&instances);
-    for (local, key) in service.local_instances().iter().zip(0..) {
+    for (local, key) in service.table.local_instances().iter().zip(0..) {
         local.set_alive(true);
-        service.set_points(local, vec![point(key)]);
+        service.table.set_points(local, vec![point(key)]);
     }
-    service.note_core_down(0);
-    let locals = service.local_instances();
+    service.table.note_core_down(0);
+    let locals = service.table.local_instances();
     let up: Vec<u16> =
         locals.iter().filter(|local| local.is_alive()).map(|local| local.entry.number).collect();
     assert_eq!(up, [1]);
-    assert!(more != 1 && service.has_points() && !service.has_points_everywhere());
+    assert!(more != 1 && service.table.has_points() && !service.table.has_points_everywhere());
 }

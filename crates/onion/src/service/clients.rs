@@ -25,7 +25,7 @@ use rustbalance_types::{file_version, whole_file};
 use rustbalance_vault::client_keys::{self, ClientEntries, ClientEntry, ClientKey};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::generation::ServiceClients;
+pub use self::generation::ServiceClients;
 use crate::limits::{AUTH_LINES_MULTIPLE, CLIENT_ENTRIES_MAX, CLIENTS_MAX};
 
 /// The stored list of a service's authorized and removed clients.

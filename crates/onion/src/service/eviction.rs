@@ -62,7 +62,7 @@ pub fn close_idle(local: &LocalInstance) {
 /// In the old process of an upgrade, closes the circuits that have been without a stream for
 /// `time`. Their clients reconnect to the new process.
 pub fn close_idle_for(service: &Service, time: Duration) {
-    for local in service.local_instances().iter() {
+    for local in service.table.local_instances().iter() {
         for candidate in local.circuits.candidates(now_ms(), Shortage::Full) {
             let Reverse(idle_ms) = candidate.order;
             if candidate.rank <= EvictionRank::Young && Duration::from_millis(idle_ms) >= time {
@@ -82,7 +82,7 @@ pub fn make_room(services: &[Arc<Service>]) -> u64 {
 /// Divides the memory budget of `bytes` evenly among the instances of each service. The budget is
 /// not divided among the services: instances on the same core use the same memory.
 pub fn share_memory(services: &[Arc<Service>], bytes: u64) {
-    for locals in services.iter().map(|service| service.local_instances()) {
+    for locals in services.iter().map(|service| service.table.local_instances()) {
         locals
             .iter()
             .for_each(|local| local.circuits.set_memory_share(bytes / locals.len() as u64));
@@ -121,8 +121,9 @@ pub fn circuits_and_streams(services: &[Arc<Service>]) -> u64 {
 fn locals(services: &[Arc<Service>]) -> Vec<(&Service, Arc<LocalInstance>)> {
     let mut instances = Vec::new();
     for service in services {
-        instances
-            .extend(service.local_instances().iter().map(|local| (&**service, Arc::clone(local))));
+        instances.extend(
+            service.table.local_instances().iter().map(|local| (&**service, Arc::clone(local))),
+        );
     }
     instances
 }

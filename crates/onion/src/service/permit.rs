@@ -105,17 +105,11 @@ pub struct PublishPermit {
 }
 
 impl PublishPermit {
-    /// Withholds the permit for this reason.
+    /// Withholds the permit for this reason. A `message` replaces the reason's default message.
     ///
     /// Some reasons mean that another publisher has the permit. If the control core sets such a
     /// reason, no descriptor is built after this call returns.
-    pub fn withhold(&self, reason: Reason) {
-        self.withhold_with(reason, None);
-    }
-
-    /// As [`Self::withhold`]. A `message` replaces the reason's default message.
-    #[doc(hidden)]
-    pub fn withhold_with(&self, reason: Reason, message: Option<&str>) {
+    pub fn withhold(&self, reason: Reason, message: Option<&str>) {
         let mut reasons = self.withheld.lock();
         reasons.insert(reason, message.unwrap_or(reason.message()).to_owned());
         self.was_elsewhere.fetch_or(reason.is_elsewhere(), Ordering::Relaxed);
@@ -123,7 +117,7 @@ impl PublishPermit {
     }
 
     /// Clears this reason. The process has the permit again once no reason is left.
-    pub fn give_back(&self, reason: Reason) {
+    pub fn clear(&self, reason: Reason) {
         if self.withheld.lock().remove(&reason).is_some() {
             self.reason_cleared.notify_one();
             self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
@@ -144,7 +138,7 @@ impl PublishPermit {
     pub(crate) fn set_reason(&self, reason: Reason, message: Option<String>) {
         match message {
             Some(message) => drop(self.withheld.lock().insert(reason, message)),
-            None => self.give_back(reason),
+            None => self.clear(reason),
         }
     }
 
@@ -184,7 +178,7 @@ impl PublishPermit {
 
     /// Why nothing may be published, as a message for the operator; `None` if publishing is
     /// allowed.
-    pub fn why_not(&self) -> Option<String> {
+    pub(crate) fn why_not(&self) -> Option<String> {
         self.withheld.lock().first_key_value().map(|(_, message)| message.clone())
     }
 
@@ -208,15 +202,15 @@ mod tests {
         permit.set_reason(Reason::Offline, Some("no directory: no route".to_owned()));
         assert_eq!(permit.why_not().as_deref(), Some("no directory: no route"));
         assert!(!permit.is_elsewhere(), "no other publisher has it");
-        permit.withhold(Reason::Replaced);
-        permit.withhold(Reason::HandedOver);
+        permit.withhold(Reason::Replaced, None);
+        permit.withhold(Reason::HandedOver, None);
         let message = permit.why_not().expect("the permit is withheld");
         assert!(message.contains("another process takes over"), "{message}");
         // The other process fails. The reason `Replaced` stays set.
-        permit.give_back(Reason::HandedOver);
+        permit.clear(Reason::HandedOver);
         assert!(permit.is_elsewhere() && permit.is_withheld(Reason::Replaced));
         assert!(!permit.take_returned(), "it is elsewhere still");
-        permit.give_back(Reason::Replaced);
+        permit.clear(Reason::Replaced);
         assert!(permit.take_returned() && !permit.take_returned(), "once");
         assert!(!permit.is_elsewhere() && permit.why_not().is_some(), "there is no directory yet");
         permit.set_reason(Reason::Offline, None);

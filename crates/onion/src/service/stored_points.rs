@@ -22,33 +22,32 @@ use crate::intro_point::store::{
     GenerationPhase, PointFiles, PointOwner, PointWriter, points_directory,
 };
 
-#[doc(hidden)]
 impl Service {
     /// Takes over the points of `older`, the service before a reload. Without `older`, takes over
     /// the points stored in `state_dir`. Call it after the authorized clients were read, and before
     /// a core runs the service. `mask` is the mask of the service's files. Writes nothing. Blocks.
-    pub fn inherit_masked_points(
+    pub fn inherit_points(
         &self,
         older: Option<&Service>,
         state_dir: &Path,
         mask: FileMask,
         keys: &ServiceKeys,
     ) {
-        if let Some(older) = older.map(|older| older.point_store()) {
-            self.point_store.lock().join(&older);
+        if let Some(older) = older.map(|older| older.table.point_store()) {
+            self.table.point_store.lock().join(&older);
         } else {
             let directory =
                 points_directory(state_dir, &mask.name(keys.onion_address().to_string()));
             let files = PointFiles::new(directory, self.settings.single_onion.is_some());
-            self.point_store().open(files, keys, self.clients.digest());
+            self.table.point_store().open(files, keys, self.clients.digest());
         }
-        self.choose_holders_again(&self.point_store().instances_with_slots());
+        self.table.choose_holders_again(&self.table.point_store().instances_with_slots());
         // Clients know the inherited points, so their instances must stay in the descriptors
-        // (`Role::Named`). Such an instance must not start as an unpublished standby.
-        for number in self.point_store().published_instances() {
-            let local = self.local_instance(number.into());
+        // (`Role::Published`). Such an instance must not start as an unpublished standby.
+        for number in self.table.point_store().published_instances() {
+            let local = self.table.local_instance(number.into());
             if let Some(local) = local.filter(|local| local.role() == Role::Standby) {
-                self.set_roles(&[(local, Role::Named)]);
+                self.table.set_roles(&[(local, Role::Published)]);
             }
         }
     }
@@ -56,52 +55,52 @@ impl Service {
     /// Whether this machine has a point that a later process could take over: one that was
     /// published, and has neither ended nor expired.
     pub fn has_inheritable_points(&self) -> bool {
-        !self.point_store().published_instances().is_empty()
+        !self.table.point_store().published_instances().is_empty()
     }
 
     /// Sets which process serves the inherited points. With `is_deferred`, the process that serves
     /// them now goes on doing so, and this process only publishes them. Otherwise this process
     /// serves them.
     pub fn set_points_deferred(&self, is_deferred: bool) {
-        self.point_store().set_deferred(is_deferred);
+        self.table.point_store().set_deferred(is_deferred);
     }
 
     /// Takes the deferred points over from another process that has died or hangs, and replaces one
     /// point of each instance.
     pub fn take_abandoned_points(&self) {
-        self.point_store().take_abandoned();
+        self.table.point_store().take_abandoned();
     }
 
     /// Whether a published point of the address has its circuit in this process.
     pub fn has_open_points(&self) -> bool {
-        self.point_store().has_open_point()
+        self.table.point_store().has_open_point()
     }
 
     /// Returns the points that other nodes close if this node dies, the most important first.
     pub fn points_to_share(&self) -> Vec<PointAuthentication> {
-        self.point_store().to_share()
+        self.table.point_store().to_share()
     }
 
     /// Whether this service may change the points: no other generation or process serves them.
     pub fn owns_points(&self) -> bool {
-        self.point_store().phase() == GenerationPhase::Active
+        self.table.point_store().phase() == GenerationPhase::Active
     }
 
     /// Replaces each published point. The old points answer until their descriptors expire.
     pub fn renew_published_points(&self) {
-        self.point_store().renew_published();
+        self.table.point_store().renew_published();
     }
 
     /// Erases the files in which the points are stored. Called after the service's keys were
     /// locked. The points keep serving. Blocks.
     pub fn erase_stored_points(&self) -> io::Result<()> {
-        self.point_store().erase(false)
+        self.table.point_store().erase(false)
     }
 
     /// For a removed service: erases the files of its points, and ends the points. Their circuits
     /// stay open, but are not rebuilt once they close. Blocks.
     pub fn end_points(&self) -> io::Result<()> {
-        self.point_store().erase(true)
+        self.table.point_store().erase(true)
     }
 }
 
@@ -113,7 +112,12 @@ impl Service {
         keys: watch::Receiver<Arc<ServiceKeys>>,
         is_in_cluster: bool,
     ) -> PointWriter {
-        PointWriter::begin(Arc::<Service>::clone(self), self.point_store(), keys, is_in_cluster)
+        PointWriter::begin(
+            Arc::<Service>::clone(self),
+            self.table.point_store(),
+            keys,
+            is_in_cluster,
+        )
     }
 }
 
@@ -123,11 +127,11 @@ impl PointOwner for Service {
     }
 
     fn is_handed_over(&self) -> bool {
-        self.publish_right.is_withheld(Reason::HandedOver)
+        self.permit.is_withheld(Reason::HandedOver)
     }
 
     fn hand_overs(&self) -> watch::Receiver<()> {
-        self.publish_right.hand_overs()
+        self.permit.hand_overs()
     }
 
     fn clients_digest(&self) -> [u8; 32] {

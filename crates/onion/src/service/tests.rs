@@ -14,10 +14,10 @@ use crate::rendezvous_request::point::RendezvousPoint;
 use crate::{ServiceSettings, limits};
 
 /// A service with so many instances, all of which run.
-pub fn service(instances: usize) -> Arc<Service> {
+pub(crate) fn service(instances: usize) -> Arc<Service> {
     let settings = ServiceSettings::for_tests("main");
     let service = Service::for_tests(settings, instances, Vec::new(), Arc::default());
-    service.local_instances().iter().for_each(|local| local.set_alive(true));
+    service.table.local_instances().iter().for_each(|local| local.set_alive(true));
     service
 }
 
@@ -67,18 +67,18 @@ fn dispatch(
 
 /// Requests that wait, by core.
 fn waiting(service: &Service) -> Vec<usize> {
-    service.local_instances().iter().map(|local| local.rendezvous_waiting()).collect()
+    service.table.local_instances().iter().map(|local| local.rendezvous_waiting()).collect()
 }
 
 /// Requests that each core has handed to others.
 fn handed_off(service: &Service) -> Vec<u64> {
-    service.local_instances().iter().map(|local| local.counters.handed_off_total()).collect()
+    service.table.local_instances().iter().map(|local| local.counters.handed_off_total()).collect()
 }
 
 #[test]
 fn without_a_link_the_core_with_less_work_serves() {
     let (service, mut clients) = (service(2), Clients::new());
-    let second = &service.local_instances()[1].counters;
+    let second = &service.table.local_instances()[1].counters;
     let open = (second.open_rendezvous(), second.open_stream(), second.open_stream());
     for from in [0, 1, 1] {
         assert_eq!(dispatch(&service, from, clients.next()), Ok(0));
@@ -102,13 +102,13 @@ fn what_comes_through_the_points_of_one_core_is_shared_by_all() {
 #[test]
 fn a_core_that_has_ended_gets_no_work() {
     let (service, mut clients) = (service(2), Clients::new());
-    service.note_core_down(0);
+    service.table.note_core_down(0);
     for _ in 0..5 {
         assert_eq!(dispatch(&service, 0, clients.next()), Ok(1));
     }
-    service.note_core_down(1);
+    service.table.note_core_down(1);
     assert_eq!(dispatch(&service, 0, clients.next()), Err(NoInstance::CoresFull));
-    service.local_instances()[0].set_alive(true);
+    service.table.local_instances()[0].set_alive(true);
     assert_eq!(dispatch(&service, 1, clients.next()), Ok(0));
 }
 
@@ -116,7 +116,7 @@ fn a_core_that_has_ended_gets_no_work() {
 fn a_core_takes_so_many_circuits_and_those_that_wait_for_it_count() {
     let (service, mut clients) = (service(2), Clients::new());
     let fill = |number: usize, count: u64| -> Vec<_> {
-        let counters = &service.local_instances()[number].counters;
+        let counters = &service.table.local_instances()[number].counters;
         (0..count).map(|_| counters.open_rendezvous()).collect()
     };
     let _first = fill(0, limits::RENDEZVOUS_OPEN_MAX - 2);
@@ -132,7 +132,7 @@ fn a_core_takes_so_many_circuits_and_those_that_wait_for_it_count() {
 #[test]
 fn a_full_queue_sends_clients_to_the_next_core_until_all_are_full() {
     let (service, mut clients) = (service(2), Clients::new());
-    let busy = &service.local_instances()[1].counters;
+    let busy = &service.table.local_instances()[1].counters;
     // The first core always has the least work.
     let streams = limits::RENDEZVOUS_WAITING_MAX + 1;
     let _streams: Vec<_> = (0..streams).map(|_| busy.open_stream()).collect();
@@ -146,7 +146,8 @@ fn a_full_queue_sends_clients_to_the_next_core_until_all_are_full() {
     assert_eq!(dispatch(&service, 0, clients.next()), Err(NoInstance::QueuesFull));
     assert_eq!(waiting(&service), [limits::RENDEZVOUS_WAITING_MAX; 2]);
     assert_eq!(handed_off(&service), [limits::RENDEZVOUS_WAITING_MAX as u64, 0]);
-    let taken = service.local_instances()[1].rendezvous.try_recv().map(|request| request.cookie);
+    let taken =
+        service.table.local_instances()[1].rendezvous.try_recv().map(|request| request.cookie);
     assert!(taken.is_some());
     assert_eq!(dispatch(&service, 0, clients.next()), Ok(1));
 }

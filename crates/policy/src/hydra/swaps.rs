@@ -182,7 +182,7 @@ impl Swaps {
         if !is_node_published && changes.is_empty() {
             changes = self.close_unpublished(locals, standing, rules, now);
         }
-        let flooded = locals.iter().find(|local| local.role == Role::Named && local.flooded);
+        let flooded = locals.iter().find(|local| local.role == Role::Published && local.flooded);
         let Some(flooded) = flooded.filter(|_| changes.is_empty()) else {
             return (changes, HydraState::Calm);
         };
@@ -217,7 +217,7 @@ impl Swaps {
             with_node: false,
             since: now,
         });
-        Ok(vec![(successor, Role::Named), (number, Role::Replaced)])
+        Ok(vec![(successor, Role::Published), (number, Role::Replaced)])
     }
 
     /// Checks whether instance `number` can be replaced now. Returns the number of the standby that
@@ -233,7 +233,7 @@ impl Swaps {
         if is_swapping(locals) {
             return Err(Refused::Swapping);
         }
-        if local.role != Role::Named {
+        if local.role != Role::Published {
             return Err(Refused::NotPublished);
         }
         // The standby must have at least as many points as the instance.
@@ -269,7 +269,7 @@ impl Swaps {
         let closes_all = standing.is_replaced() && std::mem::take(&mut self.was_published);
         let is_auto = standing.closes_flooded_points(rules.mode);
         let closes = |local: &&LocalSnapshot| {
-            local.role == Role::Named && (closes_all || (is_auto && local.flooded))
+            local.role == Role::Published && (closes_all || (is_auto && local.flooded))
         };
         self.withdraw(locals.iter().filter(closes).map(|local| local.number).collect(), true, now)
     }
@@ -304,7 +304,7 @@ impl Swaps {
                 // Undo the swap: the successor has no points, or the node is published again.
                 Role::Replaced if !has_successor || is_node_back => {
                     self.was_published |= is_node_back;
-                    changes.push((withdrawn.number, Role::Named));
+                    changes.push((withdrawn.number, Role::Published));
                 }
                 Role::Replaced if local.updated_hsdirs >= required => {
                     changes.push((withdrawn.number, Role::Closed));
@@ -326,7 +326,7 @@ impl Swaps {
         now: Instant,
     ) -> RoleChanges {
         let mut published: Vec<&LocalSnapshot> =
-            locals.iter().filter(|local| local.role == Role::Named).collect();
+            locals.iter().filter(|local| local.role == Role::Published).collect();
         let surplus = published.len().saturating_sub(published_target(locals, rules));
         // Withdraw first the instances that are least useful to clients.
         published.sort_by_key(|local| (local.points > 0, !local.flooded, Reverse(local.number)));
@@ -360,16 +360,16 @@ fn publish_more(
     rules: &HydraConfig,
 ) -> RoleChanges {
     let count = |role: Role| locals.iter().filter(|local| local.role == role).count();
-    let published = count(Role::Named);
+    let published = count(Role::Published);
     let is_candidate = |local: &&LocalSnapshot| match local.role {
-        Role::Named => false,
+        Role::Published => false,
         Role::Standby => true,
         Role::Replaced | Role::Closed => is_node_published && published + count(Role::Standby) == 0,
     };
     let mut candidates: Vec<&LocalSnapshot> = locals.iter().filter(is_candidate).collect();
     candidates.sort_by_key(|local| (local.points == 0, local.number));
     let missing = published_target(locals, rules).saturating_sub(published);
-    candidates.iter().take(missing).map(|local| (local.number, Role::Named)).collect()
+    candidates.iter().take(missing).map(|local| (local.number, Role::Published)).collect()
 }
 
 /// Whether an instance is leaving the descriptors.
@@ -379,7 +379,7 @@ fn is_swapping(locals: &[LocalSnapshot]) -> bool {
 
 /// Whether several instances are published, and all of them are flooded.
 fn are_all_flooded(locals: &[LocalSnapshot]) -> bool {
-    let mut published = locals.iter().filter(|local| local.role == Role::Named);
+    let mut published = locals.iter().filter(|local| local.role == Role::Published);
     published.clone().count() > 1 && published.all(|local| local.flooded)
 }
 

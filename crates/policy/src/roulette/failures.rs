@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use rustbalance_types::name32::Name32;
 
-use super::{Pool, Selection};
+use super::selection::{Pool, Selection};
 use crate::limits::{CLUSTER_FAILURE_SECONDS, CLUSTER_RETURN_SECONDS};
 
 const FAILURE_TIME: Duration = Duration::from_secs(CLUSTER_FAILURE_SECONDS);
@@ -45,10 +45,10 @@ impl FailureTimers {
         pool: Pool<'_>,
     ) -> BTreeSet<Name32> {
         let mut able = pool.able.clone();
-        self.0.retain(|id, _| selection.named.contains(id) && !pool.able.contains(id));
-        let has_standby = pool.able.iter().any(|id| !selection.names(*id));
-        let is_served = selection.named.iter().any(|id| pool.able.contains(id));
-        for id in selection.named.iter().filter(|id| !pool.able.contains(id)) {
+        self.0.retain(|id, _| selection.published.contains(id) && !pool.able.contains(id));
+        let has_standby = pool.able.iter().any(|id| !selection.publishes(*id));
+        let is_served = selection.published.iter().any(|id| pool.able.contains(id));
+        for id in selection.published.iter().filter(|id| !pool.able.contains(id)) {
             let timer = self.0.entry(*id).or_insert(FailureTimer { since: now, left_at: None });
             if timer.left_at.is_none() && !pool.members.contains(id) {
                 timer.left_at = Some(now);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustbalance_types::name32::Name32;
 
-use super::Selection;
+use super::selection::Selection;
 use crate::limits::{HYDRA_FLOOD_PAUSE_SECONDS, HYDRA_FOLLOW_SECONDS};
 
 /// A flood of published machines.
@@ -35,10 +35,10 @@ impl PublishedFlood {
         flooded: &BTreeSet<Name32>,
     ) -> Option<PublishedFlood> {
         let pause = Duration::from_secs(HYDRA_FLOOD_PAUSE_SECONDS);
-        let mut targets = selection.named.iter().filter(|id| flooded.contains(id));
+        let mut targets = selection.published.iter().filter(|id| flooded.contains(id));
         let Some(mut flood) = before.filter(|flood| now < flood.seen_at + pause) else {
             targets.next()?;
-            let first_targets = selection.named.clone();
+            let first_targets = selection.published.clone();
             return Some(PublishedFlood {
                 first_targets,
                 moved_at: None,
@@ -46,8 +46,8 @@ impl PublishedFlood {
                 seen_at: now,
             });
         };
-        if flood.first_targets.iter().any(|id| !selection.names(*id)) {
-            flood.first_targets.retain(|id| selection.names(*id));
+        if flood.first_targets.iter().any(|id| !selection.publishes(*id)) {
+            flood.first_targets.retain(|id| selection.publishes(*id));
             flood.moved_at.get_or_insert(now);
         }
         for target in targets {

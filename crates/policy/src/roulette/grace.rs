@@ -42,7 +42,6 @@ impl Grace {
 
     /// Record that this process has taken over published points from an earlier process. The node's
     /// turn may have ended meanwhile.
-    #[doc(hidden)]
     pub fn note_published(&mut self) {
         self.was_published = true;
     }
@@ -90,7 +89,7 @@ mod tests {
     ) -> Grace {
         let epoch = Duration::from_secs(epoch_s);
         let grace = grace_s.map(Duration::from_secs);
-        Grace::new(Rules { level, draw: 3, epoch, ..Rules::default() }, reuse_points, grace)
+        Grace::new(Rules { level, draw: Some(3), epoch, ..Rules::default() }, reuse_points, grace)
     }
 
     /// The grace after a turn among nine nodes, in seconds.

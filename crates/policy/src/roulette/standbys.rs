@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use rand::CryptoRng;
 use rustbalance_types::name32::Name32;
 
-use super::{MEMBERS_MIN, Pool, Selection, shuffled};
+use super::selection::{MEMBERS_MIN, Pool, Selection, shuffled};
 use crate::limits::CLUSTER_MEMBERS_MAX;
 
 /// For an epoch of Roulette: returns a selection in which standbys replace the published machines
@@ -20,24 +20,24 @@ pub(super) fn replace_failed(
     pool: Pool<'_>,
     rng: &mut dyn CryptoRng,
 ) -> Option<Selection> {
-    if selection.named.iter().all(|id| pool.able.contains(id)) {
+    if selection.published.iter().all(|id| pool.able.contains(id)) {
         return None;
     }
     let mut standbys = able_standbys(selection, pool, rng);
     let mut changed = selection.clone();
-    for (at, failed) in selection.named.iter().enumerate() {
+    for (at, failed) in selection.published.iter().enumerate() {
         if pool.able.contains(failed) {
             continue;
         }
         let Some(successor) = standbys.pop() else { break };
-        let is_served = changed.named.iter().any(|id| pool.able.contains(id));
+        let is_served = changed.published.iter().any(|id| pool.able.contains(id));
         if is_served && pool.flooded.contains(&successor) {
             break;
         }
-        changed.named[at] = successor;
+        changed.published[at] = successor;
         note_known(&mut changed.last, *failed);
-        if !changed.played.contains(&successor) {
-            changed.played.push(successor);
+        if !changed.drawn.contains(&successor) {
+            changed.drawn.push(successor);
         }
         // Remove the successor from the next epoch, which then draws another machine. `next` must
         // not become empty, because the next epoch would then begin at once.
@@ -58,24 +58,28 @@ pub(super) fn balance(
     rng: &mut dyn CryptoRng,
 ) -> Option<Selection> {
     let Pool { members, able, .. } = pool;
-    let publishing =
-        |named| Selection { named, next: Vec::new(), played: Vec::new(), ..selection.clone() };
+    let publishing = |published| Selection {
+        published,
+        next: Vec::new(),
+        drawn: Vec::new(),
+        ..selection.clone()
+    };
     if standby == 0 || members.len() < MEMBERS_MIN {
         return Some(publishing(Vec::new())).filter(|all| all != selection);
     }
     let mut wanted = members.len().saturating_sub(standby).max(1);
-    if !selection.named.is_empty() {
+    if !selection.published.is_empty() {
         // When a known machine joins again, one more machine is wanted. But the known machine has
         // no points yet. Wait for its points, instead of publishing a standby that an attacker does
         // not know.
         let is_awaited = |id: &&Name32| {
-            members.contains(*id) && !able.contains(*id) && !selection.named.contains(*id)
+            members.contains(*id) && !able.contains(*id) && !selection.published.contains(*id)
         };
         let awaited = selection.last.iter().filter(is_awaited).count();
-        wanted -= awaited.min(wanted.saturating_sub(selection.named.len()));
+        wanted -= awaited.min(wanted.saturating_sub(selection.published.len()));
     }
     let (mut chosen, mut unable): (Vec<Name32>, Vec<Name32>) =
-        members.iter().filter(|id| selection.names(**id)).partition(|id| able.contains(id));
+        members.iter().filter(|id| selection.publishes(**id)).partition(|id| able.contains(id));
     chosen = shuffled(chosen.into_iter(), rng);
     let mut standbys = able_standbys(selection, pool, rng);
     while chosen.len() < wanted
@@ -89,23 +93,24 @@ pub(super) fn balance(
     chosen.extend(unable);
     chosen.sort_unstable();
     let mut balanced = publishing(chosen);
-    for id in selection.named.iter().filter(|id| !balanced.named.contains(id)) {
+    for id in selection.published.iter().filter(|id| !balanced.published.contains(id)) {
         note_known(&mut balanced.last, *id);
     }
-    let before = BTreeSet::from_iter(&selection.named);
-    (BTreeSet::from_iter(&balanced.named) != before).then_some(balanced)
+    let before = BTreeSet::from_iter(&selection.published);
+    (BTreeSet::from_iter(&balanced.published) != before).then_some(balanced)
 }
 
 /// Returns the standbys that are able to serve, sorted so that the best is last. In order of
 /// importance, a good standby is not flooded, is known, is ready, is not drawn for the next epoch,
-/// and is still in the deck.
+/// and has not had its turn.
 fn able_standbys(selection: &Selection, pool: Pool<'_>, rng: &mut dyn CryptoRng) -> Vec<Name32> {
-    let mut standbys = shuffled(pool.able.iter().filter(|id| !selection.names(**id)).copied(), rng);
+    let mut standbys =
+        shuffled(pool.able.iter().filter(|id| !selection.publishes(**id)).copied(), rng);
     standbys.sort_by_key(|id| {
         let is_known = selection.last.contains(id);
-        let is_in_deck = !selection.played.contains(id);
+        let awaits_turn = !selection.drawn.contains(id);
         let is_not_next = !selection.next.contains(id);
-        (!pool.flooded.contains(id), is_known, pool.ready.contains(id), is_not_next, is_in_deck)
+        (!pool.flooded.contains(id), is_known, pool.ready.contains(id), is_not_next, awaits_turn)
     });
     standbys
 }

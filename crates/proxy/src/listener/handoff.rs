@@ -24,7 +24,7 @@ const COMPARE_ALL_CORES_MAX: usize = 8;
 const MARGIN_DIVISOR: u64 = 16;
 
 /// A connection that has been accepted.
-pub struct AcceptedConnection {
+pub(crate) struct AcceptedConnection {
     pub(crate) fd: OwnedFd,
     pub(crate) listener: Arc<ClientListener>,
 }
@@ -142,13 +142,11 @@ impl Handoff {
 
     /// Marks the start of a drain, in which the process waits for its open streams to end.
     /// [`Handoff::has_early_streams`] ignores the streams that begin from now on.
-    #[doc(hidden)]
     pub fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
     }
 
     /// Whether any core serves a stream from before [`Handoff::begin_drain`].
-    #[doc(hidden)]
     pub fn has_early_streams(&self) -> bool {
         self.slots
             .iter()

@@ -73,13 +73,10 @@ pub(crate) fn extent(bytes: &[u8]) -> Result<Extent, HeaderError> {
             return Ok(Extent::Partial);
         };
         let whole = V2_FIXED_BYTES + usize::from(u16::from_be_bytes([length[0], length[1]]));
-        return match whole {
-            _ if whole > limits::PROXY_HEADER_BYTES_MAX => {
-                Err(HeaderError::TooLong(limits::PROXY_HEADER_BYTES_MAX))
-            }
-            _ if bytes.len() < whole => Ok(Extent::Partial),
-            _ => Ok(Extent::Whole(whole)),
-        };
+        if whole > limits::PROXY_HEADER_BYTES_MAX {
+            return Err(HeaderError::TooLong(limits::PROXY_HEADER_BYTES_MAX));
+        }
+        return Ok(if bytes.len() < whole { Extent::Partial } else { Extent::Whole(whole) });
     }
     if may_begin_with(b"PROXY ") {
         let line = &bytes[..bytes.len().min(V1_BYTES_MAX)];
@@ -154,7 +151,7 @@ mod tests {
     use crate::proxy_protocol::{SIGNATURE, header};
 
     /// A circuit, and a port.
-    fn says(instance: u16, serial: u32, port: u16) -> HeaderFields {
+    fn fields(instance: u16, serial: u32, port: u16) -> HeaderFields {
         HeaderFields { circuit: Some(CircuitId { instance, serial }), port: Some(port) }
     }
 
@@ -162,10 +159,10 @@ mod tests {
     fn the_lines_of_c_tor_are_read() {
         // C tor's own test vectors (test_hs_common.c) and the port 0 of circuit 0x10000.
         let lines = [
-            ("PROXY TCP6 fc00:dead:beef:4dad::0:29a ::1 666 42\r\n", says(0, 666, 42)),
-            ("PROXY TCP6 fc00:dead:beef:4dad::ffff:ffff ::1 65535 42\r\n", says(0, u32::MAX, 42)),
-            ("PROXY TCP6 fc00:dead:beef:4dad::1:0 ::1 0 80\r\n", says(0, 0x1_0000, 80)),
-            ("PROXY TCP6 fc00:dead:beef:4dad::0:0 ::1 1 80\r\n", says(0, 0, 80)),
+            ("PROXY TCP6 fc00:dead:beef:4dad::0:29a ::1 666 42\r\n", fields(0, 666, 42)),
+            ("PROXY TCP6 fc00:dead:beef:4dad::ffff:ffff ::1 65535 42\r\n", fields(0, u32::MAX, 42)),
+            ("PROXY TCP6 fc00:dead:beef:4dad::1:0 ::1 0 80\r\n", fields(0, 0x1_0000, 80)),
+            ("PROXY TCP6 fc00:dead:beef:4dad::0:0 ::1 1 80\r\n", fields(0, 0, 80)),
         ];
         for (line, expected) in lines {
             let sent = format!("{line}GET / HTTP/1.0\r\n\r\n");
@@ -180,7 +177,7 @@ mod tests {
         for version in [ProxyProtocol::V1, ProxyProtocol::V2] {
             let header = header(version, circuit, 8080);
             assert_eq!(extent(&header), Ok(Extent::Whole(header.len())));
-            assert_eq!(parse(&header), Ok(says(7, 0xfedc_ba98, 8080)));
+            assert_eq!(parse(&header), Ok(fields(7, 0xfedc_ba98, 8080)));
             for end in 0..header.len() {
                 assert_eq!(extent(&header[..end]), Ok(Extent::Partial), "{end}");
             }

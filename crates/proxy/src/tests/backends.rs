@@ -114,10 +114,16 @@ async fn a_stand_in_is_used_only_while_no_other_is_up() {
     for _ in 0..3 {
         open(&proxy, &main).await.end().await;
     }
-    assert_eq!(proxy.set_order(&main_address.to_string(), None, BackendCommand::Drain), 1);
+    assert_eq!(
+        proxy.set_backend_command(&main_address.to_string(), None, BackendCommand::Drain),
+        1
+    );
     assert_eq!(proxy.status()[1].state, BackendState::Draining);
     open(&proxy, &stand_in).await.end().await;
-    assert_eq!(proxy.set_order(&main_address.to_string(), Some(80), BackendCommand::Ready), 1);
+    assert_eq!(
+        proxy.set_backend_command(&main_address.to_string(), Some(80), BackendCommand::Ready),
+        1
+    );
     open(&proxy, &main).await.end().await;
     // The main backend goes down: the stream that notices it is not lost.
     drop(main);
@@ -134,11 +140,11 @@ async fn a_backend_that_is_taken_out_keeps_its_streams_and_gets_no_more() {
     )])]);
     let mut first = open(&proxy, &listener).await;
     for command in [BackendCommand::Drain, BackendCommand::Maintenance] {
-        assert_eq!(proxy.set_order(&address, None, command), 1);
+        assert_eq!(proxy.set_backend_command(&address, None, command), 1);
         assert_eq!(refused(&proxy, 80).await, EndReason::ConnectRefused);
     }
-    assert_eq!(proxy.set_order(&address, Some(81), BackendCommand::Ready), 0);
-    assert_eq!(proxy.set_order("127.0.0.1:1", None, BackendCommand::Ready), 0);
+    assert_eq!(proxy.set_backend_command(&address, Some(81), BackendCommand::Ready), 0);
+    assert_eq!(proxy.set_backend_command("127.0.0.1:1", None, BackendCommand::Ready), 0);
     // A reload does not change the command.
     proxy.set_ports(vec![port_80(vec![BackendAddress::Tcp(
         listener.local_addr().expect("it is bound"),
@@ -149,7 +155,7 @@ async fn a_backend_that_is_taken_out_keeps_its_streams_and_gets_no_more() {
     soon(first.at_backend.read_exact(&mut two)).await.expect("the stream goes on");
     assert_eq!(&two, b"on");
     first.end().await;
-    assert_eq!(proxy.set_order(&address, None, BackendCommand::Ready), 1);
+    assert_eq!(proxy.set_backend_command(&address, None, BackendCommand::Ready), 1);
     open(&proxy, &listener).await.end().await;
 }
 

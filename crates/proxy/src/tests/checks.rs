@@ -123,10 +123,10 @@ async fn http_checks_want_a_good_status_in_time() {
     assert_eq!(silent.check.as_deref(), Some("no answer within 500 ms"));
 
     // A backend in maintenance is not checked; afterwards it is checked again.
-    proxy.set_order(&address.to_string(), None, BackendCommand::Maintenance);
+    proxy.set_backend_command(&address.to_string(), None, BackendCommand::Maintenance);
     assert_eq!(proxy.status()[0].state, BackendState::Maintenance);
     status.store(200, Ordering::Relaxed);
-    proxy.set_order(&address.to_string(), None, BackendCommand::Ready);
+    proxy.set_backend_command(&address.to_string(), None, BackendCommand::Ready);
     once(&proxy, |status| status.state == BackendState::Up).await;
 }
 

@@ -120,7 +120,7 @@ async fn a_slow_backend_comes_after_a_backup_and_never_after_a_wrong_status() {
     assert_eq!(visit(&proxy, 0..3).await, "sss");
 
     for (command, names) in [(BackendCommand::Drain, "-"), (BackendCommand::Ready, "s")] {
-        proxy.set_order(&slow.address.to_string(), None, command);
+        proxy.set_backend_command(&slow.address.to_string(), None, command);
         assert_eq!(visit(&proxy, [0]).await, names);
     }
     for (is_strict, names) in [(true, "-"), (false, "s")] {
@@ -148,12 +148,12 @@ async fn a_new_process_inherits_commands_and_verdicts_and_spares_an_unchecked_ba
     let (good, out) = (server(b'g', HEALTHY).await, server(b'o', HEALTHY).await);
     let (bad, added) = (server(b'b', (503, 0)).await, server(b'a', HEALTHY).await);
     let old = watched(checked_patiently(entries(&[&bad, &good, &out])));
-    old.set_order(&out.address.to_string(), None, BackendCommand::Maintenance);
+    old.set_backend_command(&out.address.to_string(), None, BackendCommand::Maintenance);
     once(&old, |bad| bad.state == BackendState::Down && old.status()[1].check.is_some()).await;
     let new = ServiceProxy::new(vec![checked(entries(&[&added, &bad, &good, &out]))]);
     old.status().iter().for_each(|backend| new.inherit_backend(backend));
     assert_eq!(visit(&new, 0..4).await, "gggg");
-    new.set_order(&good.address.to_string(), None, BackendCommand::Drain);
+    new.set_backend_command(&good.address.to_string(), None, BackendCommand::Drain);
     assert_eq!(visit(&new, 0..4).await, "aaaa");
 }
 
@@ -206,7 +206,7 @@ async fn visitors_keep_their_server_when_another_leaves_or_joins() {
     let new_circuits = || [(); 100].map(|()| circuit_number::allocate());
     let proxy = ServiceProxy::new(pool(&all[..4]));
     visit(&proxy, [circuit_number::allocate()]).await;
-    proxy.set_order(&servers[0].address.to_string(), None, BackendCommand::Drain);
+    proxy.set_backend_command(&servers[0].address.to_string(), None, BackendCommand::Drain);
     let circuits = new_circuits();
     let before = visit(&proxy, circuits).await;
     for servers in [&all[1..4], &all[1..]] {

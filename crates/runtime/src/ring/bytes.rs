@@ -144,7 +144,7 @@ impl ByteQueue {
             }
             _ => {
                 if let Some(piece) = self.pieces.pop_front() {
-                    pool::give_back(piece);
+                    pool::recycle(piece);
                 }
             }
         }

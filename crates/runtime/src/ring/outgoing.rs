@@ -60,7 +60,7 @@ impl OutgoingBytes {
     pub(super) fn adopt(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
         if vector.len() < limits::SOCKET_ADOPTED_BYTES_MIN {
             parts.iter().for_each(|part| self.copy(&vector[part.clone()]));
-            return pool::give_back(vector);
+            return pool::recycle(vector);
         }
         self.vectors.push(vector);
         parts.iter().for_each(|part| self.add_part(part.clone()));
@@ -86,10 +86,10 @@ impl OutgoingBytes {
     }
 
     /// Return all memory to the core's pools.
-    pub(super) fn give_back(mut self: Box<Self>) {
+    pub(super) fn recycle(mut self: Box<Self>) {
         self.advance(self.length);
-        self.vectors.drain(..).for_each(pool::give_back);
-        Spare::give_back(&SPARE, self);
+        self.vectors.drain(..).for_each(pool::recycle);
+        Spare::recycle(&SPARE, self);
     }
 
     /// Append a range of the last vector. If it continues the last part, the two are merged.
@@ -129,7 +129,7 @@ mod tests {
                 outgoing.advance(step.min(outgoing.len()));
             }
             assert!(sent == expected, "{step} bytes at a time");
-            outgoing.give_back();
+            outgoing.recycle();
         }
     }
 }

@@ -36,7 +36,7 @@ pub fn share(vector: Vec<u8>) -> Bytes {
 }
 
 /// Puts a vector into the pool. Frees it instead if the pool needs no more of this capacity.
-pub fn give_back(mut vector: Vec<u8>) {
+pub fn recycle(mut vector: Vec<u8>) {
     vector.clear();
     with_spare(vector.capacity(), |spare| {
         let count_max = limits::RING_SPARE_BYTES_MAX / vector.capacity();
@@ -67,13 +67,13 @@ impl AsRef<[u8]> for Pooled {
 
 impl Drop for Pooled {
     fn drop(&mut self) {
-        give_back(std::mem::take(&mut self.0));
+        recycle(std::mem::take(&mut self.0));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{drop_spare, give_back, share, take, with_spare};
+    use super::{drop_spare, recycle, share, take, with_spare};
 
     #[test]
     fn vectors_return_with_their_last_reader_and_only_so_many_are_kept() {
@@ -86,7 +86,7 @@ mod tests {
         assert_eq!(kept(8192), Some(1));
         assert_eq!((take(8000).capacity(), kept(8192)), (8192, Some(0)));
         for capacity in [0, 100, 5000, 4096, 128 << 10, 512 << 10].repeat(100) {
-            give_back(Vec::with_capacity(capacity));
+            recycle(Vec::with_capacity(capacity));
         }
         assert_eq!([4096, 128 << 10, 512 << 10].map(kept), [Some(32), Some(8), None]);
         drop_spare();

@@ -273,7 +273,7 @@ impl Receive {
             Err(libc::EAGAIN | libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
             Err(errno) => state.receive_end = Some(ReceiveEnd::Failed(errno)),
         }
-        pool::give_back(piece);
+        pool::recycle(piece);
         tick.to_wake.extend(state.reader.take());
         let may_continue = state.receive_end.is_none() && !state.closed && !state.is_reader_behind;
         drop(state);

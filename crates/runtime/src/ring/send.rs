@@ -120,7 +120,7 @@ impl Send {
         let must_stop = tick.has_ring_ended || state.send_failed.is_some();
         if self.bytes.len() == 0 || must_stop {
             tick.to_wake.extend(state.writer.take());
-            self.bytes.give_back();
+            self.bytes.recycle();
             let Some(next) = state.outgoing.take().filter(|_| !must_stop) else {
                 state.sending = None;
                 return Next::Done;

@@ -57,7 +57,6 @@ impl Socket {
     }
 
     /// Like [`Socket::adopt`], but `fd` joins the ring of `self`, whichever thread calls.
-    #[doc(hidden)]
     pub fn adopt_beside(&self, fd: OwnedFd) -> io::Result<Socket> {
         socket2::SockRef::from(&fd).set_nonblocking(false)?;
         Ok(Socket::new(fd, Arc::clone(&self.shared.remote_queue)))
@@ -65,7 +64,6 @@ impl Socket {
 
     /// Stop receiving for good, so that further bytes stay in the kernel. Reads still return every
     /// byte that the ring has already received, and then end of file.
-    #[doc(hidden)]
     pub fn stop_receiving(&self) {
         let mut state = self.shared.state.lock();
         state.has_stopped_receiving = true;
@@ -96,7 +94,6 @@ impl Socket {
 
     /// Like [`Socket::write_received`], for a writer that may keep references to the bytes. Also
     /// returns `None` if only a few bytes are queued.
-    #[doc(hidden)]
     pub fn share_received(
         &self,
         write: impl FnOnce(&Bytes) -> Poll<io::Result<usize>>,
@@ -124,7 +121,6 @@ impl Socket {
     }
 
     /// Returns how many bytes the ring has received that were not read yet.
-    #[doc(hidden)]
     pub fn unread_bytes(&self) -> usize {
         self.shared.state.lock().received.len()
     }
@@ -138,7 +134,6 @@ impl Socket {
 
     /// Take the next *piece*, a whole vector of received bytes, out of the queue without a copy.
     /// The piece is empty at end of file.
-    #[doc(hidden)]
     pub fn poll_take(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         let mut piece = Vec::new();
         let taken = self.poll_read_with(cx, |state| {
@@ -217,14 +212,12 @@ impl Socket {
     }
 
     /// Whether a write would take bytes now.
-    #[doc(hidden)]
     pub fn has_room(&self) -> bool {
         self.lock_for_send().is_ok_and(|state| state.room() > 0)
     }
 
     /// Limits the bytes that may wait behind the send in flight. The limit never exceeds
     /// [`crate::limits::SOCKET_OUTGOING_BYTES_MAX`].
-    #[doc(hidden)]
     pub fn set_outgoing_bytes_max(&self, bytes: usize) {
         let reduction = crate::limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(bytes);
         self.shared.state.lock().outgoing_reduction_bytes =
@@ -232,14 +225,12 @@ impl Socket {
     }
 
     /// Wait until [`Socket::has_room`] is true.
-    #[doc(hidden)]
     pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll_send(cx, &[]).map_ok(drop)
     }
 
     /// Send the ranges `parts` of `vector`, in this order, without a copy. The caller must check
     /// [`Socket::has_room`] first. If sending fails, the next write returns the error.
-    #[doc(hidden)]
     pub fn send_parts(&self, vector: Vec<u8>, parts: &[Range<usize>]) {
         if let Ok(mut state) = self.lock_for_send() {
             state.outgoing.get_or_insert_with(OutgoingBytes::spare).adopt(vector, parts);

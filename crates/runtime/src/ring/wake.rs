@@ -74,10 +74,12 @@ impl Wake {
     /// Handle a completion: keep the poll running, unless it was cancelled. A wake-up needs no
     /// other action, because the core checks its queues in every iteration of its event loop.
     pub(super) fn complete(self, completion: Completion) -> Next<Wake> {
-        match completion.result {
-            _ if completion.more => Next::Wait(self),
-            Err(libc::ECANCELED) => Next::Done,
-            _ => Next::Again(self),
+        if completion.more {
+            Next::Wait(self)
+        } else if matches!(completion.result, Err(libc::ECANCELED)) {
+            Next::Done
+        } else {
+            Next::Again(self)
         }
     }
 }

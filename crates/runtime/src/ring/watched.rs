@@ -16,7 +16,7 @@ use super::watched_socket::{ERROR_EVENTS, WatchState, WatchedSocket, event_bits}
 
 /// The direction in which a socket may be ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interest {
+pub(crate) enum Interest {
     /// Bytes are available, the peer has closed, or the socket has an error.
     Read,
     /// The send buffer has room, or the socket has an error.
@@ -36,7 +36,7 @@ impl Interest {
 
 /// A non-blocking socket whose readiness a ring reports. Dropping the handle closes the socket.
 #[derive(Debug)]
-pub struct Watched {
+pub(crate) struct Watched {
     /// The socket and its readiness, shared with the ring's poll operation.
     shared: Arc<WatchedSocket>,
     /// Carries requests to the ring, from any thread.
@@ -49,7 +49,7 @@ impl Watched {
     ///
     /// # Errors
     /// `ENOTCONN` on a thread without a ring.
-    pub fn adopt(fd: OwnedFd) -> io::Result<Watched> {
+    pub(crate) fn adopt(fd: OwnedFd) -> io::Result<Watched> {
         let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
         // The socket starts out as ready, so that the caller tries a system call before it waits.
         let ready_events = event_bits(libc::POLLIN | libc::POLLOUT);
@@ -62,7 +62,11 @@ impl Watched {
     ///
     /// # Errors
     /// When the socket cannot be watched: out of memory, or the ring has ended.
-    pub fn poll_ready(&self, cx: &mut Context<'_>, interest: Interest) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_ready(
+        &self,
+        cx: &mut Context<'_>,
+        interest: Interest,
+    ) -> Poll<io::Result<()>> {
         let mut state = self.shared.state.lock();
         if state.ready_events & interest.events() != 0 {
             return Poll::Ready(Ok(()));
@@ -85,14 +89,14 @@ impl Watched {
     }
 
     /// Whether the kernel has reported that no more bytes will arrive.
-    pub fn has_end(&self) -> bool {
+    pub(crate) fn has_end(&self) -> bool {
         self.shared.state.lock().ready_events & END_EVENTS != 0
     }
 
     /// Mark the socket as not ready for `interest` until the next event. Call this after a system
     /// call has returned `EAGAIN` or a short count. If [`Watched::has_end`] is true, the socket
     /// stays readable, because the kernel reports the end of input only once.
-    pub fn drained(&self, interest: Interest) {
+    pub(crate) fn drained(&self, interest: Interest) {
         let mut state = self.shared.state.lock();
         if interest == Interest::Write || state.ready_events & END_EVENTS == 0 {
             state.ready_events &= !(interest.events() & !END_EVENTS);
@@ -102,13 +106,13 @@ impl Watched {
     /// Returns how many written bytes have not reached the peer (`SIOCOUTQ`, tcp(7)), or 0 if the
     /// ioctl fails. For TCP these are the unacknowledged bytes. For a unix socket the result is the
     /// kernel memory that the unread bytes occupy, which is more than their number.
-    pub fn unsent(&self) -> usize {
+    pub(crate) fn unsent(&self) -> usize {
         crate::unsent::undelivered_bytes(self.as_fd())
     }
 
     /// Mark the socket as not ready for `interest`, after a system call has returned `EAGAIN`.
     /// Unlike [`Watched::drained`], this also forgets a reported end of input or error.
-    pub fn would_block(&self, interest: Interest) {
+    pub(crate) fn would_block(&self, interest: Interest) {
         self.shared.state.lock().ready_events &= !interest.events();
     }
 }

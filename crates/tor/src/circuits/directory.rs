@@ -66,7 +66,6 @@ impl RequestError {
 
     /// Whether arti had not chosen its vanguards yet, as just after the first directory has come.
     /// No circuit was begun.
-    #[doc(hidden)]
     pub fn lacks_vanguards(&self) -> bool {
         let RequestError::Circuit(CircuitLaunchError::Circuit(error)) = self else { return false };
         matches!(
@@ -164,7 +163,7 @@ impl CircuitPool {
         circuit: DirCircuit,
     ) -> Result<Tunnel, CircuitLaunchError> {
         let is_upload = circuit == DirCircuit::Service;
-        let purpose = if is_upload { Purpose::Upload } else { Purpose::Look };
+        let purpose = if is_upload { Purpose::Upload } else { Purpose::Poll };
         // The caller has waited for the first turn.
         let has_turn = &AtomicBool::new(true);
         let attempts = CircuitAttempts {

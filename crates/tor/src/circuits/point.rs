@@ -52,7 +52,6 @@ impl PointCircuit {
 
     /// Record the circuit's relays in `slot`, so that the instance's other points prefer other
     /// vanguards. Called after a reload, when the reconfigured service takes the point over.
-    #[doc(hidden)]
     pub fn record_path(&self, slot: PathSlot<'_>) {
         if let AnyPointCircuit::Native(point) = &self.0 {
             slot.record(&point.path);
@@ -126,7 +125,6 @@ impl CircuitPool {
     ///
     /// # Errors
     /// [`CircuitError`].
-    #[doc(hidden)]
     pub async fn build_point_circuit(
         &self,
         purpose: Purpose,
@@ -153,7 +151,6 @@ impl CircuitPool {
 
     /// Waits until the point with this `circuit` to `relay` should get a circuit on another path.
     /// Never returns for a circuit of arti's.
-    #[doc(hidden)]
     pub async fn wait_for_better_path(
         &self,
         circuit: &PointCircuit,

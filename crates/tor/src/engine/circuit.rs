@@ -16,8 +16,8 @@ use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_circuit::handshake::Binding;
 use rustbalance_circuit::message::reason;
 use rustbalance_circuit::{
-    BuildError, CircuitKey, CircuitPreference, ClientArrival, CloseCause, Event, Hop, Rendezvous,
-    StreamError, StreamKey,
+    BuildError, CircuitKey, CircuitPreference, ClientArrival, CloseCause, EngineEvent, Hop,
+    Rendezvous, StreamError, StreamKey,
 };
 use rustbalance_runtime::time;
 use rustbalance_types::sync::Mutex;
@@ -82,16 +82,16 @@ pub struct NativeStream {
 
 impl CircuitInbox {
     /// Record an event. The driver wakes the inbox afterwards.
-    pub(super) fn note(&self, event: Event) {
+    pub(super) fn note(&self, event: EngineEvent) {
         let mut events = self.events.lock();
         match event {
-            Event::Extended(_) | Event::Established(_) => events.is_answered = true,
-            Event::Begin { stream, port, .. } => events.new_streams.push_back((stream, port)),
-            Event::Closed(_, cause) => events.closed = Some(cause),
-            Event::StreamRefused(_)
-            | Event::Abandoned
-            | Event::Readable(_)
-            | Event::Writable(_) => {}
+            EngineEvent::Extended(_) | EngineEvent::Established(_) => events.is_answered = true,
+            EngineEvent::Begin { stream, port, .. } => events.new_streams.push_back((stream, port)),
+            EngineEvent::Closed(_, cause) => events.closed = Some(cause),
+            EngineEvent::StreamRefused(_)
+            | EngineEvent::Abandoned
+            | EngineEvent::Readable(_)
+            | EngineEvent::Writable(_) => {}
         }
     }
 

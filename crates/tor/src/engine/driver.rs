@@ -19,9 +19,9 @@ use bytes::Bytes;
 use crossbeam_queue::SegQueue;
 use futures::task::AtomicWaker;
 use rustbalance_circuit::cell::CELL_BYTES;
-use rustbalance_circuit::crypto::Backend;
+use rustbalance_circuit::crypto::CipherBackend;
 use rustbalance_circuit::limits::{CIRCUITS_TOGETHER_MAX, GATHER_MS, RECEIVED_TOGETHER_CELLS};
-use rustbalance_circuit::{CircuitKey, Event, LinkBatch, LinkKey, NativeEngine, StreamKey};
+use rustbalance_circuit::{CircuitKey, EngineEvent, LinkBatch, LinkKey, NativeEngine, StreamKey};
 use rustbalance_link::shared::{LinkPort, SharedLink};
 use rustbalance_runtime::{self as runtime, Sleep, time};
 use rustbalance_types::sync::Mutex;
@@ -107,7 +107,7 @@ pub(super) enum StreamSide {
 impl EngineDriver {
     pub(super) fn start(counts: Arc<EngineCounts>, memory: EngineAccount) -> Arc<EngineDriver> {
         let driver = Arc::new(EngineDriver(Mutex::new(DrivenEngine {
-            engine: NativeEngine::new(Backend::detect(), rand::random(), memory.equal_part()),
+            engine: NativeEngine::new(CipherBackend::detect(), rand::random(), memory.equal_part()),
             ports: BTreeMap::new(),
             ready: Arc::default(),
             sendable: VecDeque::new(),
@@ -348,29 +348,29 @@ impl DrivenEngine {
         }
         while let Some(event) = self.engine.poll_event() {
             let inbox = match event {
-                Event::Readable(stream) => {
+                EngineEvent::Readable(stream) => {
                     to_wake.extend(self.waiter(stream, StreamSide::Reader).take());
                     continue;
                 }
-                Event::Writable(stream) => {
+                EngineEvent::Writable(stream) => {
                     to_wake.extend(self.waiter(stream, StreamSide::Writer).take());
                     continue;
                 }
-                Event::StreamRefused(_) => {
+                EngineEvent::StreamRefused(_) => {
                     self.counts.begins_refused.fetch_add(1, Ordering::Relaxed);
                     continue;
                 }
-                Event::Abandoned => {
+                EngineEvent::Abandoned => {
                     self.counts.answers_abandoned.fetch_add(1, Ordering::Relaxed);
                     continue;
                 }
-                Event::Closed(circuit, cause) => {
+                EngineEvent::Closed(circuit, cause) => {
                     self.counts.closed[cause as usize].fetch_add(1, Ordering::Relaxed);
                     self.circuits[circuit.index()].take()
                 }
-                Event::Extended(circuit)
-                | Event::Established(circuit)
-                | Event::Begin { circuit, .. } => self.circuits[circuit.index()].clone(),
+                EngineEvent::Extended(circuit)
+                | EngineEvent::Established(circuit)
+                | EngineEvent::Begin { circuit, .. } => self.circuits[circuit.index()].clone(),
             };
             if let Some(inbox) = inbox {
                 inbox.note(event);

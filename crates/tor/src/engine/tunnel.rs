@@ -29,10 +29,10 @@ impl PathPlanner {
         // As in arti, a download has a middle hop behind the vanguards, and an upload has none.
         let kind = if is_upload { StemKind::Introduction } else { StemKind::Rendezvous };
         let point = RelayIds::from_relay_ids(hsdir);
-        // `Braked` is the error for a build that was never started.
+        // `Throttled` is the error for a build that was never started.
         let not_started = |error| {
             tracing::debug!("no circuit to an HSDir: {error}");
-            CircuitLaunchError::Braked
+            CircuitLaunchError::Throttled
         };
         let mut plan = self.plan(StemNeeds::new(kind, Some(&point))).await.map_err(not_started)?;
         let channel = self.guard_link(&mut plan).await.map_err(not_started)?;
@@ -45,8 +45,8 @@ impl PathPlanner {
             consensus.hsdir_dl_max_reply_cells.into()
         });
         let relays = plan.relays.iter().map(|relay| plan.netdir.by_id(relay));
-        let relays: Vec<_> = relays.collect::<Option<_>>().ok_or(CircuitLaunchError::Braked)?;
-        let pending = pending_tunnel(&channel).await.ok_or(CircuitLaunchError::Braked)?;
+        let relays: Vec<_> = relays.collect::<Option<_>>().ok_or(CircuitLaunchError::Throttled)?;
+        let pending = pending_tunnel(&channel).await.ok_or(CircuitLaunchError::Throttled)?;
         let unique_id = Some(pending.peek_unique_id());
         let failed =
             |error| ArtiError::Protocol { action: "building", peer: None, error, unique_id };

@@ -40,12 +40,12 @@ impl BuildTimeout {
 
     /// Records a build time, and computes `timeout` again once enough builds are new.
     fn note(&mut self, time: Duration) {
-        if self.latest.len() >= limits::TIMEOUT_BUILDS.end {
+        if self.latest.len() >= limits::TIMEOUT_BUILDS_MAX {
             self.latest.pop_front();
         }
         self.latest.push_back(time);
         self.new_builds += 1;
-        if self.new_builds < limits::TIMEOUT_BUILDS.start {
+        if self.new_builds < limits::TIMEOUT_BUILDS_MIN {
             return;
         }
         self.new_builds = 0;
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn nothing_is_rejected_among_the_first_builds_or_within_the_least_timeout() {
-        assert_eq!(rejected((100..).take(limits::TIMEOUT_BUILDS.start)), [0; 0]);
+        assert_eq!(rejected((100..).take(limits::TIMEOUT_BUILDS_MIN)), [0; 0]);
         assert_eq!(rejected((0..=limits::TIMEOUT_MS_MIN).cycle().take(1000)), [0; 0]);
     }
 }

@@ -89,16 +89,16 @@ impl HopRecord {
 
 impl GuardBuildTimes {
     fn note(&mut self, time: Duration, now: Instant) {
-        if self.latest.len() >= limits::BUILD_TIMES.end {
+        if self.latest.len() >= limits::BUILD_TIMES_MAX {
             self.latest.pop_front();
         }
         self.latest.push_back(time);
         self.noted_at = now;
-        let mut times = [Duration::ZERO; limits::BUILD_TIMES.end];
+        let mut times = [Duration::ZERO; limits::BUILD_TIMES_MAX];
         let times = &mut times[..self.latest.len()];
         times.copy_from_slice(self.latest.make_contiguous());
         let middle = (times.len() - 1) / 2;
-        let is_enough = times.len() >= limits::BUILD_TIMES.start;
+        let is_enough = times.len() >= limits::BUILD_TIMES_MIN;
         self.usual = is_enough.then(|| *times.select_nth_unstable(middle).1);
     }
 }

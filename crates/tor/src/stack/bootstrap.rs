@@ -142,7 +142,6 @@ impl TorStack {
     }
 
     /// Returns the times of the newest consensus; `None` without a directory.
-    #[doc(hidden)]
     pub fn consensus_times(&self) -> Option<ConsensusTimes> {
         let netdir = self.directory.netdir(Timeliness::Unchecked).ok()?;
         let periods = netdir.hs_all_time_periods();

@@ -22,7 +22,7 @@ use crate::limits;
 /// another only if both return the same text. Returns `None` if links go through a proxy: such
 /// links cannot be handed over, because the proxy's handshake is not recorded.
 ///
-/// Earlier releases compare the text too, so it cannot grow. The importing process checks every
+/// Both processes compare the text, so it cannot grow. The importing process checks every
 /// other property on the offered link itself: see [`handover::LinkTerms`].
 pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> Option<String> {
     let reachable: Vec<String> =

@@ -30,7 +30,7 @@ fn backed_off(now: Instant) -> Turns {
 fn polls_come_last_and_one_has_its_turn_after_so_many_others() {
     let start = clock::now();
     let mut turns = backed_off(start);
-    let mut poll = wait(&mut turns, Purpose::Look, start);
+    let mut poll = wait(&mut turns, Purpose::Poll, start);
     let mut clients = vec![wait(&mut turns, Purpose::Rendezvous, start)];
     assert!(!turns.has_waiting_point_or_upload(), "neither has its turn before clients");
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
@@ -123,7 +123,7 @@ fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
     let (start, mut turns) = (clock::now(), Turns::default());
     turns.set_share(Some(GuardShare::New(0)), start);
     let mut uploads: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
-    let _polls: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Look, start)).collect();
+    let _polls: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Poll, start)).collect();
     let mut clients = Vec::new();
     for ms in (0..=3 * 32 * limits::SHARE_PAUSE_MS_NEW).step_by(100) {
         let now = start + Duration::from_millis(ms);

@@ -4,7 +4,7 @@ use rustbalance_circuit::cell::command::{CREATED2, RELAY};
 use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::command::{EXTENDED2, TRUNCATED};
 use rustbalance_circuit::message::reason;
-use rustbalance_circuit::{BuildError, CloseCause, Event};
+use rustbalance_circuit::{BuildError, CloseCause, EngineEvent};
 
 use crate::network::{FLOWS, HANDSHAKES, Network, Path, VEGAS};
 use crate::relay::hop;
@@ -71,7 +71,7 @@ fn handshakes_that_are_computed_together_each_have_their_own_outcome() {
     network.settle();
     let keys = Vec::from_iter(paths.iter().map(|path| network.paths[*path].key));
     for (number, (key, kind)) in keys.iter().zip(kinds()).enumerate() {
-        assert!(network.take(Event::Extended(*key)));
+        assert!(network.take(EngineEvent::Extended(*key)));
         let mut next = hop(kind);
         if number == 3 {
             next.keys.ntor_key = [0; 32];
@@ -82,10 +82,10 @@ fn handshakes_that_are_computed_together_each_have_their_own_outcome() {
     network.settle();
     for (number, key) in keys.into_iter().enumerate() {
         if matches!(number, 3 | 9) {
-            assert!(network.take(Event::Closed(key, CloseCause::Handshake)), "{number}");
+            assert!(network.take(EngineEvent::Closed(key, CloseCause::Handshake)), "{number}");
             continue;
         }
-        assert!(network.take(Event::Extended(key)), "{number}");
+        assert!(network.take(EngineEvent::Extended(key)), "{number}");
         network.meet(number, VEGAS);
         let stream = network.open(number, 1);
         assert_carries(&mut network, (number, 1), stream, 1000);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rustbalance_circuit::cell::command::DESTROY;
 use rustbalance_circuit::message::command::{DATA, END, SENDME, TRUNCATED, XOFF, XON};
 use rustbalance_circuit::message::reason;
-use rustbalance_circuit::{CloseCause, Event, StreamError, limits};
+use rustbalance_circuit::{CloseCause, EngineEvent, StreamError, limits};
 
 use crate::client::FULL;
 use crate::network::{FLOWS, HANDSHAKES, Network, VEGAS};
@@ -17,8 +17,8 @@ fn wake_both(visit: &mut Visit, end: impl FnOnce(&mut Visit)) {
     assert!(visit.download(100_000) < 100_000);
     assert_eq!(visit.network.read(visit.stream).1, Err(StreamError::Blocked));
     end(visit);
-    assert!(visit.network.wait_for(Event::Readable(visit.stream)));
-    assert!(visit.network.wait_for(Event::Writable(visit.stream)));
+    assert!(visit.network.wait_for(EngineEvent::Readable(visit.stream)));
+    assert!(visit.network.wait_for(EngineEvent::Writable(visit.stream)));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustbalance_circuit::message::command::XON;
 use rustbalance_circuit::message::reason;
-use rustbalance_circuit::{Event, StreamError, StreamKey, VegasParameters, limits};
+use rustbalance_circuit::{EngineEvent, StreamError, StreamKey, VegasParameters, limits};
 
 use crate::client::{FULL, xon};
 use crate::network::{FLOWS, HANDSHAKES, Network, VEGAS};
@@ -22,7 +22,7 @@ fn a_client_that_does_not_read_stops_its_stream_alone_until_it_reads() {
         assert_carries(&mut visit.network, (FIRST, 2), beside, 16_000);
         visit.client().stream(1).is_slow = false;
         visit.client().read(1, usize::MAX);
-        assert!(visit.network.wait_for(Event::Writable(visit.stream)));
+        assert!(visit.network.wait_for(EngineEvent::Writable(visit.stream)));
         visit.network.write(visit.stream, &page[written..]);
         assert!(visit.client().stream(1).received == page);
         visit.finish(USUAL_BYTES);
@@ -127,7 +127,7 @@ fn a_stream_that_its_rate_holds_back_does_not_grow_the_window() {
         let mut written = 0;
         while written < slow_bytes {
             written += visit.network.fill(visit.stream, &bytes);
-            assert!(visit.network.wait_for(Event::Writable(visit.stream)));
+            assert!(visit.network.wait_for(EngineEvent::Writable(visit.stream)));
         }
         visit.client().say(XON, 1, &xon(0));
         visit.assert_open();
@@ -263,7 +263,7 @@ fn links_that_are_encrypted_together_each_get_their_own_cells() {
     // Its CREATE2 shares a batch with the pages.
     let late = network.create(1, HANDSHAKES[0]);
     network.settle();
-    assert!(network.take(Event::Extended(network.paths[late].key)));
+    assert!(network.take(EngineEvent::Extended(network.paths[late].key)));
     for (path, _, page) in downloads {
         assert!(network.client(path).stream(1).received == page, "circuit {path}");
     }
@@ -275,10 +275,10 @@ fn the_streams_of_a_circuit_share_its_window() {
     for vegas in FLOWS {
         let (mut visit, bytes) = (Visit::new(vegas), vec![1; 200_000]);
         let streams: Vec<StreamKey> = (2..6).map(|id| visit.network.open(FIRST, id)).collect();
-        visit.network.events.extend(streams.iter().map(|stream| Event::Writable(*stream)));
+        visit.network.events.extend(streams.iter().map(|stream| EngineEvent::Writable(*stream)));
         while visit.client().data_cells.len() < 2400 {
             for event in std::mem::take(&mut visit.network.events) {
-                let Event::Writable(stream) = event else { panic!("{event:?}") };
+                let EngineEvent::Writable(stream) = event else { panic!("{event:?}") };
                 assert!(visit.network.fill(stream, &bytes) < bytes.len());
             }
             assert!(visit.network.advance(), "the writers wait for ever");
@@ -299,6 +299,6 @@ fn writers_that_do_not_use_their_turn_do_not_hold_up_those_after_them() {
     visit.network.fill(visit.stream, &[1; 100_000]);
     streams.iter().for_each(|stream| assert_eq!(visit.network.fill(*stream, b"page"), 0));
     visit.assert_open();
-    assert!(streams.iter().all(|stream| visit.network.take(Event::Writable(*stream))));
+    assert!(streams.iter().all(|stream| visit.network.take(EngineEvent::Writable(*stream))));
     visit.finish(USUAL_BYTES);
 }

@@ -6,7 +6,7 @@ use rustbalance_circuit::message::command::{
     BEGIN, CONNECTED, DATA, END, EXTEND2, SENDME, XOFF, XON,
 };
 use rustbalance_circuit::message::reason;
-use rustbalance_circuit::{CloseCause, Event, StreamError, VegasParameters, limits};
+use rustbalance_circuit::{CloseCause, EngineEvent, StreamError, VegasParameters, limits};
 
 use crate::client::{FULL, sendme, xon};
 use crate::network::{FLOWS, HANDSHAKES, Network, VEGAS};
@@ -188,7 +188,7 @@ fn a_client_may_use_all_65535_stream_ids_and_gets_as_many_streams_as_are_allowed
     let mut visit = Visit::through(network, &[HandshakeKind::Ntor], VEGAS);
     (2..=u16::MAX).for_each(|id| visit.client().begin(id));
     visit.assert_open();
-    let refused = Event::StreamRefused(visit.path().key);
+    let refused = EngineEvent::StreamRefused(visit.path().key);
     let refused = visit.network.events.iter().filter(|event| **event == refused).count();
     assert_eq!((refused, visit.network.events.len()), (64_535, 65_534));
     let ends = visit.client().streams.values().filter_map(|stream| stream.end);

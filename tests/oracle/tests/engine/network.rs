@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rustbalance_circuit::cell::{self, BODY_AT, CELL_BYTES, COMMAND_AT, Cell};
-use rustbalance_circuit::crypto::Backend;
+use rustbalance_circuit::crypto::CipherBackend;
 use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::command::{ESTABLISH_INTRO, EXTEND2, EXTENDED2, RENDEZVOUS1};
 use rustbalance_circuit::{
-    CircuitKey, ClientArrival, Event, LinkBatch, LinkKey, NativeEngine, Parameters, Rendezvous,
-    StreamError, StreamKey, VegasParameters,
+    CircuitKey, ClientArrival, EngineEvent, LinkBatch, LinkKey, NativeEngine, Parameters,
+    Rendezvous, StreamError, StreamKey, VegasParameters,
 };
 
 use crate::allocator::counted;
@@ -44,7 +44,7 @@ pub struct Network {
     pub links: Vec<Link>,
     pub paths: Vec<Path>,
     /// Events that no test has taken.
-    pub events: Vec<Event>,
+    pub events: Vec<EngineEvent>,
     /// Cells in a batch, both ways.
     pub batch_cells: usize,
     /// The most that `memory_bytes` has been after a step.
@@ -95,7 +95,7 @@ impl Network {
     pub fn new(seed: u64) -> Network {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut network = Network {
-            engine: NativeEngine::new(Backend::detect(), rng.random(), usize::MAX),
+            engine: NativeEngine::new(CipherBackend::detect(), rng.random(), usize::MAX),
             now: Instant::now(),
             rng,
             links: Vec::new(),
@@ -144,7 +144,7 @@ impl Network {
         let key = self.paths[path].key;
         for next in handshakes[1..].iter().map(|kind| Some(relay::hop(*kind))).chain([None]) {
             self.settle();
-            assert!(self.take(Event::Extended(key)), "{:?}", self.events);
+            assert!(self.take(EngineEvent::Extended(key)), "{:?}", self.events);
             if let Some(hop) = next {
                 counted(|| self.engine.extend(key, &hop)).expect("a circuit that waits for none");
             }
@@ -178,9 +178,9 @@ impl Network {
 
     /// The next stream that has begun.
     pub fn take_begin(&mut self) -> StreamKey {
-        let at = self.events.iter().position(|event| matches!(event, Event::Begin { .. }));
+        let at = self.events.iter().position(|event| matches!(event, EngineEvent::Begin { .. }));
         match at.map(|at| self.events.remove(at)) {
-            Some(Event::Begin { stream, port: 80, .. }) => stream,
+            Some(EngineEvent::Begin { stream, port: 80, .. }) => stream,
             other => panic!("{other:?} in place of a stream to port 80: {:?}", self.events),
         }
     }
@@ -197,7 +197,7 @@ impl Network {
     }
 
     /// Whether this event has come; it is taken.
-    pub fn take(&mut self, event: Event) -> bool {
+    pub fn take(&mut self, event: EngineEvent) -> bool {
         self.collect();
         let at = self.events.iter().position(|other| *other == event);
         at.map(|at| self.events.remove(at)).is_some()
@@ -225,7 +225,7 @@ impl Network {
     /// Writes again at each `Writable`, until all is written or none follows.
     pub fn write(&mut self, stream: StreamKey, bytes: &[u8]) -> usize {
         let mut written = self.fill(stream, bytes);
-        while written < bytes.len() && self.wait_for(Event::Writable(stream)) {
+        while written < bytes.len() && self.wait_for(EngineEvent::Writable(stream)) {
             written += self.fill(stream, &bytes[written..]);
         }
         self.settle();
@@ -238,14 +238,14 @@ impl Network {
         loop {
             match counted(|| self.engine.read(stream, &mut room, self.now)) {
                 Ok(length @ 1..) => bytes.extend_from_slice(&room[..length]),
-                Err(StreamError::Blocked) if self.wait_for(Event::Readable(stream)) => {}
+                Err(StreamError::Blocked) if self.wait_for(EngineEvent::Readable(stream)) => {}
                 last => return (bytes, last),
             }
         }
     }
 
     /// Runs until this event has come, or nothing is left to happen.
-    pub fn wait_for(&mut self, event: Event) -> bool {
+    pub fn wait_for(&mut self, event: EngineEvent) -> bool {
         while !self.take(event) {
             if !self.advance() {
                 return false;
@@ -337,7 +337,7 @@ impl Network {
     fn collect(&mut self) -> bool {
         let known = self.events.len();
         while let Some(event) = self.engine.poll_event() {
-            if let Event::Begin { stream, .. } = event {
+            if let EngineEvent::Begin { stream, .. } = event {
                 self.begun.push(stream);
             }
             self.events.push(event);

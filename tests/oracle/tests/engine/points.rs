@@ -1,7 +1,7 @@
 //! Circuits of introduction points, and what their relays may say.
 
 use rustbalance_circuit::message::command::{DATA, EXTENDED2, INTRO_ESTABLISHED, INTRODUCE2};
-use rustbalance_circuit::{BuildError, CloseCause, Event};
+use rustbalance_circuit::{BuildError, CloseCause, EngineEvent};
 
 use crate::network::{HANDSHAKES, VEGAS};
 use crate::relay::hop;
@@ -24,7 +24,7 @@ fn a_flood_of_introductions_arrives_in_order_and_stops_no_download() {
         let sent: Vec<_> = (0..2000).map(|n| (key, network.random_bytes(n % 491))).collect();
         sent.iter().for_each(|(_, data)| network.paths[path].relay_says(2, INTRODUCE2, data));
         assert_eq!(visit.download(300_000), 300_000);
-        assert!(visit.network.take(Event::Established(key)));
+        assert!(visit.network.take(EngineEvent::Established(key)));
         assert!(std::iter::from_fn(|| visit.network.engine.poll_introduction()).eq(sent));
         visit.finish(USUAL_BYTES);
     }

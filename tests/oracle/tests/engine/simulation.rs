@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rustbalance_circuit::message::reason;
-use rustbalance_circuit::{CloseCause, Event, StreamError, StreamKey, VegasParameters};
+use rustbalance_circuit::{CloseCause, EngineEvent, StreamError, StreamKey, VegasParameters};
 
 use crate::network::{HANDSHAKES, Network};
 
@@ -152,15 +152,15 @@ impl Simulation {
         has_acted || has_moved || next.map(|next| self.network.now = next).is_some()
     }
 
-    fn note(&mut self, event: Event) {
+    fn note(&mut self, event: EngineEvent) {
         let (stream, action): (_, fn(usize) -> Action) = match event {
-            Event::Begin { stream, port, .. } => {
+            EngineEvent::Begin { stream, port, .. } => {
                 self.transfers[usize::from(port)].key = Some(stream);
                 (stream, Action::Accept)
             }
-            Event::Readable(stream) => (stream, Action::Read),
-            Event::Writable(stream) => (stream, Action::Write),
-            Event::Closed(_, CloseCause::LinkLost) if self.lost.is_some() => return,
+            EngineEvent::Readable(stream) => (stream, Action::Read),
+            EngineEvent::Writable(stream) => (stream, Action::Write),
+            EngineEvent::Closed(_, CloseCause::LinkLost) if self.lost.is_some() => return,
             _ => panic!("{event:?} among honest peers"),
         };
         let number = self.transfers.iter().position(|transfer| transfer.key == Some(stream));

@@ -2,7 +2,7 @@
 //! outlast whatever happens to the first.
 
 use rustbalance_circuit::handshake::HandshakeKind;
-use rustbalance_circuit::{CloseCause, Event, StreamError, StreamKey, VegasParameters};
+use rustbalance_circuit::{CloseCause, EngineEvent, StreamError, StreamKey, VegasParameters};
 
 use crate::client::Client;
 use crate::network::{Network, Path, VEGAS};
@@ -61,14 +61,14 @@ impl Visit {
     pub fn assert_open(&mut self) {
         self.network.settle();
         let events = &self.network.events;
-        assert!(!events.iter().any(|event| matches!(event, Event::Closed(..))), "{events:?}");
+        assert!(!events.iter().any(|event| matches!(event, EngineEvent::Closed(..))), "{events:?}");
     }
 
     /// A circuit closes for this cause, with a DESTROY unless the far side has ended it.
     #[track_caller]
     pub fn assert_closes(&mut self, path: usize, cause: CloseCause) {
         self.network.settle();
-        let closed = Event::Closed(self.network.paths[path].key, cause);
+        let closed = EngineEvent::Closed(self.network.paths[path].key, cause);
         assert!(self.network.take(closed), "not {cause:?}: {:?}", self.network.events.last());
         use CloseCause::{Destroyed, LinkLost, Refused, ResourceLimit};
         let is_remote = matches!(cause, Destroyed | Refused | LinkLost | ResourceLimit);

@@ -3,7 +3,7 @@
 use rustbalance_types::clock;
 use rustbalance_types::testing::skipped_in_part;
 
-use super::{Backend, CheckedBackend, are_agreements_right};
+use super::{CheckedBackend, CipherBackend, are_agreements_right};
 use crate::crypto::x86::faults::{FAULT, VectorFault};
 
 #[test]
@@ -12,7 +12,7 @@ fn right_vector_code_is_chosen() {
     let CheckedBackend { backend, mismatches } = CheckedBackend::choose();
     println!("checking {} takes {:?}", backend.name(), clock::now() - started);
     assert!(mismatches.is_empty(), "{mismatches:?}");
-    assert_eq!(Some(backend.name()), Backend::available().last().map(Backend::name));
+    assert_eq!(Some(backend.name()), CipherBackend::available().last().map(CipherBackend::name));
 }
 
 #[test]
@@ -28,7 +28,8 @@ fn a_back_end_with_a_wrong_bit_is_named_and_the_fastest_right_one_is_chosen() {
         (VectorFault::EightStateKeccak, "SHA3-256", "avx512"),
         (VectorFault::Ladder(8), "X25519", "avx512"),
     ] {
-        let names = Vec::from_iter(Backend::available().iter().rev().map(Backend::name));
+        let names =
+            Vec::from_iter(CipherBackend::available().iter().rev().map(CipherBackend::name));
         let wrong = names.iter().take_while(|name| name.starts_with(family)).count();
         if wrong == 0 {
             skipped_in_part(format_args!("this processor runs no vector code with {fault:?}"));
@@ -46,7 +47,8 @@ fn a_back_end_with_a_wrong_bit_is_named_and_the_fastest_right_one_is_chosen() {
 
 #[test]
 fn a_wrong_bit_in_the_ladder_for_four_agreements_is_noticed() {
-    let Some(avx2) = Backend::available().into_iter().find(|backend| backend.name() == "avx2")
+    let Some(avx2) =
+        CipherBackend::available().into_iter().find(|backend| backend.name() == "avx2")
     else {
         return skipped_in_part(format_args!("this processor has no AVX2"));
     };

@@ -16,9 +16,9 @@ use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 const SPAN_BYTES: usize = 512;
 /// The offset of the span in a cell.
 const SPAN_AT: usize = CELL_BYTES - SPAN_BYTES;
-/// The offset in a [`Buffer`] of the *new blocks*: the key stream that is computed for this cell.
-/// The body begins in the block directly before this offset. That block is carried over from the
-/// previous cell's buffer.
+/// The offset in a [`CellKeyStream`] of the *new blocks*: the key stream that is computed for this
+/// cell. The body begins in the block directly before this offset. That block is carried over from
+/// the previous cell's buffer.
 const NEW_BLOCKS_AT: usize = 64;
 
 /// A mask that clears the key stream for the span's first three bytes, which are not in the body.
@@ -37,7 +37,7 @@ const REVERSE: Block = [15, 14, 13, 12, 11, 10, 9, 8, 7, 6, 5, 4, 3, 2, 1, 0];
 
 /// The key stream for one cell.
 #[repr(align(64))]
-struct Buffer([u8; NEW_BLOCKS_AT + SPAN_BYTES]);
+struct CellKeyStream([u8; NEW_BLOCKS_AT + SPAN_BYTES]);
 
 /// XORs the key stream, starting at its byte `at`, into the cells' bodies.
 #[inline(always)]
@@ -48,7 +48,7 @@ pub(super) fn apply<V: Vectors, const KEY: usize>(
     cells: &mut [Cell],
 ) {
     let cipher = Encryptor::new(v, key);
-    let [mut current, mut next] = [&mut Buffer([0; _]), &mut Buffer([0; _])];
+    let [mut current, mut next] = [&mut CellKeyStream([0; _]), &mut CellKeyStream([0; _])];
     let mut counter = at / BLOCK_BYTES as u64;
     let mut skip = at as usize % BLOCK_BYTES;
     let mut first = [v.splat(&u128::from(counter).to_be_bytes())];
@@ -82,7 +82,7 @@ fn fill_buffer<V: Vectors, const KEY: usize>(
     v: V,
     cipher: &Encryptor<V, KEY>,
     counter: u64,
-    buffer: &mut Buffer,
+    buffer: &mut CellKeyStream,
 ) {
     let step = v.splat(&(V::BLOCKS as u128).to_le_bytes());
     let first = v.splat(&u128::from(counter).to_le_bytes());
@@ -102,7 +102,7 @@ fn fill_buffer<V: Vectors, const KEY: usize>(
 
 /// XORs the buffer's key stream into a body that begins `skip` bytes into the carried block.
 #[inline(always)]
-fn xor_body<V: Vectors>(v: V, buffer: &Buffer, skip: usize, cell: &mut Cell) {
+fn xor_body<V: Vectors>(v: V, buffer: &CellKeyStream, skip: usize, cell: &mut Cell) {
     let start = NEW_BLOCKS_AT - BLOCK_BYTES + skip % BLOCK_BYTES - (BODY_AT - SPAN_AT);
     let stream: &[u8; SPAN_BYTES] = bytes_at(&buffer.0, start);
     for index in 0..SPAN_BYTES / V::BYTES {

@@ -7,7 +7,7 @@ use std::arch::x86_64::*;
 use std::hint;
 
 use super::{Avx2, Avx512F};
-use crate::crypto::keccak::{LANES, Lanes, RATE_BYTES, States, Step, permute};
+use crate::crypto::keccak::{KeccakStep, LANES, Lanes, RATE_BYTES, States, permute};
 
 /// Moves data between memory and a vector that holds one lane of `SLOTS` states.
 pub(super) trait SlotVectors<const SLOTS: usize>: Lanes {
@@ -149,7 +149,7 @@ impl SlotVectors<8> for Wide {
 pub(super) fn absorb<const SLOTS: usize>(
     lanes: impl SlotVectors<SLOTS>,
     states: &mut States<SLOTS>,
-    step: &Step<'_, SLOTS>,
+    step: &KeccakStep<'_, SLOTS>,
 ) {
     // Putting a vector on the stack makes the compiler align the stack frame. Otherwise lanes that
     // are spilled to the stack can straddle cache lines.
@@ -158,7 +158,7 @@ pub(super) fn absorb<const SLOTS: usize>(
     for (lane, words) in state.iter_mut().zip(&states.0) {
         *lane = lanes.load(words);
     }
-    if step.sources != Step::<SLOTS>::OWN_SOURCES {
+    if step.sources != KeccakStep::<SLOTS>::OWN_SOURCES {
         for lane in &mut state {
             *lane = lanes.select(*lane, step.sources);
         }

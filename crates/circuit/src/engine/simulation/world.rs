@@ -16,14 +16,14 @@ use rustbalance_types::clock;
 
 use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
 use crate::circuit::{Circuit, Client};
-use crate::congestion::Window;
-use crate::crypto::{self, Backend, Run, Tag, VirtualHop};
+use crate::congestion::CircuitWindow;
+use crate::crypto::{self, CipherBackend, Run, Tag, VirtualHop};
 use crate::handshake::Binding;
 use crate::limits::BUILD_CELLS;
 use crate::message::{Message, command, reason};
 use crate::speed::far_side::swap_directions;
 use crate::{
-    CircuitKey, CircuitPreference, ClientArrival, Event, LinkKey, LinkPressure, NativeEngine,
+    CircuitKey, CircuitPreference, ClientArrival, EngineEvent, LinkKey, LinkPressure, NativeEngine,
     Parameters, StreamKey, VegasParameters,
 };
 
@@ -122,7 +122,7 @@ impl World {
     pub(super) fn new(uplink: Uplink, seed: u64) -> World {
         let pressure = Arc::<LinkPressure>::default();
         let core = |number| {
-            let mut engine = NativeEngine::new(Backend::detect(), [number; 32], usize::MAX);
+            let mut engine = NativeEngine::new(CipherBackend::detect(), [number; 32], usize::MAX);
             engine.keeps_equal_shares = uplink.keeps_equal_shares;
             let link = engine.add_shared_link(Arc::clone(&pressure));
             (engine, link)
@@ -258,7 +258,7 @@ impl World {
         }
         let id = circuit_id(number);
         let keys: [u8; 128] = self.rng.random();
-        let window = Window::new(&Parameters { fixed_window: 1000, vegas: Some(VEGAS) });
+        let window = CircuitWindow::new(&Parameters { fixed_window: 1000, vegas: Some(VEGAS) });
         let client =
             Client::new(id, VirtualHop::new(engine.backend, &keys), window, 1, arrival, now);
         let key = CircuitKey(engine.circuits.insert(Circuit {
@@ -311,7 +311,7 @@ impl World {
         let now = self.now();
         while let Some(event) = self.cores[core].0.poll_event() {
             match event {
-                Event::Begin { circuit, stream, .. } => {
+                EngineEvent::Begin { circuit, stream, .. } => {
                     let engine = &mut self.cores[core].0;
                     let id = engine.circuits.get(circuit.0).expect("it is open").id;
                     let number = visitor_number(id);
@@ -319,8 +319,8 @@ impl World {
                     self.visitors[number].stream = Some(stream);
                     self.streams.insert((core, stream.index()), number);
                 }
-                Event::Writable(stream) => self.write(self.streams[&(core, stream.index())]),
-                Event::Closed(_, cause) => assert_eq!(cause, crate::CloseCause::Destroyed),
+                EngineEvent::Writable(stream) => self.write(self.streams[&(core, stream.index())]),
+                EngineEvent::Closed(_, cause) => assert_eq!(cause, crate::CloseCause::Destroyed),
                 _ => {}
             }
         }

@@ -149,7 +149,7 @@ impl ClusterVault {
                 let mut state = self.state();
                 if let Err(error @ LinkError::Text(_)) = &result
                     && let Some(peer) = state.peers.get(&machine)
-                    && let Some(more) = unreadable.say()
+                    && let Some(more) = unreadable.allow()
                 {
                     let name = &peer.name;
                     tracing::warn!(

@@ -52,7 +52,7 @@ impl ClusterVault {
         let is_stored = self.state().stored == record;
         let result = if is_stored { Ok(()) } else { record.store(&self.host.state_dir) };
         if let Err(error) = &result
-            && let Some(more) = self.store_failures.say()
+            && let Some(more) = self.store_failures.allow()
         {
             tracing::warn!(
                 "cannot write {}: {error}; a restart would forget the latest evictions, locks and \

@@ -442,7 +442,7 @@ fn a_record_that_cannot_be_written_is_warned_of_once() {
     node.vault.note_evicted(identity(2).public());
     (0..3).for_each(|_| assert!(node.vault.store().is_err()));
     let later = clock::now() + Duration::from_secs(3600);
-    assert_eq!(node.vault.store_failures.say_at(later).map(|left_out| left_out.0), Some(2));
+    assert_eq!(node.vault.store_failures.allow_at(later).map(|left_out| left_out.0), Some(2));
 }
 
 #[test]

@@ -116,7 +116,7 @@ impl LinkConnection {
     /// Whether the link stays open for the guest after arti has dropped it as idle. A link to a
     /// guard never stays open: arti would dial the guard again, and the guard would see two links.
     pub(crate) fn stays_for_guest(&self) -> bool {
-        self.has_guest() && self.parties.ports.is_empty() && !self.leads_to_guard()
+        self.has_guest() && self.parties.engines.ports.is_empty() && !self.leads_to_guard()
     }
 
     /// Whether the link can pass to another process. A TLS 1.2 link cannot: its state stays in
@@ -266,7 +266,7 @@ impl LinkConnection {
             is_valid = is_valid && self.handle_cell(cell, &mut for_relay).is_some();
         });
         self.forwarding.framer = framer;
-        pool::give_back(bytes);
+        pool::recycle(bytes);
         self.send_for_engine(GUEST_PORT, for_relay);
         is_valid.then_some(()).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }

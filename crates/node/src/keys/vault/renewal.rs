@@ -38,7 +38,7 @@ pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
         let update = match *current_keys {
             // Only the service's publisher writes the file. In this case the publisher is another
             // process, or a copy of the service with another configuration.
-            _ if service.service.publish_right.is_elsewhere() => FileUpdate::Keep,
+            _ if service.service.permit.is_elsewhere() => FileUpdate::Keep,
             ServiceKeys::Locked(_) => FileUpdate::Keep,
             // No credentials are wanted, or the keys do not come from a sealed file.
             _ if periods == 0 || !vault.unlocker().has_opened(&current_keys) => FileUpdate::Remove,

@@ -26,6 +26,6 @@ pub(super) fn with_room_check(unlocker: Unlocker, registry: &Arc<ServiceRegistry
 
 /// The client of a listener has no circuit here, but a connection to a backend.
 fn has_clients(shared: &ServiceShared) -> bool {
-    shared.service.open_circuits() > 0
+    shared.service.table.open_circuits() > 0
         || shared.proxy.status().iter().any(|backend| backend.open > 0)
 }

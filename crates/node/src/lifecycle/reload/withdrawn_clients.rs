@@ -26,12 +26,12 @@ impl Components {
         let mut warnings = Vec::new();
         for shared in self.registry.configured() {
             let name = shared.name();
-            let before = shared.service.revocations();
+            let before = shared.service.clients.revocations();
             let moved_to = directories.get(&shared.onion).copied();
-            if let Err(error) = shared.service.revoke_withdrawn_clients(moved_to) {
+            if let Err(error) = shared.service.clients.revoke_withdrawn(moved_to) {
                 warnings.push(format!("service {name:?}: {error}"));
             }
-            if shared.service.revocations() > before {
+            if shared.service.clients.revocations() > before {
                 warnings.push(format!("service {name:?}: its removed clients are shut out anyway"));
             }
         }

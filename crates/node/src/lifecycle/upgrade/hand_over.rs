@@ -206,7 +206,7 @@ impl HandOverHandler {
         // End this process's membership, so that the new process can join the cluster.
         cluster.stop_membership();
         for shared in serving(registry) {
-            shared.service.publish_right.withhold(Reason::HandedOver);
+            shared.service.permit.withhold(Reason::HandedOver, None);
         }
     }
 
@@ -240,7 +240,7 @@ impl HandOverHandler {
         // descriptor is built.
         clients::read_all(registry);
         for shared in serving(registry) {
-            shared.service.publish_right.give_back(Reason::HandedOver);
+            shared.service.permit.clear(Reason::HandedOver);
         }
         // The new process may have acted as this machine's node meanwhile, hence `true`.
         cluster.start_membership(true);
@@ -311,7 +311,7 @@ mod tests {
         assert!(!is_reloading(&registry));
         registry.add(vec![new]);
         assert!(is_reloading(&registry));
-        old.service.publish_right.withhold(Reason::Replaced);
+        old.service.permit.withhold(Reason::Replaced, None);
         old.advance_to(RunCommand::HandedOver);
         assert!(!is_reloading(&registry));
     }

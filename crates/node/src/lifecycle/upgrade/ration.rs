@@ -65,7 +65,7 @@ pub(super) async fn lift_limit_later(process: Arc<ProcessContext>) {
 pub(super) fn extended_timeout(registry: &ServiceRegistry, seconds: u64) -> Duration {
     let circuits = |shared: &Arc<ServiceShared>| {
         let points = shared.service.settings.intro_points_per_instance;
-        let instances = shared.service.point_holders().len() as u64;
+        let instances = shared.service.table.point_holders().len() as u64;
         instances * u64::from(points) + limits::HSDIRS_OF_A_SERVICE
     };
     let circuits: u64 = registry.all().iter().map(circuits).sum();

@@ -28,7 +28,7 @@ pub(super) async fn follow(process: &ProcessContext, revocation: Revocation) -> 
             let update = serde_json::from_value(update).ok()?;
             // During a reload the service runs in two generations; use the newest.
             let Some(newest) = registry.generations(&onion).pop() else { return Some(false) };
-            newest.service.import_clients(&update);
+            newest.service.clients.import(&update);
             true
         }
         Revocation::Verdict { circuit, verdict, seconds } => {
@@ -54,7 +54,7 @@ pub(crate) async fn send_clients(
 ) -> Result<(), Unreached> {
     // During a reload, a service runs in two generations (old and new settings); use the newest.
     let update =
-        registry.generations(onion).pop().and_then(|shared| shared.service.export_clients());
+        registry.generations(onion).pop().and_then(|shared| shared.service.clients.export());
     let Some(update) = update else { return Ok(()) };
     let update = serde_json::to_value(update);
     let update = update.map_err(|error| Unreached::Connection(error.to_string()))?;
@@ -68,7 +68,7 @@ pub(super) async fn send_changes(old_process: &Arc<OldProcess>, registry: &Servi
     let mut sent_counts = BTreeMap::new();
     loop {
         for shared in registry.served() {
-            let count = shared.service.revocations();
+            let count = shared.service.clients.revocations();
             if sent_counts.insert(shared.onion.clone(), count) != Some(count)
                 && let Err(error) =
                     send_clients(Arc::clone(old_process), registry, &shared.onion).await

@@ -259,7 +259,7 @@ impl TakeOver {
         let has_point = || {
             let services = registry.all();
             let holders: Vec<_> =
-                services.iter().flat_map(|shared| shared.service.point_holders()).collect();
+                services.iter().flat_map(|shared| shared.service.table.point_holders()).collect();
             dialogue.offer.stands_by
                 || holders.is_empty()
                 || holders.iter().any(|local| !local.points().is_empty())
@@ -298,7 +298,7 @@ impl TakeOver {
     async fn wait_for_points(&self) -> TakeOverResult {
         let Components { registry, stacks, .. } = &self.process.components;
         let are_ready = || {
-            registry.all().iter().all(|shared| shared.service.has_essential_points())
+            registry.all().iter().all(|shared| shared.service.table.has_essential_points())
                 && !ration::is_throttled(stacks)
         };
         let wait_max = ration::extended_timeout(registry, limits::HANDOVER_POINTS_SECONDS_MAX);

@@ -116,7 +116,7 @@ impl Served {
 
     /// The next request that waits for the core.
     fn next(&self) -> Option<RendezvousRequest> {
-        self.service.local_instances()[0].rendezvous.try_recv()
+        self.service.table.local_instances()[0].rendezvous.try_recv()
     }
 
     /// Whether the point has had all its introductions since the last call.
@@ -162,7 +162,7 @@ fn a_message_is_accepted_once() {
     // Also when its cookie was forgotten, as after a failed rendezvous.
     served.service.dispatcher.cookies.forget(&[1; 20]);
     assert!(matches!(served.accept(&message), Err(IntroductionError::Replay)));
-    assert_eq!(served.service.local_instances()[0].rendezvous_waiting(), 1);
+    assert_eq!(served.service.table.local_instances()[0].rendezvous_waiting(), 1);
     assert!(!served.is_worn_out(), "replays do not wear it out");
 }
 
@@ -177,7 +177,7 @@ fn a_cookie_begins_one_rendezvous_through_whichever_point_it_comes() {
     assert!(served.accept(&served.message(1)).is_ok());
     assert!(matches!(served.accept(&served.message(1)), Err(IntroductionError::CookieSeen)));
     assert!(matches!(through_other(&served), Err(IntroductionError::CookieSeen)));
-    assert_eq!(served.service.local_instances()[0].rendezvous_waiting(), 1);
+    assert_eq!(served.service.table.local_instances()[0].rendezvous_waiting(), 1);
     // The rendezvous has failed: the client tries again through another point.
     served.service.dispatcher.cookies.forget(&[1; 20]);
     assert!(through_other(&served).is_ok());
@@ -225,7 +225,7 @@ fn what_decrypts_and_makes_no_sense_is_refused_and_wears_nothing() {
     assert!(!served.is_worn_out());
     assert!(served.accept(&served.message(1)).is_ok(), "its cookie was not used by these");
     assert!(served.is_worn_out());
-    assert_eq!(served.service.local_instances()[0].rendezvous_waiting(), 1);
+    assert_eq!(served.service.table.local_instances()[0].rendezvous_waiting(), 1);
 }
 
 #[test]
@@ -252,10 +252,10 @@ fn while_memory_is_short_a_message_is_not_even_decrypted() {
 fn a_client_that_no_core_can_take_may_come_again_with_its_cookie() {
     let served = Served::new(1);
     let message = served.message(1);
-    served.service.local_instances()[0].set_alive(false);
+    served.service.table.local_instances()[0].set_alive(false);
     assert!(matches!(served.accept(&message), Err(IntroductionError::Overloaded)));
     assert!(!served.is_worn_out());
-    served.service.local_instances()[0].set_alive(true);
+    served.service.table.local_instances()[0].set_alive(true);
     assert!(served.accept(&message).is_ok());
     assert!(matches!(served.accept(&message), Err(IntroductionError::Replay)));
 }

@@ -178,7 +178,7 @@ impl PowControl {
     fn sync_nonces(&mut self, now: Instant) {
         for (seed, file) in &mut self.seeds {
             if let Err(error) = file.exchange(seed)
-                && let Some(suppressed) = self.error_log_limit.say_at(now)
+                && let Some(suppressed) = self.error_log_limit.allow_at(now)
             {
                 tracing::warn!(
                     service = self.service_name,
@@ -212,7 +212,7 @@ impl PowControl {
     fn store_effort(&mut self, current: StoredEffort, now: Instant) {
         if std::mem::replace(&mut self.stored_effort, current) != current
             && let Err(error) = current.write(&self.directory)
-            && let Some(suppressed) = self.error_log_limit.say_at(now)
+            && let Some(suppressed) = self.error_log_limit.allow_at(now)
         {
             tracing::warn!(
                 service = self.service_name,

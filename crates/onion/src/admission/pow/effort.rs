@@ -127,9 +127,11 @@ impl EffortControl {
 
     /// Returns how long after `peak_since` the effort may fall.
     fn time_to_fall(&self) -> Duration {
+        if self.fell_at.is_some() {
+            return fall_interval();
+        }
         let has_flood_returned = self.hold_time > fall_interval();
         match self.effort {
-            _ if self.fell_at.is_some() => fall_interval(),
             // Unpaid clients alone raise the effort no further than this.
             ..=POW_EFFORT_MIN => self.hold_time,
             // Such an effort is *cheap*: it costs a client about a second at most. So it can be
@@ -143,11 +145,13 @@ impl EffortControl {
 
     /// Returns the effort after a fall, or `None` if paying clients use too much of the rate.
     fn lowered_effort(&self, now: Instant) -> Option<u32> {
+        if self.effort == POW_EFFORT_MIN {
+            return Some(0);
+        }
         let is_overdue = now >= self.set_at + shortened(Duration::from_secs(POW_FALL_BUSY_SECONDS));
         // The new effort, as a percentage of the current one. It is chosen so that the same work as
         // at the peak would use `POW_PAYING_PERCENT_MAX` percent of the rate.
         let percent = match 100 * self.peak_percent / POW_PAYING_PERCENT_MAX {
-            _ if self.effort == POW_EFFORT_MIN => 0,
             // Fall by at least 15%: a smaller step is not worth new descriptors.
             percent @ ..=85 => percent.max(50) as u32,
             // After a long time, fall despite the load: the paying clients may be honest ones,

@@ -141,9 +141,8 @@ impl FloodControl {
         let mut totals = Completions::default();
         for counters in table.local_instances().iter().map(|local| &local.counters) {
             totals.completed += counters.rendezvous_total();
-            // "Braked" rendezvous were not begun, because new circuits were rate-limited.
             totals.lost +=
-                counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
+                counters.rendezvous_throttled_total() + counters.rendezvous_given_up_total();
             totals.building += counters.rendezvous_building();
         }
         // A total falls when an instance ends, hence the saturating subtraction.

@@ -62,7 +62,7 @@ impl<'a> PowProcess<'a> {
         let pow = PowSettings { enabled: true, queue_rate: Some(10), queue_burst: 10 };
         let settings = ServiceSettings { pow, ..ServiceSettings::for_tests("main") };
         let service = Service::for_tests(settings, 1, Vec::new(), Arc::default());
-        service.local_instances()[0].set_alive(true);
+        service.table.local_instances()[0].set_alive(true);
         service.subcredentials.set(vec![period.public.subcredential]);
         let netdir = construct_netdir().unwrap_if_sufficient();
         let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));
@@ -146,7 +146,7 @@ impl<'a> PowProcess<'a> {
     fn served_of(&self, guard_turns: usize) -> Vec<u8> {
         let check = |point: &RendezvousPoint| check_point(point, &self.directory, false);
         self.pow().dispatch_queued(&self.service.dispatcher, &check, guard_turns, self.now);
-        let locals = self.service.local_instances();
+        let locals = self.service.table.local_instances();
         let requests = std::iter::from_fn(|| locals[0].rendezvous.try_recv());
         requests.map(|request| <[u8; 20]>::from(request.cookie)[0]).collect()
     }
@@ -359,7 +359,7 @@ fn a_refused_message_wears_nothing_and_is_served_once_however_often_it_comes_aga
 fn the_next_process_begins_with_the_effort_unless_that_is_old() {
     let (period, state) = (keys(), state());
     let mut flooded = PowProcess::new(&period, state.path());
-    flooded.service.point_store().activate();
+    flooded.service.table.point_store().activate();
     (0..20).for_each(|cookie| flooded.accept(cookie, None).expect("it is queued"));
     let efforts = [(); 3].map(|()| flooded.poll(START).effort);
     assert_eq!(efforts, [0, 0, 8]);

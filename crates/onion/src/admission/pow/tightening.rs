@@ -30,7 +30,6 @@ impl Tightening {
     }
 }
 
-#[doc(hidden)]
 impl PowDefence {
     /// Begins a tightening. Earlier ones hold until their own ends, so a mild one that is renewed
     /// again and again does not prolong a harsh one.
@@ -59,7 +58,7 @@ impl PowDefence {
 
     /// Returns the effort that shows harm to this process. A tightening makes clients wait, and so
     /// raises the effort without harm. That rise does not count, and ends with the tightening.
-    pub fn effort_of_harm(&self) -> u32 {
+    pub(crate) fn effort_of_harm(&self) -> u32 {
         self.effort_of_harm.load(Relaxed)
     }
 

@@ -73,8 +73,8 @@ async fn ask_repeatedly<F: Future<Output = Presence>>(
 
 /// Send one INTRODUCE1.
 async fn ask(pool: &CircuitPool, point: &IntroPointDesc) -> Presence {
-    // Wait until the rate limit allows a new circuit. `Purpose::Look` is the lowest priority.
-    if let Err(error) = pool.turn(Purpose::Look).await {
+    // Wait until the rate limit allows a new circuit. `Purpose::Poll` is the lowest priority.
+    if let Err(error) = pool.turn(Purpose::Poll).await {
         tracing::debug!("probe of an introduction point: {error}");
         return Presence::Unknown;
     }

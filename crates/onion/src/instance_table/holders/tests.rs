@@ -17,9 +17,9 @@ fn add(instances: &Instances, name: &str, holders: IntroInstances) -> Arc<Servic
 
 /// The numbers of the instances that shall have points.
 fn published(service: &Service) -> Vec<u16> {
-    let locals = service.local_instances();
+    let locals = service.table.local_instances();
     let published =
-        locals.iter().filter(|local| local.role() == Role::Named && !local.is_draining());
+        locals.iter().filter(|local| local.role() == Role::Published && !local.is_draining());
     published.map(|local| local.entry.number).collect()
 }
 
@@ -46,7 +46,7 @@ fn a_holder_stays_when_instances_come_and_gets_a_successor_when_it_drains() {
     instances.replace_holders();
     let after = published(&service);
     assert!(after.len() == 2 && after[0] == 1, "{after:?}");
-    assert_eq!(service.point_holders().len(), 3, "its points answer until it leaves");
+    assert_eq!(service.table.point_holders().len(), 3, "its points answer until it leaves");
     instances.remove(0).expect("the instance exists");
     assert_eq!(published(&service), after);
 }
@@ -55,13 +55,13 @@ fn a_holder_stays_when_instances_come_and_gets_a_successor_when_it_drains() {
 fn the_default_fills_one_descriptor_and_each_holder_bears_the_load_of_the_others() {
     for (count, holders, factor) in [(1, 1, 1), (5, 5, 1), (6, 5, 2), (31, 5, 7), (255, 5, 12)] {
         let service = add(&Instances::new(count, count), "main", OneDescriptor);
-        assert_eq!((published(&service).len(), service.load_factor()), (holders, factor));
+        assert_eq!((published(&service).len(), service.table.load_factor()), (holders, factor));
     }
     let instances = Instances::new(31, 31);
-    assert_eq!(add(&instances, "main", Exactly(1)).load_factor(), 1);
+    assert_eq!(add(&instances, "main", Exactly(1)).table.load_factor(), 1);
     let service = add(&instances, "main", OneDescriptor);
     (5..31).for_each(|number| instances.remove(number).expect("the instance exists"));
-    assert_eq!((published(&service).len(), service.load_factor()), (5, 1));
+    assert_eq!((published(&service).len(), service.table.load_factor()), (5, 1));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn standbys_come_on_top_of_the_published_holders_and_go_when_they_are_not_wanted
         instances.set_standbys(standbys);
         instances.replace_holders();
         assert_eq!(services.each_ref().map(|service| published(service)), before);
-        services.each_ref().map(|service| service.point_holders().len())
+        services.each_ref().map(|service| service.table.point_holders().len())
     };
     assert_eq!(holders_with(2), [7, 3, 3, 1]);
     assert_eq!(holders_with(0), [5, 1, 3, 1]);
@@ -101,11 +101,12 @@ fn instances_with_known_points_are_published_first_and_stand_by_last() {
     instances.set_standbys(1);
     for unknown in 0..8 {
         let service = add(&instances, "main", OneDescriptor);
-        let holders = || Vec::from_iter(service.point_holders().iter().map(|one| one.entry.number));
-        service.choose_holders_again(&Vec::from_iter((0..8).filter(|one| *one != unknown)));
+        let holders =
+            || Vec::from_iter(service.table.point_holders().iter().map(|one| one.entry.number));
+        service.table.choose_holders_again(&Vec::from_iter((0..8).filter(|one| *one != unknown)));
         assert!(holders().len() == 6 && holders().contains(&unknown), "{:?}", holders());
         let known = Vec::from_iter((unknown..unknown + 5).map(|number| number % 8));
-        service.choose_holders_again(&known);
+        service.table.choose_holders_again(&known);
         assert!(known.iter().all(|number| holders().contains(number)), "{:?}", holders());
     }
 }
@@ -113,12 +114,12 @@ fn instances_with_known_points_are_published_first_and_stand_by_last() {
 #[test]
 fn beside_other_machines_this_one_weighs_as_much_as_all_its_instances() {
     let service = add(&Instances::new(31, 31), "main", OneDescriptor);
-    service.local_instances().iter().for_each(|local| local.set_alive(true));
-    assert_eq!(service.own_points().instances, 0);
-    for (first, holder) in (0..).step_by(3).zip(service.point_holders()) {
-        service.set_points(&holder, (first..first + 3).map(point).collect());
+    service.table.local_instances().iter().for_each(|local| local.set_alive(true));
+    assert_eq!(service.table.own_points().instances, 0);
+    for (first, holder) in (0..).step_by(3).zip(service.table.point_holders()) {
+        service.table.set_points(&holder, (first..first + 3).map(point).collect());
     }
-    let own = service.own_points();
+    let own = service.table.own_points();
     assert_eq!((own.instances, own.points.len(), own.lacks_points), (31, 15, false));
-    assert_eq!(service.instance_points().iter().map(|entry| entry.share).sum::<u32>(), 3100);
+    assert_eq!(service.table.instance_points().iter().map(|entry| entry.share).sum::<u32>(), 3100);
 }

@@ -74,10 +74,10 @@ impl TestMachine {
         let settings = ServiceSettings { clients_directory, ..ServiceSettings::for_tests("main") };
         let service =
             Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
-        service.read_clients(&self.state_dir).expect("the clients can be read");
+        service.clients.read(&self.state_dir).expect("the clients can be read");
         let mut files = PointFiles::new(self.directory(), self.is_single_onion);
         files.boot[0] ^= self.boot;
-        service.point_store().open(files, &self.keys, service.clients.digest());
+        service.table.point_store().open(files, &self.keys, service.clients.digest());
         TestProcess { service, keys: watch::Sender::new(Arc::clone(&self.keys)), writer: None }
     }
 
@@ -88,7 +88,7 @@ impl TestMachine {
     /// The new process of an upgrade, before it has published.
     fn take_over(&self, old: &TestProcess) -> TestProcess {
         let new = self.prepare();
-        old.service.publish_right.withhold(Reason::HandedOver);
+        old.service.permit.withhold(Reason::HandedOver, None);
         old.poll();
         new.service.set_points_deferred(true);
         new.begin(self.is_node)
@@ -134,17 +134,17 @@ impl TestProcess {
         let place = PointPlace { instance: 0, slot: Some(slot), ends };
         let point = KnownPoint::new(PointKeys::with_limit(1000), relay, place);
         point.keys.set_published();
-        let claim = self.service.point_store().add(point);
+        let claim = self.service.table.point_store().add(point);
         self.poll();
         claim
     }
 
     fn claim_all(&self) -> Vec<PointClaim> {
-        std::iter::from_fn(|| self.service.point_store().claim(|_| true)).collect()
+        std::iter::from_fn(|| self.service.table.point_store().claim(|_| true)).collect()
     }
 
     fn phase(&self) -> GenerationPhase {
-        self.service.point_store().phase()
+        self.service.table.point_store().phase()
     }
 
     fn stop(mut self) {
@@ -154,7 +154,7 @@ impl TestProcess {
 
 impl Drop for TestProcess {
     fn drop(&mut self) {
-        let points = self.service.point_store();
+        let points = self.service.table.point_store();
         *points.store.files.lock() = None;
         points.all().iter().for_each(|point| drop(point.keys.replay_cache.close()));
     }
@@ -260,9 +260,13 @@ fn a_copy_has_no_points_and_a_backup_leaves_them_out() {
 fn a_point_that_has_ended_is_erased() {
     let reasons: [fn(&Service, &PointClaim); 5] = [
         |_, point| point.end(),
-        |service, _| service.retire_points(clock::now() + Duration::from_secs(60)),
-        |service, _| service.set_roles(&[(service.local_instances()[0].clone(), Role::Replaced)]),
-        |service, _| service.set_roles(&[(service.local_instances()[0].clone(), Role::Closed)]),
+        |service, _| service.table.retire_points(clock::now() + Duration::from_secs(60)),
+        |service, _| {
+            service.table.set_roles(&[(service.table.local_instances()[0].clone(), Role::Replaced)])
+        },
+        |service, _| {
+            service.table.set_roles(&[(service.table.local_instances()[0].clone(), Role::Closed)])
+        },
         |service, _| service.end_points().expect("the files can be removed"),
     ];
     for end in reasons {
@@ -296,13 +300,13 @@ fn no_point_comes_back_that_a_removed_client_may_know() {
     let process = machine.start();
     process.publish(1);
     for name in ["alice", "bob"] {
-        process.service.add_client(name, generate().0).expect("the name is new");
+        process.service.clients.add(name, generate().0).expect("the name is new");
     }
     process.poll();
     drop(process);
     assert_eq!(machine.inherited(), 1);
     // The crash comes before the writer's turn.
-    machine.start().service.remove_client("bob", false).expect("bob is a client");
+    machine.start().service.clients.remove("bob", false).expect("bob is a client");
     assert_eq!((machine.files().len(), machine.inherited()), (1, 0));
     machine.start().publish(1);
     std::fs::remove_file(machine.state_dir.join("clients/alice.auth")).expect("alice has a file");
@@ -324,7 +328,7 @@ fn a_client_that_is_added_while_the_keys_are_locked_leaves_no_point_for_after_it
     process.keys.send_replace(machine.locked().keys);
     process.poll();
     assert_eq!(machine.files().len(), 1);
-    process.service.add_client("bob", generate().0).expect("the name is new");
+    process.service.clients.add("bob", generate().0).expect("the name is new");
     process.poll();
     drop(process);
     std::fs::remove_file(machine.state_dir.join("clients/bob.auth")).expect("bob has a file");
@@ -379,7 +383,7 @@ fn in_an_upgrade_one_process_is_active_and_one_serves_a_message() {
         (by_old.join().expect("no panic"), by_new)
     });
     assert!(by_old.iter().zip(by_new).all(|(old, new)| *old != new));
-    old.service.retire_points(clock::now());
+    old.service.table.retire_points(clock::now());
     old.stop();
     assert_eq!(machine.files().len(), 1, "the old process changes no file");
 }
@@ -404,10 +408,10 @@ fn an_old_process_that_goes_on_follows_what_the_new_one_has_done() {
     let [kept, ended] = [1, 2].map(|slot| old.publish(slot));
     let new = machine.take_over(&old);
     new.service.set_points_deferred(false);
-    new.service.point_store().claim(|place| place.slot == Some(2)).expect("inherited").end();
+    new.service.table.point_store().claim(|place| place.slot == Some(2)).expect("inherited").end();
     let added = new.publish(2);
     new.stop();
-    old.service.publish_right.give_back(Reason::HandedOver);
+    old.service.permit.clear(Reason::HandedOver);
     assert!(old.poll() && old.phase() == GenerationPhase::Active);
     assert!(kept.is_wanted_in(Some(1)) && !ended.is_wanted_in(Some(2)));
     assert!(old.claim_all()[0].keys.session_id() == added.keys.session_id());
@@ -420,9 +424,9 @@ fn a_point_that_hydra_closes_during_a_failed_upgrade_stays_closed() {
     let old = machine.start();
     old.publish(1);
     let new = machine.take_over(&old);
-    old.service.set_roles(&[(old.service.local_instances()[0].clone(), Role::Closed)]);
+    old.service.table.set_roles(&[(old.service.table.local_instances()[0].clone(), Role::Closed)]);
     drop(new);
-    old.service.publish_right.give_back(Reason::HandedOver);
+    old.service.permit.clear(Reason::HandedOver);
     assert!(old.poll() && old.claim_all().is_empty() && machine.files().is_empty());
 }
 
@@ -432,7 +436,7 @@ fn the_generations_of_a_reload_share_their_points() {
     let old = machine.start();
     let new = machine.prepare();
     let there = old.publish(0);
-    new.service.inherit_masked_points(
+    new.service.inherit_points(
         Some(&old.service),
         &machine.state_dir,
         FileMask::default(),
@@ -487,7 +491,7 @@ fn only_published_points_are_shared_and_renewed_and_a_renewal_outlives_the_proce
     let service = &process.service;
     let old = process.publish(0);
     let standby = KnownPoint::new(PointKeys::generate(), old.relay.clone(), old.place());
-    let standby = service.point_store().add(standby);
+    let standby = service.table.point_store().add(standby);
     service.renew_published_points();
     assert_eq!([old.place().slot, standby.place().slot], [None, Some(0)]);
     let new = process.publish(0);

@@ -190,7 +190,7 @@ impl PointWriter {
 
     fn warn(&self, error: &io::Error) {
         // `more` is a suffix with the number of warnings that were suppressed.
-        if let Some(more) = self.failures.say() {
+        if let Some(more) = self.failures.allow() {
             tracing::warn!(
                 service = self.service.service_name(),
                 "cannot store introduction points in the state directory: {error}; after a \

@@ -3,7 +3,7 @@
 //! Before a round is uploaded, the publisher announces the round's revision counter and digests to
 //! the other machines. It also reads their announcements. Both go through the *fence*, the
 //! publisher's interface to the cluster. Only the machine that has the publish permit
-//! (`publish_right`) uploads.
+//! (`permit`) uploads.
 //!
 //! A time period is *live* while descriptors are published for it.
 
@@ -91,19 +91,19 @@ impl Publisher {
     /// Whether this machine has introduction points, but cannot publish until it joins or reaches
     /// its cluster.
     pub(super) fn stands_by(&self) -> bool {
-        let permit = &self.service.publish_right;
+        let permit = &self.service.permit;
         let awaits_cluster =
             [Reason::NotJoined, Reason::Alone].iter().any(|reason| permit.is_withheld(*reason));
-        awaits_cluster && self.service.has_points()
+        awaits_cluster && self.service.table.has_points()
     }
 
     /// Whether this machine has points, and lacks the permit only because the cluster has chosen
     /// another node to publish ([`Reason::NotDrawn`]).
     pub(super) fn defers_to_other_node(&self) -> bool {
-        let permit = &self.service.publish_right;
+        let permit = &self.service.permit;
         permit.is_withheld(Reason::NotDrawn)
             && permit.withheld_count() == 1
-            && self.service.has_points()
+            && self.service.table.has_points()
     }
 
     /// Whether this machine has points, and another machine has published descriptors for the time
@@ -116,13 +116,13 @@ impl Publisher {
             fence.announced(*key.as_ref()).counter > 0
         };
         self.has_other_publisher()
-            && self.service.has_points()
+            && self.service.table.has_points()
             && self.periods.current().is_some_and(is_published)
     }
 
     /// Begins or ends the wait before standby nodes are listed in place of the selected ones.
     pub(super) fn follow_standbys(&mut self, now: Instant) {
-        if self.service.falls_back_to_standbys() {
+        if self.service.table.falls_back_to_standbys() {
             let wait = Duration::from_secs(limits::STANDBY_FALLBACK_SECONDS);
             self.standbys_listed_from.get_or_insert(now + wait);
         } else {

@@ -97,12 +97,12 @@ impl Publisher {
             network.tor.meet_links().await;
             let sleep_time = self.handle_event(event, &network);
             event = tokio::select! {
-                () = self.service.points_changed() => PublisherEvent::Points,
+                () = self.service.table.points_changed() => PublisherEvent::Points,
                 Some(_) = directory_events.next() => PublisherEvent::Directory,
                 Ok(()) = self.keys.changed() => PublisherEvent::Keys,
                 result = network.results.recv() => result,
                 () = self.service.check_requests.added() => PublisherEvent::Tick,
-                () = self.service.publish_right.reason_cleared() => PublisherEvent::Tick,
+                () = self.service.permit.reason_cleared() => PublisherEvent::Tick,
                 () = runtime::sleep(sleep_time) => PublisherEvent::Tick,
             };
         }
@@ -184,7 +184,7 @@ impl Network {
             ProbeRequest::Visits { number, request } => {
                 let is_wanted = || {
                     self.fence.as_ref().is_some_and(|fence| fence.partition().is_some())
-                        || self.service.publish_right.is_withheld(Reason::Alone)
+                        || self.service.permit.is_withheld(Reason::Alone)
                 };
                 let result = Box::pin(take_over::run(self.tor.points(), &request, is_wanted)).await;
                 ProbeResult::Visits { number, result }
@@ -225,7 +225,7 @@ impl Network {
         let DueUpload { id, hsdir, text, keys } = queued.begin();
         let result = match rate_limit_wait {
             // Another process or node has taken over the publishing.
-            Ok(()) if self.service.publish_right.is_elsewhere() => Err(UploadError::NotWanted),
+            Ok(()) if self.service.permit.is_elsewhere() => Err(UploadError::NotWanted),
             Ok(()) => self.while_fence_is_open(self.tor.upload(hsdir.clone(), text)).await,
             Err(error) => Err(error),
         };

@@ -30,7 +30,7 @@ enum BucketKind {
 
 /// Decides when the next round begins.
 #[derive(Debug)]
-pub struct Pacing {
+pub(crate) struct Pacing {
     changes: TokenBucket,
     /// For lost instances and nodes.
     losses: TokenBucket,
@@ -46,7 +46,7 @@ const DEBOUNCE: Duration = Duration::from_millis(limits::PUBLISH_DEBOUNCE_MS);
 
 impl Pacing {
     /// Starts with full buckets and no requested round.
-    pub fn new(now: Instant) -> Pacing {
+    pub(crate) fn new(now: Instant) -> Pacing {
         let bucket = |burst: u32, interval_seconds| {
             let interval = shortened(Duration::from_secs(interval_seconds));
             TokenBucket::new(TokenRate { burst: burst.into(), interval }, now)
@@ -58,7 +58,7 @@ impl Pacing {
     }
 
     /// Requests a round. It begins after the debounce, or when the next token is available.
-    pub fn want(&mut self, now: Instant) {
+    pub(crate) fn want(&mut self, now: Instant) {
         if self.due.is_none() {
             self.due = Some(self.changes.next_token_at(now).max(now + DEBOUNCE));
         }
@@ -66,7 +66,7 @@ impl Pacing {
 
     /// Requests a round for a lost instance or node. It begins after the debounce, or when the next
     /// token for losses is available.
-    pub fn want_soon(&mut self, now: Instant) {
+    pub(crate) fn want_soon(&mut self, now: Instant) {
         self.want_from_bucket(BucketKind::Losses, now);
     }
 
@@ -96,23 +96,23 @@ impl Pacing {
     }
 
     /// Requests a round that ignores the rate limit, and begins after the debounce.
-    pub fn want_now(&mut self, now: Instant) {
+    pub(crate) fn want_now(&mut self, now: Instant) {
         let soon = now + DEBOUNCE;
         self.due = Some(self.due.map_or(soon, |due| due.min(soon)));
     }
 
     /// Requests a round that ignores the rate limit and the debounce.
-    pub fn want_at_once(&mut self, now: Instant) {
+    pub(crate) fn want_at_once(&mut self, now: Instant) {
         self.due = Some(now);
     }
 
     /// Returns when the requested round may begin.
-    pub fn next_round(&self) -> Option<Instant> {
+    pub(crate) fn next_round(&self) -> Option<Instant> {
         self.due
     }
 
     /// Returns whether the requested round begins now. If so, clears the request and takes a token.
-    pub fn take(&mut self, now: Instant) -> bool {
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
         if self.due.is_none_or(|due| due > now) {
             return false;
         }

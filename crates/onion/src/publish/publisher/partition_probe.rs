@@ -239,7 +239,7 @@ impl Publisher {
 
     /// Returns this machine's situation, unless it has nothing to probe for.
     fn partition(&self) -> Option<Partition> {
-        let permit = &self.service.publish_right;
+        let permit = &self.service.permit;
         // A program's own fence says only through the permit that the machine is alone.
         let alone = Partition { role: PartitionRole::Prober, can_serve: true, port: None };
         let partition = self.fence.as_ref().and_then(|fence| fence.partition());
@@ -267,7 +267,7 @@ impl Publisher {
             self.fence.iter().for_each(|fence| fence.close_absent_points());
         }
         if is_overdue || self.have_rounds(round.since, Round::is_done) {
-            self.service.publish_right.set_unpublished(false);
+            self.service.permit.set_unpublished(false);
             // The uploads may have failed.
             self.partition_probe.has_new_change = true;
             return false;
@@ -395,8 +395,8 @@ impl Publisher {
             if !partition.can_serve && newest.is_some_and(HsdirFinding::is_of_other_side) {
                 // A client whose stream is refused here would not fetch the other side's
                 // descriptor.
-                self.service.retire_points(now);
-                self.service.close_circuits();
+                self.service.table.retire_points(now);
+                self.service.table.close_circuits();
             }
             return false;
         };
@@ -411,7 +411,7 @@ impl Publisher {
         let closes_points = failed.is_some();
         self.partition_probe.publishing = Some(ProbeRound { since: now, closes_points });
         self.service.own_descriptors.set_at_hsdirs(true);
-        self.service.publish_right.set_unpublished(true);
+        self.service.permit.set_unpublished(true);
         if partition.role == PartitionRole::Publisher {
             self.periods.request_rounds(Urgency::Takeover, now);
         }
@@ -450,7 +450,7 @@ impl Publisher {
                 points.iter().all(|(id, _)| short_point_id(one.ipt_sid_key()) != *id)
             });
         }
-        let own = self.service.points_to_publish();
+        let own = self.service.table.points_to_publish();
         let has_share = own.iter().any(|entry| entry.share > 0 && !entry.points.is_empty());
         let own = own.iter().filter(|entry| entry.share > 0 || !has_share);
         let mut own_points = Vec::from_iter(own.flat_map(|entry| entry.points.iter().cloned()));
@@ -458,7 +458,7 @@ impl Publisher {
         for points in [&mut first, &mut second, &mut own_points] {
             points.truncate(limits::VISIT_POINTS_MAX);
         }
-        self.service.expect_own_visits(&own_points);
+        self.service.table.expect_own_visits(&own_points);
         watch.stage = ProbeStage::Visiting(newest.revision);
         watch.due = now + Duration::from_secs(limits::PARTITION_POLL_SECONDS);
         Some(Box::new(VisitRequest {

@@ -18,7 +18,7 @@ impl Publisher {
     /// Returns the clients' keys for which descriptors are encrypted; `None` for a public service.
     pub(super) fn authorized_clients(&self) -> Option<Vec<ClientKey>> {
         let clients = &self.service.clients;
-        match self.service.cluster_terms().is_private {
+        match self.service.table.cluster_terms().is_private {
             // Some node requires client authorization. The list of clients' keys may be empty until
             // that node has sent its keys. No client can read the descriptor meanwhile.
             Some(true) => Some(clients.with(|address| address.keys())),
@@ -31,13 +31,13 @@ impl Publisher {
     /// Whether the published introduction points are those of a single onion service.
     pub(super) fn is_single_onion(&self) -> bool {
         let is_configured_here = self.service.settings.single_onion.is_some();
-        self.service.cluster_terms().is_single_onion.unwrap_or(is_configured_here)
+        self.service.table.cluster_terms().is_single_onion.unwrap_or(is_configured_here)
     }
 
     /// Whether the protections have changed since the last call.
     pub(super) fn take_protections_change(&mut self) -> bool {
         let stated = StatedProtections {
-            has_puzzle: self.service.cluster_terms().pow_effort.is_some(),
+            has_puzzle: self.service.table.cluster_terms().pow_effort.is_some(),
             is_private: self.authorized_clients().is_some(),
             is_single_onion: self.is_single_onion(),
         };

@@ -55,7 +55,7 @@ impl Publisher {
     /// The puzzle of each live period, for a node that has no proof of work itself. Every entry is
     /// `None` if no other node has proof of work either.
     fn puzzles_of_other_nodes(&mut self, now: Now) -> Vec<Option<Puzzle>> {
-        let effort = self.service.cluster_terms().pow_effort;
+        let effort = self.service.table.cluster_terms().pow_effort;
         let periods = self.periods.live.iter().map(|live| &live.period.keys);
         let puzzles: Vec<Option<Puzzle>> =
             periods.map(|keys| Puzzle::current(keys, effort?, now.seconds())).collect();

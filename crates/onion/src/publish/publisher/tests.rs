@@ -36,7 +36,7 @@ impl World {
 
     /// Whether the first process may not publish for want of keys.
     fn lacks_keys(&self) -> bool {
-        self.processes[&0].service.publish_right.is_withheld(Reason::NoKeys)
+        self.processes[&0].service.permit.is_withheld(Reason::NoKeys)
     }
 
     /// No period has more rounds than its bursts, and then so many a minute: one for changes, and
@@ -161,9 +161,9 @@ fn after_a_hand_over_that_fails_at_once_this_process_publishes_again() {
     let mut world = World::new(QUIET, seed());
     world.pass(HOUR);
     let before = world.begun.len();
-    let right = &world.processes[&0].service.publish_right;
-    right.withhold(Reason::HandedOver);
-    right.give_back(Reason::HandedOver);
+    let permit = &world.processes[&0].service.permit;
+    permit.withhold(Reason::HandedOver, None);
+    permit.clear(Reason::HandedOver);
     world.apply_all(|| PublisherEvent::Tick);
     world.pass(SECOND);
     assert_eq!(world.begun.len(), before + 2, "one for each period");

@@ -46,7 +46,7 @@ impl Publisher {
                     round.announcing = Announcing::Waiting(now.instant);
                 }
                 self.warn_of_size(&round);
-                self.service.note_published_points(round.points());
+                self.service.table.note_published_points(round.points());
                 // When an authorized client is removed, the published introduction points are
                 // replaced (*retired*), because that client knows them. If a client was removed
                 // during the build, this round's points did not count as published yet. So retire
@@ -60,7 +60,7 @@ impl Publisher {
             }
             Err(error) => {
                 // Limits how often the error is logged; `repeats` counts the omitted messages.
-                if let Some(repeats) = self.build_failures.say_at(now.instant) {
+                if let Some(repeats) = self.build_failures.allow_at(now.instant) {
                     tracing::error!("cannot build a descriptor: {error}{repeats}");
                 }
                 if matches!(error, RoundError::Revision(_)) {
@@ -94,10 +94,10 @@ impl Publisher {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Result<Round, RoundError> {
-        let instance_points = self.service.points_to_publish();
+        let instance_points = self.service.table.points_to_publish();
         let params = netdir.params();
         // The protocol features that the descriptor offers, such as congestion control.
-        let offer = self.service.offer(params);
+        let offer = self.service.table.offer(params);
         // Read the authorized clients after the points. Otherwise a point that came up after a
         // client's removal could be published in a descriptor that this client can decrypt.
         let clients = self.authorized_clients();
@@ -191,7 +191,7 @@ impl Publisher {
     /// round is [`ACCEPTED_BY_ALL_SECONDS_MAX`] old, half of those HSDirs are enough.
     pub(super) fn report_accepted(&self, now: Instant) {
         let status = self.status.borrow();
-        let wait_for_all = Duration::from_secs(if self.service.is_peer_stopping() {
+        let wait_for_all = Duration::from_secs(if self.service.table.is_peer_stopping() {
             crate::limits::ACCEPTED_BY_ALL_IN_STOP_SECONDS_MAX
         } else {
             ACCEPTED_BY_ALL_SECONDS_MAX
@@ -214,7 +214,7 @@ impl Publisher {
             point_ids.sort_unstable();
             point_ids.dedup();
         }
-        self.service.set_accepted_points(point_ids);
+        self.service.table.set_accepted_points(point_ids);
     }
 
     /// Records the counter of the descriptor that an HSDir holds instead of ours, so that the next

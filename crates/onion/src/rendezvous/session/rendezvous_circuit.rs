@@ -80,7 +80,7 @@ impl ClientCircuitError {
     /// Whether the circuit was throttled, because too many circuits wait or are being built.
     pub(crate) fn is_throttled(&self) -> bool {
         match self {
-            ClientCircuitError::Circuit(error) => error.is_braked(),
+            ClientCircuitError::Circuit(error) => error.is_throttled(),
             other => matches!(other, ClientCircuitError::Native(NativeError::TooManyBuilds)),
         }
     }
@@ -91,7 +91,7 @@ impl ClientCircuitError {
             // The stem is the part of the circuit before the rendezvous point.
             ClientCircuitError::Native(error) => error.is_stem_failure(),
             // A throttled attempt is left out, because another one would be throttled too.
-            ClientCircuitError::Circuit(error) => error.is_ours() && !error.is_braked(),
+            ClientCircuitError::Circuit(error) => error.is_ours() && !error.is_throttled(),
             ClientCircuitError::Handshake => false,
         }
     }

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 use digest::Digest as _;
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
-use rustbalance_vault::client_keys::ClientKey;
+use rustbalance_vault::client_keys::{ClientEntries, ClientKey};
 use tor_llcrypto::d::Sha3_256;
 
-use super::ClientsError;
 use super::address::AddressClients;
+use super::{ClientsError, ExportedClients};
 use crate::config::ServiceSettings;
 use crate::limits::CLIENT_GRACE_SECONDS;
 use crate::rendezvous::dispatch::Dispatcher;
@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(CLIENT_GRACE_SECONDS);
 
 /// One generation's handle on the authorized clients. All cores may use it.
 #[derive(Debug)]
-pub(crate) struct ServiceClients {
+pub struct ServiceClients {
     /// The clients that all generations of the address share. The outer mutex lets [`Self::join`]
     /// switch once to the clients of an older generation.
     address: Mutex<Arc<Mutex<AddressClients>>>,
@@ -87,6 +87,77 @@ impl ServiceClients {
         })
     }
 
+    /// Returns the name and key of each authorized client; `None` for a public service.
+    pub fn list(&self) -> Option<Vec<(String, ClientKey)>> {
+        self.with(|address| address.list())
+    }
+
+    /// Reads the client list in `state_dir`, and the directory of `*.auth` files. Blocks.
+    pub fn read(&self, state_dir: &Path) -> Result<(), ClientsError> {
+        self.with(|address| address.read(state_dir))
+    }
+
+    /// Revokes the clients whose files are gone from the client directory, or from `moved_to` if
+    /// that is to replace it. Authorizes no client. Blocks.
+    pub fn revoke_withdrawn(&self, moved_to: Option<&Path>) -> Result<(), ClientsError> {
+        self.with(|address| address.revoke_withdrawn(moved_to))
+    }
+
+    /// Authorize a client. Blocks.
+    pub fn add(&self, name: &str, key: ClientKey) -> Result<(), ClientsError> {
+        self.with(|address| address.add(name, key))
+    }
+
+    /// Revokes a client. With `disconnects`, the circuits of all clients are closed as well, after
+    /// a grace period. Blocks.
+    pub fn remove(&self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
+        self.with(|address| address.remove(name, disconnects))
+    }
+
+    /// Returns the entries of the client list, to be sent to other nodes; `None` for a public
+    /// service.
+    pub fn entries(&self) -> Option<ClientEntries> {
+        self.with(|address| address.entries())
+    }
+
+    /// Whether the client list is on the disk as it is in memory.
+    pub fn are_stored(&self) -> bool {
+        self.with(|address| address.is_stored())
+    }
+
+    /// Repeats a failed write of the client list. Blocks.
+    pub fn store_again(&self) -> Result<(), ClientsError> {
+        self.with(|address| address.store_again())
+    }
+
+    /// Merges another node's entries into the client list. Blocks.
+    pub fn merge(&self, theirs: &ClientEntries) -> Result<(), ClientsError> {
+        self.with(|address| address.merge(theirs))
+    }
+
+    /// How often this process has revoked access: by removing clients, or by making the service
+    /// private.
+    pub fn revocations(&self) -> u64 {
+        self.with(|address| address.revocations())
+    }
+
+    /// How many of the [`Self::revocations`] have closed the circuits.
+    pub fn disconnects(&self) -> u64 {
+        self.with(|address| address.disconnects())
+    }
+
+    /// Exports the client list for another process that serves the same address; `None` for a
+    /// public service.
+    pub fn export(&self) -> Option<ExportedClients> {
+        self.with(|address| address.export())
+    }
+
+    /// Imports the client list that another process has exported, and so revokes the clients that
+    /// the other process has revoked. Writes no file.
+    pub fn import(&self, exported: &ExportedClients) {
+        self.with(|address| address.import(exported));
+    }
+
     /// Whether the clients have changed since the last call. Only the publisher may call this.
     pub(crate) fn take_change(&self) -> bool {
         self.generation.has_changed.swap(false, Ordering::Relaxed)
@@ -99,7 +170,7 @@ impl ServiceClients {
 
     /// Returns a digest of this node's authorized clients; zeros for a public service.
     pub(crate) fn digest(&self) -> [u8; 32] {
-        let Some(clients) = self.with(|address| address.list()) else { return [0; 32] };
+        let Some(clients) = self.list() else { return [0; 32] };
         let mut keys: Vec<String> = clients.iter().map(|(_, key)| key.to_string()).collect();
         keys.sort();
         Sha3_256::digest(keys.concat()).into()
@@ -122,7 +193,7 @@ impl ServiceClients {
     ///
     /// The time comes one and a half grace periods after the revocation. The extra half lets most
     /// rendezvous circuits that are being built finish first.
-    pub(crate) fn disconnect_if_due(&self, now: Instant) -> bool {
+    pub fn disconnect_if_due(&self, now: Instant) -> bool {
         let mut pending = self.generation.pending_disconnects.lock();
         let is_due = |grace_ends: Instant| grace_ends + GRACE / 2 <= now;
         let Some((first, last)) = pending.take_if(|(first, _)| is_due(*first)) else {

@@ -56,7 +56,7 @@ fn as_many_close_as_give_back_what_is_wanted_the_oldest_first_and_not_all_at_onc
 fn a_core_that_has_nearly_as_many_circuits_as_it_may_makes_room_for_new_clients() {
     let overload = Arc::new(Overload::default());
     let services = [service(&overload)];
-    let local = &services[0].local_instances()[0];
+    let local = &services[0].table.local_instances()[0];
     let most = u32::try_from(limits::RENDEZVOUS_OPEN_MAX).expect("a few thousand");
     let open: Vec<_> = (0..most)
         .map(|serial| {

@@ -69,7 +69,7 @@ impl World {
         self.now += Duration::from_secs(1);
         for one in &mut self.seen {
             one.updated_hsdirs =
-                if one.role == Role::Named { UpdatedHsDirs::Zero } else { self.hsdirs };
+                if one.role == Role::Published { UpdatedHsDirs::Zero } else { self.hsdirs };
             one.keeps_points = one.role != Role::Closed;
             // Fresh ones are up at once, and come back when a core has died.
             one.points = if one.role == Role::Closed { 0 } else { 3 };
@@ -101,12 +101,12 @@ impl World {
 fn a_flooded_instance_goes_when_its_standby_is_published_and_stands_by_with_fresh_points() {
     let mut world = World::new(4, 1);
     world.pass();
-    assert_eq!((world.with(Role::Named), world.with(Role::Standby)), (vec![0, 1, 2], vec![3]));
+    assert_eq!((world.with(Role::Published), world.with(Role::Standby)), (vec![0, 1, 2], vec![3]));
     assert_eq!(world.pass(), HydraState::Calm);
     world.seen[1].flooded = true;
     world.hsdirs = UpdatedHsDirs::Some;
     assert_eq!(world.pass(), HydraState::Swapping);
-    assert_eq!((world.with(Role::Named), world.with(Role::Replaced)), (vec![0, 2, 3], vec![1]));
+    assert_eq!((world.with(Role::Published), world.with(Role::Replaced)), (vec![0, 2, 3], vec![1]));
     // Too few HSDirs have the descriptor: the points stay for a while.
     assert_eq!(world.pass_all(limits::HYDRA_UPLOADS_SECONDS_MAX - 1), HydraState::Swapping);
     assert!(world.with(Role::Closed).is_empty());
@@ -170,7 +170,7 @@ fn its_points_stay_while_no_hsdir_takes_a_descriptor_and_while_its_heir_has_none
     let (changes, _) =
         world.swaps.poll(&world.seen, NodeStanding::Selected, &world.rules, world.now);
     world.apply(changes);
-    assert_eq!(world.with(Role::Named), [0, 1, 2], "clients find it again");
+    assert_eq!(world.with(Role::Published), [0, 1, 2], "clients find it again");
     // Of the three, the one without points goes.
     let (changes, _) =
         world.swaps.poll(&world.seen, NodeStanding::Selected, &world.rules, world.now);
@@ -189,7 +189,7 @@ fn nothing_is_replaced_without_a_standby_or_where_all_are_flooded_or_too_often()
     world.pass();
     (world.seen[0].flooded, world.seen[1].flooded) = (true, true);
     assert_eq!(world.pass(), HydraState::All);
-    assert_eq!(world.with(Role::Named), [0, 1]);
+    assert_eq!(world.with(Role::Published), [0, 1]);
     world.seen[2].points = 2;
     assert_eq!(world.swap(0), Err(Refused::NoStandby), "there would be fewer points");
     world.rules.mode = HydraMode::Manual;
@@ -205,13 +205,13 @@ fn a_flooded_instance_of_a_node_that_is_not_published_gets_fresh_points() {
     world.pass();
     world.seen[0].flooded = true;
     assert_eq!(world.pass(), HydraState::NoStandby);
-    assert_eq!(world.with(Role::Named), [0], "no other is left");
+    assert_eq!(world.with(Role::Published), [0], "no other is left");
     // The cluster has another node published.
     world.turn = NodeStanding::Replaced { is_auto: false };
     world.pass_all(2);
     assert_eq!(world.with(Role::Closed), [0]);
     world.pass_all(2);
-    assert_eq!(world.with(Role::Named), [0], "it has fresh points when its turn comes");
+    assert_eq!(world.with(Role::Published), [0], "it has fresh points when its turn comes");
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_le
         for second in 0..60 {
             world.seen[0].flooded = (20..40).contains(&second);
             world.pass();
-            assert_eq!(world.with(Role::Named), [0, 1], "the fresh points stay");
+            assert_eq!(world.with(Role::Published), [0, 1], "the fresh points stay");
         }
     }
 }
@@ -257,7 +257,7 @@ fn a_replaced_node_keeps_its_points_where_the_published_nodes_die_in_the_swap() 
     world.pass_all(100);
     world.turn = NodeStanding::Independent;
     world.pass();
-    assert_eq!(world.with(Role::Named), [0, 1]);
+    assert_eq!(world.with(Role::Published), [0, 1]);
     // The published nodes are heard again.
     (world.turn, world.hsdirs) = (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Half);
     world.pass_all(2);
@@ -273,7 +273,7 @@ fn points_that_no_cluster_has_published_stay_on_a_node_that_was_replaced_earlier
         world.turn = turn;
         for _ in 0..20 {
             world.pass();
-            assert_eq!(world.with(Role::Named), [0, 1], "{turn:?}");
+            assert_eq!(world.with(Role::Published), [0, 1], "{turn:?}");
         }
     }
 }
@@ -289,7 +289,7 @@ fn a_flood_closes_no_point_of_a_waiting_node_in_manual_mode() {
         // Closed points get successors in the third second.
         world.pass_all(if closed == 0 { 100 } else { 2 });
         assert_eq!(world.with(Role::Closed).len(), closed, "{mode:?} {is_auto}");
-        assert_eq!(world.with(Role::Named).len(), 2 - closed);
+        assert_eq!(world.with(Role::Published).len(), 2 - closed);
     }
 }
 
@@ -306,9 +306,9 @@ fn swaps_of_a_follower(per_hour: u32) -> Vec<u64> {
             begun.push(second);
         }
         // It follows to the next instance; the last one has recovered.
-        let next = world.with(Role::Named).last().copied();
+        let next = world.with(Role::Published).last().copied();
         world.seen.iter_mut().for_each(|one| one.flooded = Some(one.number) == next);
-        assert_eq!(world.with(Role::Named).len(), 2, "clients find as many as before");
+        assert_eq!(world.with(Role::Published).len(), 2, "clients find as many as before");
     }
     assert!(exhausted > 1000, "the operator is told: {exhausted}");
     begun
@@ -356,7 +356,7 @@ fn instances_and_standbys_may_come_and_go_at_any_time_and_clients_find_some() {
                 _ => {}
             }
             world.pass();
-            let found = world.seen.iter().any(|one| one.role == Role::Named && one.points > 0);
+            let found = world.seen.iter().any(|one| one.role == Role::Published && one.points > 0);
             // Where nothing that is published has a point, clients find whatever has one.
             let any = world.seen.iter().any(|one| one.points > 0);
             lost = if found || any { 0 } else { lost + 1 };
@@ -368,6 +368,6 @@ fn instances_and_standbys_may_come_and_go_at_any_time_and_clients_find_some() {
         world.pass_all(60);
         let wanted = usize::from(world.rules.standby).min(world.seen.len() - 1);
         assert_eq!(world.with(Role::Standby).len(), wanted, "seed {seed}: {:?}", world.seen);
-        assert_eq!(world.with(Role::Named).len(), world.seen.len() - wanted, "seed {seed}");
+        assert_eq!(world.with(Role::Published).len(), world.seen.len() - wanted, "seed {seed}");
     }
 }

@@ -44,12 +44,12 @@ impl PoolOfTen {
             let now = table.now + Duration::from_secs(1);
             let counted = self.timers.poll(now, &table.selection, pool);
             table.pass(&members, &counted);
-            self.seen.extend(&table.selection.named);
+            self.seen.extend(&table.selection.published);
         }
     }
 
-    fn named(&self) -> Vec<Name32> {
-        self.table.selection.named.clone()
+    fn published(&self) -> Vec<Name32> {
+        self.table.selection.published.clone()
     }
 }
 
@@ -65,9 +65,9 @@ fn the_pool_of_ten_keeps_three_published_through_seven_deaths() {
         let epoch = ten.table.selection.epoch;
         let mut dead = Vec::new();
         for deaths in [1, 2, 3, 1] {
-            dead.extend(ten.named().into_iter().take(deaths));
+            dead.extend(ten.published().into_iter().take(deaths));
             ten.pass(6, &[], &dead);
-            let mut serving = BTreeSet::from_iter(ten.named());
+            let mut serving = BTreeSet::from_iter(ten.published());
             serving.retain(|id| !dead.contains(id));
             assert_eq!(serving.len(), 3, "seed {seed}: {} are dead", dead.len());
         }
@@ -79,14 +79,14 @@ fn the_pool_of_ten_keeps_three_published_through_seven_deaths() {
 fn a_rolling_upgrade_changes_no_selection() {
     for (seed, rules) in (0..10).zip(three_published().into_iter().cycle()) {
         let mut ten = PoolOfTen::new(rules, seed);
-        let before = ten.named();
+        let before = ten.published();
         for id in machines(10) {
             // The new process joins, and reports its points later.
             ten.pass(10, &[id], &[]);
             ten.pass(10, &[], &[id]);
             ten.pass(1, &[], &[]);
         }
-        assert_eq!((ten.named(), ten.seen.len()), (before, 3), "seed {seed}");
+        assert_eq!((ten.published(), ten.seen.len()), (before, 3), "seed {seed}");
     }
 }
 
@@ -94,13 +94,13 @@ fn a_rolling_upgrade_changes_no_selection() {
 fn a_machine_that_returns_late_gets_its_place_back_and_the_standby_stays_unpublished() {
     for seed in 0..10 {
         let mut ten = PoolOfTen::new(Rules { standby: 1, ..Rules::default() }, seed);
-        let before = ten.named();
+        let before = ten.published();
         for id in machines(10) {
             ten.pass(40, &[id], &[]);
             ten.pass(10, &[], &[id]);
             ten.pass(1, &[], &[]);
         }
-        assert_eq!((ten.named(), ten.seen.len()), (before, 9), "seed {seed}");
+        assert_eq!((ten.published(), ten.seen.len()), (before, 9), "seed {seed}");
     }
 }
 
@@ -110,9 +110,9 @@ fn taking_machines_down_in_turn_reveals_as_many_as_are_down_at_once() {
         for at_once in 1..=3 {
             let mut ten = PoolOfTen::new(rules, seed);
             for _ in 0..12 {
-                let down = ten.named();
+                let down = ten.published();
                 ten.pass(6, &[], &down[..at_once]);
-                assert!(!ten.named().contains(&down[0]), "seed {seed}");
+                assert!(!ten.published().contains(&down[0]), "seed {seed}");
             }
             assert_eq!(ten.seen.len(), 3 + at_once, "seed {seed}");
         }
@@ -123,18 +123,18 @@ fn taking_machines_down_in_turn_reveals_as_many_as_are_down_at_once() {
 fn a_short_failure_a_flood_and_a_failure_of_all_publish_no_standby() {
     for rules in three_published() {
         let mut ten = PoolOfTen::new(rules, 1);
-        let named = ten.named();
-        ten.pass(4, &[], &named);
+        let published = ten.published();
+        ten.pass(4, &[], &published);
         ten.pass(1, &[], &[]);
         // A flood has used up the memory of one machine.
-        ten.table.flooded = BTreeSet::from([named[0]]);
-        ten.pass(60, &[], &named[..1]);
+        ten.table.flooded = BTreeSet::from([published[0]]);
+        ten.pass(60, &[], &published[..1]);
         ten.table.flooded.clear();
         // The backend of all machines fails, and the standbys are the first to see it again.
         ten.pass(60, &[], &Vec::from_iter(machines(10)));
-        ten.pass(3, &[], &named);
+        ten.pass(3, &[], &published);
         ten.pass(10, &[], &[]);
-        assert_eq!((ten.named(), ten.seen.len()), (named, 3));
+        assert_eq!((ten.published(), ten.seen.len()), (published, 3));
     }
 }
 
@@ -142,9 +142,9 @@ fn a_short_failure_a_flood_and_a_failure_of_all_publish_no_standby() {
 fn no_machine_is_awaited_for_long_while_no_published_one_serves() {
     for rules in three_published() {
         let mut ten = PoolOfTen::new(rules, 1);
-        let named = ten.named();
-        ten.table.flooded = BTreeSet::from([named[0]]);
-        ten.pass(6, &named[1..], &named[..1]);
-        assert!(ten.named().iter().all(|id| !named.contains(id)));
+        let published = ten.published();
+        ten.table.flooded = BTreeSet::from([published[0]]);
+        ten.pass(6, &published[1..], &published[..1]);
+        assert!(ten.published().iter().all(|id| !published.contains(id)));
     }
 }

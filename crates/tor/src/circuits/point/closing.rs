@@ -29,7 +29,6 @@ impl CircuitPool {
     ///
     /// # Errors
     /// [`CircuitError`].
-    #[doc(hidden)]
     pub async fn build_closing_circuit(
         &self,
         relay: OwnedCircTarget,

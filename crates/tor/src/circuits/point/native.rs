@@ -72,12 +72,12 @@ fn circuit_error(error: NativeError) -> CircuitError {
     tracing::debug!("no circuit to an introduction point: {error}");
     match error {
         // The circuit has failed in its stem, the hops before the point's relay. The caller must
-        // not blame the point's relay. So report `Braked` (throttled), the error for a build that
+        // not blame the point's relay. So report `Throttled`, the error for a build that
         // was never started.
         NativeError::Guard
         | NativeError::Stem(_)
         | NO_GUARD
-        | NativeError::Build(BuildError::Closed) => CircuitLaunchError::Braked.into(),
+        | NativeError::Build(BuildError::Closed) => CircuitLaunchError::Throttled.into(),
         _ => CircuitError::Closed("its last hop"),
     }
 }

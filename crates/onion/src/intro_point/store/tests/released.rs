@@ -79,8 +79,8 @@ fn copy_points(stored: &str, inodes: &str) -> (TestMachine, tempfile::TempDir, V
 fn assert_inherited(machine: &TestMachine, mask: FileMask) {
     let settings = ServiceSettings::for_tests("main");
     let service = Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
-    service.read_clients(&machine.state_dir).expect("the clients can be read");
-    service.inherit_masked_points(None, &machine.state_dir, mask, &machine.keys);
+    service.clients.read(&machine.state_dir).expect("the clients can be read");
+    service.inherit_points(None, &machine.state_dir, mask, &machine.keys);
     let keys = watch::Sender::new(Arc::clone(&machine.keys));
     let process = TestProcess { service, keys, writer: None }.begin(false);
     let points = process.claim_all();

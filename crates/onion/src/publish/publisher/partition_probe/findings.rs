@@ -61,7 +61,7 @@ impl HsdirFinding {
         published: &DescriptorHistory,
         fence: Option<&dyn Fence>,
     ) -> HsdirFinding {
-        let instances = service.instance_points();
+        let instances = service.table.instance_points();
         let is_ours = |point: &IntroPointDesc| {
             let mut ours = instances.iter().flat_map(|entry| entry.points.iter());
             ours.any(|own| own.ipt_sid_key() == point.ipt_sid_key())

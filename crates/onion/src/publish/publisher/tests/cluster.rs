@@ -58,7 +58,7 @@ fn a_lone_survivor_publishes_a_change_of_clients_points_or_settings_within_a_min
 
     let entry = ClientEntry { at_ms: 1, disconnects: false, key: Some(generate().0) };
     let service = &world.processes[&survivor].service;
-    let _ = service.merge_clients(&[("alice".to_owned(), entry)].into());
+    let _ = service.clients.merge(&[("alice".to_owned(), entry)].into());
     world.apply_all(|| PublisherEvent::Points);
     world.expect_round("a new client");
 
@@ -168,34 +168,34 @@ fn a_new_process_is_up_after_midnight_before_the_publisher_has_the_new_consensus
 fn a_standby_is_published_only_after_a_wait_and_only_if_it_can_serve() {
     let mut world = World::new(QUIET, seed());
     let service = Arc::clone(&world.processes[&0].service);
-    service.set_selected_here(false);
+    service.table.set_selected_here(false);
     let points = [point(200), point(201)];
     let [selected, standby] = points.each_ref().map(|point| {
         let label = "node".to_owned();
         let config = ExternalConfig { engine: Engine::Node, label, address: None, weight: 1 };
-        let node = service.add_external(config);
-        service.set_external_points(&node, vec![point.clone()], None);
+        let node = service.table.add_external(config);
+        service.table.set_external_points(&node, vec![point.clone()], None);
         node
     });
-    service.set_external_selected(&standby, false);
+    service.table.set_external_selected(&standby, false);
     assert_eq!(world.listed_after(MINUTE * 2, &points), [true, false]);
 
     // The selected node is upgraded.
-    service.set_external_points(&selected, Vec::new(), None);
+    service.table.set_external_points(&selected, Vec::new(), None);
     assert_eq!(world.listed_after(SECOND * 8, &points), [true, false]);
-    service.set_external_points(&selected, vec![points[0].clone()], None);
+    service.table.set_external_points(&selected, vec![points[0].clone()], None);
     assert_eq!(world.listed_after(MINUTE * 2, &points), [true, false]);
 
     // No node has a backend.
     let before = world.begun.len();
-    service.set_local_percent(0);
-    service.set_external_percent(&selected, 0);
-    service.set_external_percent(&standby, 0);
+    service.table.set_local_percent(0);
+    service.table.set_external_percent(&selected, 0);
+    service.table.set_external_percent(&standby, 0);
     assert_eq!(world.listed_after(MINUTE * 2, &points), [true, false]);
     assert!(world.begun.len() > before);
 
     // The standby has one again, and the cluster does not select it.
-    service.set_external_percent(&standby, 100);
+    service.table.set_external_percent(&standby, 100);
     assert_eq!(world.listed_after(SECOND * 8, &points), [true, false]);
     assert_eq!(world.listed_after(SECOND * 8, &points), [false, true]);
 }

@@ -19,7 +19,7 @@ use crate::{Instances, ServiceSettings};
 impl World {
     /// Set the first process's terms, and let their round pass.
     fn set_terms(&mut self, terms: ClusterTerms) {
-        self.processes[&0].service.set_cluster_terms(terms);
+        self.processes[&0].service.table.set_cluster_terms(terms);
         self.apply_all(|| PublisherEvent::Points);
         self.pass(MINUTE * 2);
     }
@@ -61,7 +61,7 @@ fn the_descriptor_is_private_before_the_clients_are_known_and_public_once_all_no
     world.set_terms(ClusterTerms { is_private: Some(true), ..ClusterTerms::default() });
     assert!(world.read_publicly().is_none());
     let entry = ClientEntry { at_ms: 1, disconnects: false, key: Some(generate().0) };
-    let _ = world.processes[&0].service.merge_clients(&[("alice".to_owned(), entry)].into());
+    let _ = world.processes[&0].service.clients.merge(&[("alice".to_owned(), entry)].into());
     world.set_terms(ClusterTerms::default());
     assert!(world.read_publicly().is_none(), "a node that has not reported may have named them");
     world.set_terms(ClusterTerms { is_private: Some(false), ..ClusterTerms::default() });
@@ -90,15 +90,15 @@ fn a_node_that_is_left_out_publishes_the_points_and_the_mode_of_the_others() {
     world.pass(MINUTE * 5);
     let service = &world.processes[&0].service;
     let label = "node-b".to_owned();
-    let other = service.add_external(ExternalConfig {
+    let other = service.table.add_external(ExternalConfig {
         engine: Engine::Node,
         label,
         address: None,
         weight: 1,
     });
-    service.set_external_points(&other, vec![point(200)], None);
+    service.table.set_external_points(&other, vec![point(200)], None);
     // Even a standby's points come before those of this node.
-    service.set_external_selected(&other, false);
+    service.table.set_external_selected(&other, false);
     let is_single_onion = Some(true);
     world.set_terms(ClusterTerms { is_left_out: true, is_single_onion, ..ClusterTerms::default() });
     let read = world.read_publicly().expect("the service is public");

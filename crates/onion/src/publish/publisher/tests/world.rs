@@ -33,7 +33,7 @@ use crate::publish::publisher::probe_request::ProbeRequest;
 use crate::publish::publisher::queued_upload::QueuedUpload;
 use crate::publish::publisher::round::{DueUpload, Question, UploadDone, UploadEnd};
 use crate::publish::publisher::verifier::{HsdirAnswer, QuestionId};
-use crate::publish::publisher::{Publisher, PublisherEvent};
+use crate::publish::publisher::{Publisher, PublisherEvent, PublisherOptions};
 use crate::publish::{fence::Fence, history::Digest, hsdir::Held, revision::Revisions};
 use crate::service::permit::Reason;
 use crate::status::ServiceState;
@@ -290,13 +290,13 @@ impl World {
         // Nodes of a cluster are on machines of their own.
         let whose = if self.ledger.is_some() { number } else { 0 };
         let file = self.state.path().join(format!("revisions-{whose}.json"));
-        let revisions = Revisions::load(&file).expect("the file is ours");
-        let (publisher, _) = Publisher::new(Arc::clone(&service), self.keys.subscribe(), revisions);
-        let fence = self.ledger.clone();
-        let fence = fence.map(|all| Arc::new(Machine(all, number)) as Arc<dyn Fence>);
-        let publisher = publisher.beside(fence);
+        let revisions = Revisions::load(&file, Default::default()).expect("the file is ours");
+        let fence = self.ledger.clone().map(|all| Arc::new(Machine(all, number)) as Arc<dyn Fence>);
+        let options = PublisherOptions { fence, ..Default::default() };
+        let (publisher, _) =
+            Publisher::new(Arc::clone(&service), self.keys.subscribe(), revisions, options);
         if self.ledger.is_some() {
-            service.publish_right.withhold(Reason::NotDrawn);
+            service.permit.withhold(Reason::NotDrawn, None);
         }
         self.processes.insert(number, Process { service, publisher, rounds: BTreeMap::new() });
         self.apply(number, PublisherEvent::Directory);
@@ -313,7 +313,7 @@ impl World {
             points.push(point_by(relay, &mut self.rng));
         }
         let service = &self.processes[&process].service;
-        service.set_points(&service.local_instances()[instance], points);
+        service.table.set_points(&service.table.local_instances()[instance], points);
         self.apply(process, PublisherEvent::Points);
     }
 
@@ -351,7 +351,7 @@ impl World {
     fn begin(&mut self, number: usize, action: PublisherAction) {
         let takes = Duration::from_millis(self.rng.random_range(200..20_000));
         let service = &self.processes[&number].service;
-        let is_elsewhere = service.publish_right.is_elsewhere();
+        let is_elsewhere = service.permit.is_elsewhere();
         assert!(
             matches!(action, PublisherAction::Probe(_)) || !is_elsewhere,
             "another process publishes"
@@ -523,7 +523,7 @@ impl World {
     fn hand_over(&mut self) {
         let (&old, first) = self.processes.first_key_value().expect("one runs");
         let Some((&new, _)) = self.processes.iter().nth(1) else {
-            first.service.publish_right.withhold(Reason::HandedOver);
+            first.service.permit.withhold(Reason::HandedOver, None);
             self.count("hand-overs");
             self.apply(old, PublisherEvent::Tick);
             self.launch();
@@ -535,7 +535,7 @@ impl World {
         } else {
             self.count("returns");
             self.processes.remove(&new);
-            self.processes[&old].service.publish_right.give_back(Reason::HandedOver);
+            self.processes[&old].service.permit.clear(Reason::HandedOver);
             self.apply(old, PublisherEvent::Tick);
         }
         self.plan_within(self.weather.hand_overs, Happening::HandOver);

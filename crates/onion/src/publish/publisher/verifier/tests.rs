@@ -10,6 +10,7 @@ use tor_netdir::testnet::{construct_custom_netdir_with_params, simple_net_func};
 use tor_netdoc::doc::netstatus::Lifetime;
 
 use super::{HsdirAnswer, Question, Remedy, Scope, Verifier};
+use crate::FileMask;
 use crate::descriptor::Offer;
 use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::Period;
@@ -67,7 +68,8 @@ impl Bench {
         let periods: Vec<Period> =
             periods.map(|one| one.expect("any key can be blinded")).collect();
         let path = directory.path().join("revisions-main.json");
-        let mut revisions = Revisions::load(&path).expect("no file is an empty one");
+        let mut revisions =
+            Revisions::load(&path, FileMask::default()).expect("no file is an empty one");
         let published = DescriptorHistory::load(&revisions.sibling_path("published"));
         let rounds = build(&periods, &mut revisions, &netdir);
         let mut bench =

@@ -69,7 +69,7 @@ impl FloodCase {
         };
         let rules = Rules {
             level,
-            draw: Rules::DRAW_AUTO,
+            draw: None,
             epoch: Duration::from_secs(EPOCH_SECONDS),
             standby: 1,
             replaces: is_auto,

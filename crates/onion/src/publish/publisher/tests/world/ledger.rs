@@ -209,9 +209,9 @@ impl World {
         let next = self.counts["turns"] % together.len();
         for (number, (_, process)) in together.into_iter().enumerate() {
             if number == next {
-                process.service.publish_right.give_back(Reason::NotDrawn)
+                process.service.permit.clear(Reason::NotDrawn)
             } else {
-                process.service.publish_right.withhold(Reason::NotDrawn)
+                process.service.permit.withhold(Reason::NotDrawn, None)
             }
         }
         self.apply_all(|| PublisherEvent::Tick);
@@ -258,7 +258,7 @@ impl World {
         let ledger = self.ledger.as_ref().expect("there is a cluster");
         // It may have died meanwhile.
         let Some(asks) = self.processes.get(&process) else { return };
-        let permit = &asks.service.publish_right;
+        let permit = &asks.service.permit;
         let end = if permit.is_elsewhere() {
             Err(NotAnnounced::NotNow("it has no permit".to_owned()))
         } else {
@@ -271,10 +271,10 @@ impl World {
     /// The publisher dies, and the others lose each other.
     pub(crate) fn lose_each_other(&mut self) {
         let mut processes = self.processes.iter();
-        let publisher = processes.find(|(_, one)| !one.service.publish_right.is_elsewhere());
+        let publisher = processes.find(|(_, one)| !one.service.permit.is_elsewhere());
         let publisher = *publisher.expect("one publishes").0;
         let dead = self.processes.remove(&publisher).expect("it was found");
-        let points = dead.service.own_points().points;
+        let points = dead.service.table.own_points().points;
         self.to_come.retain(|_, one| !matches!(one, Happening::Turn));
         self.leave_alone(self.processes.keys().copied().collect(), (points, self.at));
         self.apply_all(|| PublisherEvent::Tick);
@@ -284,9 +284,9 @@ impl World {
     pub(crate) fn outlive_the_others(&mut self) {
         let mut points = Vec::new();
         self.processes.retain(|_, one| {
-            let publishes = !one.service.publish_right.is_elsewhere();
+            let publishes = !one.service.permit.is_elsewhere();
             if !publishes {
-                points.extend(one.service.own_points().points);
+                points.extend(one.service.table.own_points().points);
             }
             publishes
         });
@@ -319,9 +319,9 @@ impl World {
     ) {
         self.ledger.as_ref().expect("there is a cluster").cut_off(&alone);
         for number in &alone {
-            let permit = &self.processes[number].service.publish_right;
-            permit.withhold(Reason::Alone);
-            permit.give_back(Reason::NotDrawn);
+            let permit = &self.processes[number].service.permit;
+            permit.withhold(Reason::Alone, None);
+            permit.clear(Reason::NotDrawn);
         }
         self.apart =
             Some(Apart { alone, until, points, verdict: VisitVerdict::Served, unanswered: 0 });
@@ -333,7 +333,7 @@ impl World {
         let few: BTreeSet<usize> = self.processes.keys().copied().take(count).collect();
         assert!(count * 2 < self.processes.len());
         let others = self.processes.iter().filter(|(number, _)| !few.contains(number));
-        let points = others.flat_map(|(_, one)| one.service.own_points().points).collect();
+        let points = others.flat_map(|(_, one)| one.service.table.own_points().points).collect();
         self.leave_alone(few.clone(), (points, Duration::MAX));
         self.take_turns();
         few
@@ -344,9 +344,9 @@ impl World {
         let apart = self.apart.take().expect("some were cut off");
         self.ledger.as_ref().expect("there is a cluster").join();
         for number in &apart.alone {
-            let permit = &self.processes[number].service.publish_right;
-            permit.withhold(Reason::NotDrawn);
-            permit.give_back(Reason::Alone);
+            let permit = &self.processes[number].service.permit;
+            permit.withhold(Reason::NotDrawn, None);
+            permit.clear(Reason::Alone);
         }
         self.take_turns();
     }
@@ -369,10 +369,10 @@ impl World {
         let is_alone = |apart: &Apart| apart.alone.contains(&number);
         let is_alone = self.apart.as_ref().is_some_and(is_alone);
         let Some(process) = self.processes.get(&number).filter(|_| is_alone) else { return };
-        let permit = &process.service.publish_right;
+        let permit = &process.service.permit;
         match (permit.is_unpublished(), permit.is_withheld(Reason::Alone)) {
-            (true, true) => permit.give_back(Reason::Alone),
-            (false, false) => permit.withhold(Reason::Alone),
+            (true, true) => permit.clear(Reason::Alone),
+            (false, false) => permit.withhold(Reason::Alone, None),
             _ => return,
         }
         self.apply(number, PublisherEvent::Tick);

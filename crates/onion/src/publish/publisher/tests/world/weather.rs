@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// What happens, and how often.
 #[derive(Clone, Copy)]
-pub struct Weather {
+pub(crate) struct Weather {
     /// Of a hundred uploads, so many do not reach their HSDir.
     pub(in super::super) uploads_fail: u32,
     /// Of a hundred uploads, so many reach their HSDir, and the receipt is lost.
@@ -20,7 +20,7 @@ pub struct Weather {
 }
 
 /// No events but the passing of time.
-pub const QUIET: Weather = Weather {
+pub(crate) const QUIET: Weather = Weather {
     uploads_fail: 0,
     receipts_lost: 0,
     relays_missing: 0,
@@ -30,7 +30,7 @@ pub const QUIET: Weather = Weather {
 };
 
 /// All kinds of events.
-pub const STORM: Weather = Weather {
+pub(crate) const STORM: Weather = Weather {
     uploads_fail: 15,
     receipts_lost: 5,
     relays_missing: 5,

@@ -75,7 +75,7 @@ impl SimulatedNode {
         SimulatedNode {
             presence: Presence::Member,
             standing: NodeStanding::Independent,
-            role: Role::Named,
+            role: Role::Published,
             open: 0..1,
             established_at: None,
             visitors: Vec::new(),
@@ -113,7 +113,7 @@ impl SimulatedNode {
 
     /// Whether the node reports points to the others, unless it gives up its share.
     pub(super) fn offers_points(&self) -> bool {
-        self.presence == Presence::Member && self.role == Role::Named && !self.open.is_empty()
+        self.presence == Presence::Member && self.role == Role::Published && !self.open.is_empty()
     }
 
     pub(super) fn reports_flood(&self) -> bool {

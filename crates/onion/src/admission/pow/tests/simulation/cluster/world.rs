@@ -184,7 +184,7 @@ impl SimulatedCluster {
     fn standing(&self, node: usize, now: Instant) -> NodeStanding {
         let is_auto = self.is_auto;
         match machine(node) {
-            id if self.selection.names(id) => NodeStanding::Selected,
+            id if self.selection.publishes(id) => NodeStanding::Selected,
             id if self.selection.replaced.contains(&id) => NodeStanding::Replaced { is_auto },
             _ if self.scheduler.may_flood_follow(now - self.started_at) => {
                 NodeStanding::StandbyInFlood
@@ -199,14 +199,14 @@ impl SimulatedCluster {
         let mut able: Vec<usize> =
             (0..self.nodes.len()).filter(|at| self.nodes[*at].offers_points()).collect();
         let has_room = |at: &usize| !self.nodes[*at].is_overloaded();
-        if able.iter().any(|at| has_room(at) && self.selection.names(machine(*at))) {
+        if able.iter().any(|at| has_room(at) && self.selection.publishes(machine(*at))) {
             able.retain(has_room);
         }
         able
     }
 
     fn published(&self) -> Vec<usize> {
-        self.able().into_iter().filter(|at| self.selection.names(machine(*at))).collect()
+        self.able().into_iter().filter(|at| self.selection.publishes(machine(*at))).collect()
     }
 
     /// As `Node::update_selection`.
@@ -227,11 +227,11 @@ impl SimulatedCluster {
             &mut self.leader_rng,
         );
         let awaits_uploads =
-            self.accepted.points.iter().any(|point| !self.selection.names(machine(point.node)))
-                && self.selection.named.iter().all(|id| able.contains(id));
+            self.accepted.points.iter().any(|point| !self.selection.publishes(machine(point.node)))
+                && self.selection.published.iter().all(|id| able.contains(id));
         if let Some(selection) = decided.filter(|_| !awaits_uploads) {
             if selection.swaps > self.selection.swaps {
-                let gone = self.selection.named.iter().filter(|id| !selection.names(**id));
+                let gone = self.selection.published.iter().filter(|id| !selection.publishes(**id));
                 self.swapped.extend(gone.map(|id| (usize::from(id.0[0]), self.started_at + now)));
             }
             self.selection = selection.among(members);
