@@ -6,6 +6,7 @@ mod demo;
 mod differences;
 mod liveness;
 mod lost_tor;
+mod mixed;
 mod partition;
 pub mod tutorial;
 

@@ -381,13 +381,13 @@ fn show(
     if Credentials::is_one(&bytes) {
         let credentials = Credentials::parse(file, bytes, protection).map_err(one_line)?;
         print_credentials(out, &credentials)?;
-        print_protection(out, credentials.guard())?;
+        print_protection(out, credentials.file_protection())?;
         return Ok(None);
     }
     let (key, format) = MasterKey::parse(file, &bytes, protection).map_err(one_line)?;
     print_address(out, &key)?;
     writeln!(out, "format: {format}").context("cannot print the format")?;
-    print_protection(out, key.guard())?;
+    print_protection(out, key.file_protection())?;
     Ok(Some(format))
 }
 

@@ -27,7 +27,6 @@
 //! `node::cluster` connects this crate to the running services.
 
 mod access;
-#[doc(hidden)]
 pub mod blocking;
 mod candidates;
 mod changes;
@@ -56,7 +55,6 @@ pub mod rediscovery;
 pub mod rotation;
 pub mod services;
 mod slots;
-#[doc(hidden)]
 pub mod socket;
 pub mod state;
 #[cfg(test)]

@@ -193,7 +193,6 @@ impl Membership {
     ///
     /// # Errors
     /// [`CommandError`] if the machine cannot continue.
-    #[doc(hidden)]
     pub async fn run(&self, listener: &LinkListener) -> Result<(), CommandError> {
         // Load the rounds here and not in `new`. When `new` runs, this machine's previous process
         // may still be writing the file.
@@ -377,13 +376,11 @@ impl Membership {
     }
 
     /// Whether the state directory names a cluster that this machine rejoins without a ticket.
-    #[doc(hidden)]
     pub fn has_stored_cluster(&self) -> bool {
         !self.endpoints().is_empty()
     }
 
     /// Whether this machine is known to be in no cluster: `false` if `cluster.json` is unreadable.
-    #[doc(hidden)]
     pub fn is_in_no_cluster(&self) -> bool {
         self.file.get().is_ok_and(|stored| stored.is_none_or(|stored| stored.endpoints.is_empty()))
     }
@@ -505,7 +502,6 @@ impl Membership {
     }
 
     /// Waits until this machine is outside after [`Self::leave`], and stores that.
-    #[doc(hidden)]
     pub async fn confirm_leave(&self) -> Result<(), CommandError> {
         // The sender is in `self`, so the wait cannot fail.
         drop(self.stage().wait_for(|stage| !matches!(stage, MembershipStage::Member(_))).await);

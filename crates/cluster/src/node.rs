@@ -286,7 +286,6 @@ impl Node {
     }
 
     /// Whether a known machine is silent, away or lost.
-    #[doc(hidden)]
     pub fn misses_machines(&self) -> bool {
         let (heard, known) = self.count_machines();
         heard < known
@@ -294,7 +293,6 @@ impl Node {
 
     /// Whether half of the machines or more may be a cluster of their own. This member may have a
     /// quorum all the same, because silent machines lose their votes, and lost ones have none.
-    #[doc(hidden)]
     pub fn may_be_minority(&self) -> bool {
         if self.has_lost_machines() {
             let (heard, known) = self.count_machines();
@@ -321,7 +319,6 @@ impl Node {
     }
 
     /// Report the ports of this member's configured services.
-    #[doc(hidden)]
     pub fn note_ports(&self, ports: ServicePorts) {
         if self.member.note_ports(self.member.id(), ports) {
             self.resend_services();

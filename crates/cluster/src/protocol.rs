@@ -111,11 +111,9 @@ impl Served {
 
 /// For each onion address, the introduction points in the descriptors that HSDirs have accepted
 /// from one member. A point's name is the first four bytes of its key.
-#[doc(hidden)]
 pub type AcceptedPointNames = BTreeMap<String, Vec<u32>>;
 
 /// For each onion address, the first and the last port of each of its ranges of ports.
-#[doc(hidden)]
 pub type ServicePorts = BTreeMap<String, Vec<(u16, u16)>>;
 
 /// [`Served`] as it is sent, with the details that change independently of it. A service that the

@@ -19,7 +19,7 @@ const TOR_PUBLIC_FILE_HEADER: &[u8; 32] = b"== ed25519v1-public: type0 ==\0\0\0"
 /// A version 3 onion address. `Display` prints `<56 characters>.onion`; `Debug` is for logs and
 /// prints `[redacted]`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct OnionAddress(HsId);
+pub struct OnionAddress([u8; 32]);
 
 /// Why a text is not an onion address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,14 +29,14 @@ pub struct OnionAddressError {
 }
 
 impl OnionAddress {
-    /// The service's identity key in arti's form.
-    pub fn hs_id(&self) -> HsId {
-        self.0
+    /// Returns the address of a public identity key.
+    pub(crate) fn from_public_key(key: [u8; 32]) -> OnionAddress {
+        OnionAddress(key)
     }
 
     /// The service's public identity key, 32 bytes.
     pub fn public_key(&self) -> &[u8; 32] {
-        self.0.as_ref()
+        &self.0
     }
 
     /// The contents of tor's `hs_ed25519_public_key` for this address, 64 bytes.
@@ -54,18 +54,12 @@ impl OnionAddress {
     }
 }
 
-impl From<HsId> for OnionAddress {
-    fn from(id: HsId) -> OnionAddress {
-        OnionAddress(id)
-    }
-}
-
 impl FromStr for OnionAddress {
     type Err = OnionAddressError;
 
     fn from_str(text: &str) -> Result<OnionAddress, OnionAddressError> {
         text.parse::<HsId>()
-            .map(OnionAddress)
+            .map(|id| OnionAddress(*id.as_ref()))
             .map_err(|error| OnionAddressError { reason: error.to_string() })
     }
 }
@@ -88,9 +82,8 @@ impl fmt::Debug for OnionAddress {
 
 #[cfg(test)]
 mod tests {
-    use tor_hscrypto::pk::HsId;
-
     use super::OnionAddress;
+    use crate::tests::hex;
 
     /// Proves key <-> address on the vectors of C tor (test_hs_common.c, test_build_address) and
     /// stem (test/unit/descriptor/hidden_service_v3.py).
@@ -107,14 +100,9 @@ mod tests {
             ),
         ];
         for (key, address) in vectors {
-            let bytes: Vec<u8> = (0..64)
-                .step_by(2)
-                .map(|at| u8::from_str_radix(&key[at..at + 2], 16).expect("hexadecimal"))
-                .collect();
-            let id = HsId::from(<[u8; 32]>::try_from(bytes).expect("32 bytes"));
-            assert_eq!(OnionAddress::from(id).to_string(), address);
+            assert_eq!(OnionAddress(hex(key)).to_string(), address);
             let read: OnionAddress = address.parse().expect("a good address");
-            assert_eq!(read.hs_id(), id);
+            assert_eq!(*read.public_key(), hex(key));
         }
     }
 

@@ -34,7 +34,6 @@ use std::time::{Duration, SystemTime};
 use digest::Digest as _;
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::redact::REDACTED;
-use tor_hscrypto::pk::HsId;
 use tor_hscrypto::time::TimePeriod;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
@@ -267,7 +266,6 @@ impl Credentials {
     ///
     /// # Errors
     /// [`NoCredentials`], if the file is damaged.
-    #[doc(hidden)]
     pub fn excerpt(&self, window: Window) -> Result<Option<Credentials>, NoCredentials> {
         let common = self.window.intersection(window);
         let collect =
@@ -360,7 +358,7 @@ impl Credentials {
             return Err(CredentialsError::Damaged("its digest does not fit its contents"));
         }
         let key: &[u8; 32] = header[28..].first_chunk().expect("it is within the header");
-        let address = OnionAddress::from(HsId::from(*key));
+        let address = OnionAddress::from_public_key(*key);
         PublicPeriod::of(address, first).map_err(|_| CredentialsError::Address)?;
         Ok(Credentials::new(address, window, bytes))
     }
@@ -418,13 +416,12 @@ impl Credentials {
 
     /// How the credentials file is protected from other users; `None` if they were not read from a
     /// file.
-    pub fn guard(&self) -> Option<FileProtection> {
+    pub fn file_protection(&self) -> Option<FileProtection> {
         self.file_protection
     }
 
     /// Whether the master key of the address has certified the signing key of every period. The
     /// counter keys cannot be checked. Verifies about 50 signatures for each day.
-    #[doc(hidden)]
     pub fn is_authentic(&self) -> bool {
         self.window.periods().all(|period| {
             let Ok(public) = PublicPeriod::of(self.address, period) else { return false };

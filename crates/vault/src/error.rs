@@ -15,6 +15,7 @@ use self::advice::advice;
 
 /// Why the contents of a file are not a valid master key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum KeyFormatError {
     /// The file is neither in tor's format nor in PEM.
     #[error(
@@ -78,6 +79,7 @@ pub enum KeyFormatError {
 
 /// Why the contents of a file are not valid credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CredentialsError {
     /// The file does not begin like a file of credentials.
     #[error(
@@ -101,6 +103,7 @@ pub enum CredentialsError {
 
 /// Why a sealed file cannot be decrypted or created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum SealedError {
     /// The passphrase is wrong.
     #[error("the passphrase is wrong")]
@@ -152,6 +155,7 @@ pub enum SealedError {
 
 /// Why a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum KeyError {
     /// There is no such file.
     #[error(
@@ -190,16 +194,12 @@ pub enum KeyError {
         path: PathBuf,
     },
     /// Other users could read or replace the file.
-    #[error(
-        "key {path}: {reason}; {fix}",
-        path = .path.display(), reason = describe(.source)
-    )]
+    #[error("key {path}: {reason}; {fix}", path = .path.display())]
     Exposed {
         /// The key file.
         path: PathBuf,
         /// The objection to the file, or to a directory above it.
-        #[source]
-        source: fs_mistrust::Error,
+        reason: String,
         /// Advice for the operator.
         fix: String,
     },
@@ -278,15 +278,15 @@ impl KeyError {
     /// but breaks that platform's rule. It is the text of the rule.
     pub(crate) fn exposed(
         path: &Path,
-        source: fs_mistrust::Error,
+        refusal: &fs_mistrust::Error,
         platform_rule: Option<&str>,
     ) -> KeyError {
         let uid = nix::unistd::geteuid().as_raw();
-        let mut fix = advice(&source, uid);
+        let mut fix = advice(refusal, uid);
         if let Some(rule) = platform_rule {
             fix = format!("{rule}; {fix}");
         }
-        KeyError::Exposed { path: path.to_owned(), source, fix }
+        KeyError::Exposed { path: path.to_owned(), reason: describe(refusal), fix }
     }
 }
 

@@ -99,7 +99,7 @@ pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
         Err(fs_mistrust::Error::NotFound(_)) => {
             return Err(failed("find its directory", io::ErrorKind::NotFound.into()));
         }
-        checked => checked.map_err(|refusal| KeyError::exposed(path, refusal, None))?,
+        checked => checked.map_err(|refusal| KeyError::exposed(path, &refusal, None))?,
     }
 
     let mut temporary_name = std::ffi::OsString::from(".");
@@ -230,7 +230,7 @@ fn check_protection(
     let facts = file_protection::inspect(path, file, metadata, credentials_dir).map_err(|_| None);
     facts
         .and_then(|facts| file_protection::decide(&facts))
-        .map_err(|platform_rule| KeyError::exposed(path, refusal, platform_rule))
+        .map_err(|platform_rule| KeyError::exposed(path, &refusal, platform_rule))
 }
 
 /// Check that the permissions of the file and of its whole path keep other users out.

@@ -32,6 +32,7 @@ const STICKY: u32 = 0o1000;
 
 /// The mechanism that keeps other users from reading a key file and from replacing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum FileProtection {
     /// The permissions of the file, and those of every directory above it.
     Permissions,

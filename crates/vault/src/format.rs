@@ -37,6 +37,7 @@ const ED25519: pkcs8::ObjectIdentifier = pkcs8::ObjectIdentifier::new_unwrap("1.
 
 /// How a key is written in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum KeyFormat {
     /// tor's `hs_ed25519_secret_key`, 96 bytes.
     Tor,
@@ -91,7 +92,6 @@ pub(crate) const PLACEHOLDER_HEADER: &[u8] =
     b"rustbalance: credentials that are kept in memory only\n";
 
 /// The first line of the placeholder for a key from a program's memory, or for its credentials.
-/// Earlier releases refuse such a file, and so never run a service with these keys.
 pub(crate) const MEMORY_KEY_HEADER: &[u8] = b"rustbalance: no node stores the keys of\n";
 
 /// Whether a file stands for keys that are in memory only.

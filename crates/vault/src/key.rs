@@ -24,8 +24,8 @@ use crate::{file, format, stack};
 ///
 /// The scalar and the nonce prefix are kept exactly as in tor's key file, so that an imported key
 /// can be written as it was read. Memory holds a single copy, and the key leaves this crate only as
-/// the contents of a key file. Other components get [`PeriodCredentials`], which are valid for one
-/// time period. `Debug` prints `[redacted]`.
+/// the contents of a key file. Other components get credentials, which are valid for one time
+/// period. `Debug` prints `[redacted]`.
 pub struct MasterKey {
     secret: Shielded<64>,
     address: OnionAddress,
@@ -60,7 +60,7 @@ impl MasterKey {
     }
 
     /// Read a key file in tor's format or in PEM. The file and its directory must be protected from
-    /// other users: see [`file::read`].
+    /// other users.
     ///
     /// # Errors
     /// [`KeyError`], whose message says how to fix the problem.
@@ -141,7 +141,7 @@ impl MasterKey {
     }
 
     /// Returns how the key's file is protected on disk; `None` if the key was not read from a file.
-    pub fn guard(&self) -> Option<FileProtection> {
+    pub fn file_protection(&self) -> Option<FileProtection> {
         self.file_protection
     }
 
@@ -181,7 +181,8 @@ impl MasterKey {
     /// Wrap an expanded key that is known to be valid.
     fn new(secret: Secret, file_protection: Option<FileProtection>) -> MasterKey {
         let public = stack::wiped(|| HsIdKey::from(&keypair(&secret)));
-        MasterKey { secret: Shielded::new(secret), address: public.id().into(), file_protection }
+        let address = OnionAddress::from_public_key(*public.id().as_ref());
+        MasterKey { secret: Shielded::new(secret), address, file_protection }
     }
 }
 

@@ -19,7 +19,7 @@ use digest::Digest as _;
 use rustbalance_types::redact::REDACTED;
 use tor_cert::{CertType, CertifiedKey, Ed25519Cert, EncodedEd25519Cert};
 use tor_hscrypto::Subcredential;
-use tor_hscrypto::pk::{HsBlindIdKey, HsBlindIdKeypair, HsIdKey};
+use tor_hscrypto::pk::{HsBlindIdKey, HsBlindIdKeypair, HsId, HsIdKey};
 use tor_hscrypto::time::TimePeriod;
 use tor_llcrypto::d::Sha3_256;
 use tor_llcrypto::pk::ed25519;
@@ -67,7 +67,8 @@ impl PublicPeriod {
     /// public key.
     pub fn of(address: OnionAddress, time_period: TimePeriod) -> Result<PublicPeriod, SignError> {
         let failed = |error: &dyn fmt::Display| SignError::Blinding(error.to_string());
-        let public = HsIdKey::try_from(address.hs_id()).map_err(|error| failed(&error))?;
+        let id = HsId::from(*address.public_key());
+        let public = HsIdKey::try_from(id).map_err(|error| failed(&error))?;
         let (blinded, subcredential) =
             public.compute_blinded_key(time_period).map_err(|error| failed(&error))?;
         Ok(PublicPeriod { time_period, blinded, subcredential })

@@ -102,18 +102,17 @@ impl ServiceKeys {
 
     /// Whether the keys are locked, but the service has *borrowed* credentials that last beyond
     /// `now`. Such credentials come from another node of the cluster, and are in no file.
-    #[doc(hidden)]
     pub fn has_borrowed_credentials(&self, now: SystemTime) -> bool {
         let ServiceKeys::Locked(Locked { stored: Some(stored), .. }) = self else { return false };
-        stored.guard().is_none() && stored.window().until() > now
+        stored.file_protection().is_none() && stored.window().until() > now
     }
 
     /// Returns how the keys' file is protected on disk; `None` if they are locked or were not read
     /// from a file.
-    pub fn guard(&self) -> Option<FileProtection> {
+    pub fn file_protection(&self) -> Option<FileProtection> {
         match self {
-            ServiceKeys::Master(master) => master.guard(),
-            ServiceKeys::Credentials(credentials) => credentials.guard(),
+            ServiceKeys::Master(master) => master.file_protection(),
+            ServiceKeys::Credentials(credentials) => credentials.file_protection(),
             ServiceKeys::Locked(_) => None,
         }
     }

@@ -2,7 +2,7 @@
 
 mod credentials;
 mod files;
-mod guards;
+mod file_protection;
 mod links;
 mod memory;
 mod offline;

@@ -141,9 +141,9 @@ impl KeySource {
 
 impl Found {
     /// Returns how the key file is protected on disk.
-    pub fn guard(&self) -> Option<FileProtection> {
+    pub fn file_protection(&self) -> Option<FileProtection> {
         match self {
-            Found::Keys(keys) => keys.guard(),
+            Found::Keys(keys) => keys.file_protection(),
             Found::Sealed(file_protection) => Some(*file_protection),
         }
     }
@@ -186,7 +186,6 @@ impl Unlocker {
     }
 
     /// Has `check` approve the work factor of each file before a passphrase is tried on it.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_room_check(
         self,
@@ -303,7 +302,6 @@ impl Unlocker {
 
     /// Unmap the in-memory files of [`Unlocker::hand_over`] whose time is up. The other process
     /// should have read them by now.
-    #[doc(hidden)]
     pub fn expire_handed_over(&self, now: Instant) {
         self.handed_over.lock().retain(|(until, _)| now < *until);
     }
@@ -378,7 +376,6 @@ impl Unlocker {
     ///
     /// # Errors
     /// As [`Self::load`].
-    #[doc(hidden)]
     pub fn decrypt(
         &self,
         path: &Path,

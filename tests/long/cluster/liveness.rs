@@ -220,9 +220,7 @@ fn two_of_three_nodes_lose_their_power() {
 /// Starts three nodes, of which those with these indexes run an earlier release. A new and an
 /// earlier node outlive the power cut of the drawn third one.
 fn mixed_cluster_recovers(earlier: &[usize], dead: usize) {
-    let Ok(binary) = std::env::var("RUSTBALANCE_TEST_OLD_BINARY") else {
-        return rustbalance_lab::skipped("RUSTBALANCE_TEST_OLD_BINARY names no binary");
-    };
+    let Some(binary) = super::mixed::old_binary() else { return };
     let started = Cell::new(0);
     let spec = |_| {
         let node = started.replace(started.get() + 1);

@@ -52,7 +52,6 @@ pub trait HostServices: fmt::Debug + Send + Sync {
     }
 
     /// Returns the member's [`ClusterVault`]. The default returns `None`.
-    #[doc(hidden)]
     fn vault(&self) -> Option<Arc<ClusterVault>> {
         None
     }

@@ -315,7 +315,6 @@ impl ClusterVault {
     }
 
     /// Returns a handle to the points that this machine and the other machines share.
-    #[doc(hidden)]
     pub fn shared_points(&self) -> SharedPoints {
         self.shared_points.clone()
     }

@@ -24,7 +24,6 @@ impl Member {
 
     /// Returns the introduction points that HSDirs have accepted from member `id`, which may be
     /// this member.
-    #[doc(hidden)]
     pub fn accepted_points(&self, id: MemberId) -> Arc<AcceptedPointNames> {
         self.accepted_points.lock().get(&id).cloned().unwrap_or_default()
     }
@@ -35,7 +34,6 @@ impl Member {
     }
 
     /// Returns the ports of the configured services of member `id`, which may be this member.
-    #[doc(hidden)]
     pub fn ports(&self, id: MemberId) -> Arc<ServicePorts> {
         self.ports.lock().get(&id).cloned().unwrap_or_default()
     }

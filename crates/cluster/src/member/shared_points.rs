@@ -49,7 +49,6 @@ impl OutgoingSharing {
 impl Member {
     /// Sets the points that this member shares, and decides whose points it closes. Call it at
     /// every poll, with all services.
-    #[doc(hidden)]
     pub fn share_points(&self, services: Vec<SharingService>) {
         self.shared_points.poll(services, |onion, role| self.closing_view(onion, role));
     }

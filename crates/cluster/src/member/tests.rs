@@ -180,3 +180,27 @@ fn machines_join_with_tickets_and_go_on_without_their_founder() {
         state.wait_for(|state| state.members().len() == 2).await.expect("it lives");
     });
 }
+
+#[test]
+fn the_services_of_a_release_before_0_5_0_are_refused_until_they_come_with_ports() {
+    run(async {
+        let founder = founder().await;
+        let member = join(2, &ticket(&founder, 1)).await.expect("it has a ticket");
+        let endpoint = founder.endpoints().remove(0);
+        let peer = super::peer(endpoint.machine, &endpoint.addresses);
+        let mut client = member.client_for(founder.id(), peer);
+        let mut service = serde_json::json!({
+            "onion": "a.onion", "instances": 1, "percent": 100, "congestion_control": true,
+            "usual_introductions": 0, "accepted": null, "lacks_points": false, "points": ["point"],
+            "protections": crate::protections::Protections::default(),
+        });
+        for is_refused in [true, false] {
+            let request = serde_json::json!({ "Serves": [service] });
+            client.ask::<()>(&request, Duration::from_secs(60)).await.expect("it is answered");
+            assert_eq!(founder.served().borrow()[&member.id()].is_empty(), is_refused);
+            let warning = founder.warning(member.id());
+            assert_eq!(warning.is_some_and(|text| text.contains("before 0.5.0")), is_refused);
+            service["ports"] = serde_json::json!([[80, 80]]);
+        }
+    });
+}

@@ -30,7 +30,6 @@ impl Membership {
     }
 
     /// Finds the machine that [`Self::evict`] would evict.
-    #[doc(hidden)]
     pub fn eviction(&self, name: &str) -> Result<NodeEviction, CommandError> {
         let node = self.node()?;
         let state = node.member().current();
@@ -69,7 +68,6 @@ impl Membership {
     }
 
     /// Commits an eviction to the Raft log.
-    #[doc(hidden)]
     pub async fn commit_eviction(&self, eviction: NodeEviction) -> Result<(), CommandError> {
         let node = self.node()?;
         // The machine may have just died as the leader, so wait for an election.

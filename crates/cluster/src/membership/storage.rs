@@ -83,7 +83,6 @@ pub(super) fn away_machines(file: &MembershipFile, state: &State) -> Vec<String>
 
 impl super::Membership {
     /// Returns the stored name of a machine, or else its identity.
-    #[doc(hidden)]
     pub fn name_of(&self, machine: Name32) -> String {
         let names = self.file.get().ok().flatten().map(|stored| stored.names).unwrap_or_default();
         let named = names.into_iter().find(|named| named.machine == machine);

@@ -11,7 +11,6 @@ use crate::ticks;
 
 impl Node {
     /// Whether no member has held the publish permit for some time.
-    #[doc(hidden)]
     pub fn lacks_publisher(&self) -> bool {
         let time_max = Duration::from_secs(CLUSTER_NO_PERMIT_SECONDS) + self.times.lease;
         clock::boot_time().saturating_sub(*self.permit_held_at.lock()) >= time_max

@@ -116,7 +116,6 @@ impl Node {
     }
 
     /// Whether the published members have a flood that is not known to stay on old descriptors.
-    #[doc(hidden)]
     pub fn may_flood_follow(&self) -> bool {
         self.scheduler.lock().may_flood_follow(clock::boot_time())
     }
@@ -154,7 +153,6 @@ impl Node {
 
     /// Report which introduction points are listed in the descriptors that HSDirs have accepted
     /// from this member.
-    #[doc(hidden)]
     pub fn note_accepted_points(&self, names: crate::protocol::AcceptedPointNames) {
         if self.member.note_accepted_points(self.member.id(), names) {
             self.resend_services();

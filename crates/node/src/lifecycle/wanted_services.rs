@@ -70,7 +70,7 @@ pub(crate) fn wanted_services(
                 continue;
             }
             Some(found) => {
-                log_protection(name, found.guard());
+                log_protection(name, found.file_protection());
                 if old_services.is_some() && matches!(found, Found::Sealed(_)) {
                     return Err(refused(format!(
                         "service {name:?}: its keys are sealed, and a process that takes over has \

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use rustbalance_vault::OnionAddress;
 use tor_checkable::Timebound as _;
 use tor_hscrypto::Subcredential;
-use tor_hscrypto::pk::{HsBlindId, HsIdKey};
+use tor_hscrypto::pk::{HsBlindId, HsId, HsIdKey};
 use tor_hscrypto::time::TimePeriod;
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
@@ -70,7 +70,8 @@ impl ForeignKeys {
     /// [`ForeignError::Address`].
     pub fn derive(address: OnionAddress, period: TimePeriod) -> Result<ForeignKeys, ForeignError> {
         let bad_address = |error: &dyn std::fmt::Display| ForeignError::Address(error.to_string());
-        let key = HsIdKey::try_from(address.hs_id()).map_err(|error| bad_address(&error))?;
+        let id = HsId::from(*address.public_key());
+        let key = HsIdKey::try_from(id).map_err(|error| bad_address(&error))?;
         let (blinded, subcredential) =
             key.compute_blinded_key(period).map_err(|error| bad_address(&error))?;
         Ok(ForeignKeys { period, blinded: blinded.id(), subcredential })

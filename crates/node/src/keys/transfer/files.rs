@@ -1,14 +1,15 @@
-//! Writes the files for keys that another node of the cluster has sent. The parent module calls
-//! `store` when keys arrive. A *sealed* file is an encrypted file. *Credentials* allow publishing
-//! for some time periods without the master key.
+//! Writes the files for keys that another node of the cluster has sent, so that they are no less
+//! protected here than there.
 //!
-//! | keys | on the sending node | this node's file holds |
+//! | [`Storage`] | the file of a master key holds | the file of credentials holds |
 //! |---|---|---|
-//! | master key | sealed | the same sealed file, unless this node already has one |
-//! | credentials | derived from a sealed key | a marker that the credentials are in memory only |
-//! | either kind | from a program's memory | a placeholder with the onion address |
-//! | either kind | not sealed | the keys, unsealed |
+//! | `Plain` | the key | the credentials |
+//! | `Sealed` | the sender's sealed file | a placeholder |
+//! | `MemoryOnly` | a placeholder with the onion address | the same |
+//!
+//! The file of a master key is never replaced, and a placeholder never gives way to credentials.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use rustbalance_cluster::keys::Handed;
@@ -23,9 +24,31 @@ use super::error::NotTaken;
 use crate::keys::receiving::ReceivingService;
 use crate::keys::vault::Vault;
 
-/// Store received keys where the next start will find them. `handed` is the message with the keys,
-/// and `received` is its parsed content. `terms` says whether the sender's key file is sealed, and
-/// may hold a copy of that file. `receiver` describes the service, if it has `key = "cluster"`.
+/// How the master key is kept from which the received keys come.
+#[derive(Clone, Copy)]
+enum Storage<'a> {
+    Plain,
+    /// The sender's sealed file comes with a master key, but only at a join.
+    Sealed(Option<&'a [u8]>),
+    /// The key of this address is in a program's memory.
+    MemoryOnly(OnionAddress),
+}
+
+impl<'a> Storage<'a> {
+    fn of(terms: &'a GrantTerms, address: OnionAddress, unlocker: &Unlocker) -> Storage<'a> {
+        // The sender may still have a file of a key that this node knows to be a program's.
+        if terms.is_memory_only || unlocker.is_memory_only(address) {
+            Storage::MemoryOnly(address)
+        } else if terms.is_from_sealed {
+            Storage::Sealed(terms.sealed_file.as_deref())
+        } else {
+            Storage::Plain
+        }
+    }
+}
+
+/// Stores the keys of `address` where the next start will find them. `receiver` describes the
+/// service, if it has `key = "cluster"`.
 ///
 /// Returns the keys with which to run the service, and a text that says how they are stored.
 /// Returns `None` if the service has no file for this kind of keys.
@@ -34,97 +57,105 @@ pub(super) fn store(
     receiver: Option<&ReceivingService>,
     handed: &Handed,
     terms: &GrantTerms,
-    received: &ServiceKeys,
+    address: OnionAddress,
 ) -> Result<Option<(Arc<ServiceKeys>, String)>, NotTaken> {
-    let address = received.onion_address();
-    // The sender may still have a file of a key that this node knows to be a program's.
-    let in_memory = GrantTerms { is_from_sealed: true, is_memory_only: true, ..Default::default() };
-    let terms = if vault.unlocker().is_memory_only(address) { &in_memory } else { terms };
-    let source = match (handed.kind, receiver, vault.existing_source(&handed.service)) {
-        (KeysKind::Master, _, Some(existing @ KeySource::Master(_))) => existing,
-        (KeysKind::Master, Some(receiver), _) => store_master(receiver, handed, terms, address)?,
-        (KeysKind::Credentials, _, Some(KeySource::Master(_))) | (_, None, _) => return Ok(None),
-        (KeysKind::Credentials, Some(receiver), _) => {
-            store_credentials(receiver, handed, terms, address)?
-        }
-    };
+    let storage = Storage::of(terms, address, &vault.unlocker());
+    let Some(source) = find_or_write(vault, receiver, handed, storage)? else { return Ok(None) };
     let path = source.path().to_owned();
-    // Read the file without decrypting it. If it is sealed, `adopt` takes the received keys as its
-    // decrypted contents.
     let (keys, is_sealed) = match Unlocker::closed().load(&source)? {
         Found::Keys(keys) if keys.onion_address() == address => (keys, false),
         Found::Keys(_) => return Err(NotTaken::OtherKey(path)),
+        // The received keys count as the file's decrypted contents.
         Found::Sealed(_) => (vault.unlocker().adopt(&source, handed.contents.clone())?, true),
     };
     vault.set_source(&handed.service, source, is_sealed.then_some(address));
-    let is_placeholder = is_in_memory(&path);
-    let path = path.display();
-    let how = match (handed.kind, is_sealed) {
-        (KeysKind::Master, true) if is_placeholder => "the master key is in memory only".to_owned(),
-        (KeysKind::Master, true) => {
-            format!("the master key is open in memory, and sealed in {path}")
-        }
-        (KeysKind::Master, false) => format!(
-            "the master key is stored UNSEALED in {path}, as on the other node; `rustbalance \
-             vault seal` seals it"
-        ),
-        (KeysKind::Credentials, true) => "the credentials are in memory only".to_owned(),
-        (KeysKind::Credentials, false) => format!("the credentials are stored unsealed in {path}"),
-    };
-    Ok(Some((keys, how)))
+    Ok(Some((keys, describe(handed.kind, is_sealed, &path))))
 }
 
-/// Write the file of a master key, unless the file exists.
-fn store_master(
-    receiver: &ReceivingService,
+/// Returns the file that stands for the received keys, and writes it if that is this module's job.
+fn find_or_write(
+    vault: &Vault,
+    receiver: Option<&ReceivingService>,
     handed: &Handed,
-    terms: &GrantTerms,
-    address: OnionAddress,
-) -> Result<KeySource, KeyError> {
-    let path = receiver.key_file.clone();
-    let contents = match &terms.sealed_file {
-        _ if terms.is_memory_only => &placeholder(address, KeysKind::Master)[..],
-        // The sender's key is sealed, but its file was not sent. The key must not be written
-        // unsealed.
-        None if terms.is_from_sealed => return Ok(KeySource::Master(path)),
-        None => &handed.contents[..],
-        Some(sealed) => sealed,
+    storage: Storage<'_>,
+) -> Result<Option<KeySource>, NotTaken> {
+    if let Some(own @ KeySource::Master(_)) = vault.existing_source(&handed.service) {
+        return Ok((handed.kind == KeysKind::Master).then_some(own));
+    }
+    let Some(receiver) = receiver else { return Ok(None) };
+    Ok(Some(match handed.kind {
+        KeysKind::Master => {
+            write_master(receiver, &handed.contents, storage)?;
+            KeySource::Master(receiver.key_file.clone())
+        }
+        KeysKind::Credentials => {
+            write_credentials(&receiver.credentials_file, &handed.contents, storage)?;
+            KeySource::Credentials(receiver.credentials_file.clone(), receiver.warn_before)
+        }
+    }))
+}
+
+/// Writes the file of a master key, unless the file exists.
+fn write_master(
+    receiver: &ReceivingService,
+    key: &[u8],
+    storage: Storage<'_>,
+) -> Result<(), KeyError> {
+    let contents = match storage {
+        Storage::Plain => key,
+        Storage::Sealed(Some(sealed_file)) => sealed_file,
+        Storage::Sealed(None) => return Ok(()),
+        Storage::MemoryOnly(address) => &placeholder(address, KeysKind::Master),
     };
-    match file::create_new(&path, contents) {
+    match file::create_new(&receiver.key_file, contents) {
         Ok(()) | Err(KeyError::Exists { .. }) => {}
         Err(error) => return Err(error),
     }
-    if terms.is_from_sealed && receiver.credentials_file.exists() {
+    if !matches!(storage, Storage::Plain) && receiver.credentials_file.exists() {
         file::wipe(&receiver.credentials_file)?;
     }
-    Ok(KeySource::Master(path))
+    Ok(())
 }
 
-/// Write the credentials file. If the file already holds the marker "in memory only", the marker
-/// stays, even if the new credentials come from an unsealed key.
-fn store_credentials(
-    receiver: &ReceivingService,
-    handed: &Handed,
-    terms: &GrantTerms,
-    address: OnionAddress,
-) -> Result<KeySource, NotTaken> {
-    let path = receiver.credentials_file.clone();
-    let has_marker = is_in_memory(&path);
-    if terms.is_from_sealed && !has_marker && path.exists() {
-        file::wipe(&path)?;
+/// Writes the file of credentials. Wipes plain credentials that a placeholder replaces.
+fn write_credentials(
+    path: &Path,
+    credentials: &[u8],
+    storage: Storage<'_>,
+) -> Result<(), NotTaken> {
+    let has_placeholder = is_in_memory(path);
+    let new_placeholder = match storage {
+        Storage::Plain | Storage::Sealed(_) if has_placeholder => return Ok(()),
+        Storage::Plain => return Ok(whole_file::replace(path, credentials)?),
+        Storage::Sealed(_) => in_memory_file(),
+        Storage::MemoryOnly(address) => placeholder(address, KeysKind::Credentials),
+    };
+    if !has_placeholder && path.exists() {
+        file::wipe(path)?;
     }
-    if terms.is_memory_only {
-        let placeholder = placeholder(address, KeysKind::Credentials);
-        // A renewal has to succeed on a full disk too.
-        if !file::read(&path, placeholder.len()).is_ok_and(|(stored, _)| *stored == placeholder) {
-            whole_file::replace(&path, &placeholder)?;
+    // A renewal has to succeed on a full disk too.
+    let stored = file::read(path, new_placeholder.len());
+    if !stored.is_ok_and(|(stored, _)| *stored == new_placeholder) {
+        whole_file::replace(path, &new_placeholder)?;
+    }
+    Ok(())
+}
+
+/// Tells the operator how keys of this kind are stored at `path`.
+fn describe(kind: KeysKind, is_sealed: bool, path: &Path) -> String {
+    let file = path.display();
+    match (kind, is_sealed) {
+        (KeysKind::Master, true) if is_in_memory(path) => {
+            "the master key is in memory only".to_owned()
         }
-    } else if has_marker {
-        // Keep the marker.
-    } else if terms.is_from_sealed {
-        whole_file::replace(&path, &in_memory_file())?;
-    } else {
-        whole_file::replace(&path, &handed.contents)?;
+        (KeysKind::Master, true) => {
+            format!("the master key is open in memory, and sealed in {file}")
+        }
+        (KeysKind::Master, false) => format!(
+            "the master key is stored UNSEALED in {file}, as on the other node; `rustbalance \
+             vault seal` seals it"
+        ),
+        (KeysKind::Credentials, true) => "the credentials are in memory only".to_owned(),
+        (KeysKind::Credentials, false) => format!("the credentials are stored unsealed in {file}"),
     }
-    Ok(KeySource::Credentials(path, receiver.warn_before))
 }

@@ -144,7 +144,7 @@ fn key(path: &Path, mode: u32) {
 }
 
 /// What protects the file.
-fn guard(path: &Path, credentials: Option<&Path>) -> Result<FileProtection, String> {
+fn protection(path: &Path, credentials: Option<&Path>) -> Result<FileProtection, String> {
     let read = read_with_credentials_dir(path, KEY_FILE_BYTES_MAX, credentials);
     read.map(|(_, guard)| guard).map_err(|error: KeyError| error.to_string())
 }
@@ -165,19 +165,19 @@ fn with_mounts(directory: &Path) {
     mount("tmpfs", "mode=1777", &volume);
     kubelet(&volume);
     let secret = volume.join("master.key");
-    assert_eq!(guard(&secret, None), Ok(FileProtection::KubernetesSecret));
+    assert_eq!(protection(&secret, None), Ok(FileProtection::KubernetesSecret));
     assert_eq!(
-        MasterKey::load(&secret).expect("a key").guard(),
+        MasterKey::load(&secret).expect("a key").file_protection(),
         Some(FileProtection::KubernetesSecret)
     );
     // A file that is not behind the links is no secret of Kubernetes.
     key(&volume.join("plain.key"), 0o644);
-    assert!(guard(&volume.join("plain.key"), None).is_err());
+    assert!(protection(&volume.join("plain.key"), None).is_err());
     // The same in a directory of a tmpfs that was not mounted for it.
     let inside = volume.join("inside");
     std::fs::create_dir(&inside).expect("a directory");
     kubelet(&inside);
-    let refusal = guard(&inside.join("master.key"), None).expect_err("no mount of its own");
+    let refusal = protection(&inside.join("master.key"), None).expect_err("no mount of its own");
     assert!(refusal.contains("a Kubernetes secret is on a tmpfs of its own"), "{refusal}");
 
     let unit = directory.join("credentials");
@@ -185,23 +185,23 @@ fn with_mounts(directory: &Path) {
     chmod(&unit, 0o550);
     key(&unit.join("master.key"), 0o440);
     let credential = unit.join("master.key");
-    assert_eq!(guard(&credential, Some(&unit)), Ok(FileProtection::SystemdCredential));
-    assert!(guard(&credential, None).is_err() && guard(&credential, Some(directory)).is_err());
+    assert_eq!(protection(&credential, Some(&unit)), Ok(FileProtection::SystemdCredential));
+    assert!(protection(&credential, None).is_err() && guard(&credential, Some(directory)).is_err());
     chmod(&credential, 0o444);
-    assert!(guard(&credential, Some(&unit)).is_err());
+    assert!(protection(&credential, Some(&unit)).is_err());
 
     // On /run itself the file is as open as its mode.
     mount("tmpfs", "mode=0755", Path::new("/run"));
     let secrets = Path::new("/run/secrets");
     std::fs::create_dir(secrets).expect("a directory");
     key(&secrets.join("master.key"), 0o444);
-    let refusal = guard(&secrets.join("master.key"), None).expect_err("it is the host's");
+    let refusal = protection(&secrets.join("master.key"), None).expect_err("it is the host's");
     assert!(refusal.contains("a secret of Docker is on a tmpfs of its own"), "{refusal}");
     mount("tmpfs", "mode=1777", secrets);
     key(&secrets.join("master.key"), 0o444);
-    assert_eq!(guard(&secrets.join("master.key"), None), Ok(FileProtection::DockerSecret));
+    assert_eq!(protection(&secrets.join("master.key"), None), Ok(FileProtection::DockerSecret));
     chmod(&secrets.join("master.key"), 0o446);
-    assert!(guard(&secrets.join("master.key"), None).is_err());
+    assert!(protection(&secrets.join("master.key"), None).is_err());
 }
 
 /// Proves on real mounts that each platform's secret is read, by its rule, and that the same file
@@ -213,7 +213,7 @@ fn secrets_of_platforms_are_read_where_these_mount_them() {
     let disk = directory.path().join("disk");
     std::fs::create_dir(&disk).expect("a directory");
     kubelet(&disk);
-    let refusal = guard(&disk.join("master.key"), None).expect_err("nothing is mounted there");
+    let refusal = protection(&disk.join("master.key"), None).expect_err("nothing is mounted there");
     assert!(refusal.contains("a Kubernetes secret is on a tmpfs of its own"), "{refusal}");
     assert!(refusal.contains("chmod 600 "), "{refusal}");
 
