@@ -88,7 +88,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         writeln!(out, "\n# What keeps other users from the keys:")?;
         for (service, key) in config.services.iter().zip(&keys) {
             let name = &service.settings.name;
-            match key.as_ref().and_then(Found::guard) {
+            match key.as_ref().and_then(Found::file_protection) {
                 Some(protection) => writeln!(out, "# service {name:?}: {protection}")?,
                 None => writeln!(out, "# service {name:?}: there is no key yet")?,
             }

@@ -24,7 +24,7 @@ pub type MemberId = u64;
 pub type FencingToken = u64;
 
 /// Identifies a descriptor: 16 bytes of a digest of the descriptor's signed part.
-pub type DocumentName = u128;
+pub(crate) type DocumentName = u128;
 
 /// A machine's key with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,7 +142,7 @@ pub enum Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsedTicket {
     /// The ticket's unique number.
-    pub nonce: Name32,
+    pub(crate) nonce: Name32,
     /// When the ticket expires, in seconds since the Unix epoch.
     pub until: u64,
     /// When the ticket was presented, by the clock of the member that has checked it.
@@ -162,17 +162,17 @@ impl Written {
     ///
     /// # Errors
     /// If serialization fails, which does not happen for any current command.
-    pub fn new(command: &Command) -> serde_json::Result<Written> {
+    pub(crate) fn new(command: &Command) -> serde_json::Result<Written> {
         serde_json::to_string(command).map(|text| Written(text.into()))
     }
 
     /// Returns the command's size in a message between members, where it is an escaped JSON string.
-    pub fn len_bytes(&self) -> usize {
+    pub(crate) fn len_bytes(&self) -> usize {
         serde_json::to_string(self).map_or(usize::MAX, |text| text.len())
     }
 
     /// Parses the command. Returns `None` for a command that this version does not know.
-    pub fn read(&self) -> Option<Command> {
+    pub(crate) fn read(&self) -> Option<Command> {
         serde_json::from_str(&self.0).ok()
     }
 }

@@ -23,7 +23,7 @@ pub(crate) const MEMBERS_WITHOUT_LEADER: usize = 3;
 /// 1. members of weight 0;
 /// 2. the `leader`, if three or more members can publish;
 /// 3. the machine that was the last publisher.
-pub fn draw(
+pub(crate) fn draw(
     state: &State,
     able: &BTreeSet<MemberId>,
     leader: MemberId,

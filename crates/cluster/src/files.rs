@@ -106,12 +106,12 @@ pub struct StoredMembership {
     /// The endpoints (key and addresses) of the cluster's machines, including absent machines that
     /// may rejoin. This machine can rejoin through any of them that is a member.
     #[serde(rename = "doors")]
-    pub endpoints: Vec<PeerEndpoint>,
+    pub(crate) endpoints: Vec<PeerEndpoint>,
     /// The keys of the machines that may rejoin without a ticket, even if they have no endpoint.
     #[serde(default)]
     pub known: Vec<Name32>,
     /// The keys of the machines that vote in Raft.
-    pub voters: Vec<Name32>,
+    pub(crate) voters: Vec<Name32>,
     /// The names of the cluster's machines, both of members and of absent machines.
     #[serde(default)]
     pub names: Vec<NamedMachine>,

@@ -10,8 +10,8 @@
 //!
 //! | question | module |
 //! |---|---|
-//! | What is replicated, and how? | [`state`], [`command`], [`ledger`]; [`raft`] |
-//! | Which member is the publisher, and until when? | [`draw`]; [`rotation`] |
+//! | What is replicated, and how? | [`state`], [`command`], [`ledger`]; `raft` |
+//! | Which member is the publisher, and until when? | `draw`; `rotation` |
 //! | Whose introduction points are listed? | [`rustbalance_policy::roulette`], called by [`node`] |
 //! | When and why did that change? | [`history`], from `changes` and `reasons` |
 //! | Which members can be chosen for either? | `candidates` |
@@ -20,11 +20,13 @@
 //! | What if nodes differ in proof of work, client authorization or anonymity? | [`protections`] |
 //! | Which member closes a dead machine's introduction points? | [`point_closing`] |
 //! | How does a machine join? | [`ticket`], [`services`], [`membership`] |
-//! | How does a machine rejoin after a restart or a partition? | [`rediscovery`], [`files`] |
+//! | How does a machine rejoin after a restart or a partition? | `rediscovery`, [`files`] |
 //! | Where is a key handed to a joining node? | `hand_out` in [`keys::join`] |
 //! | Where is a key handed to a restarted node? | `build_hand_over` in `keys/vault/exchange.rs` |
 //!
 //! `node::cluster` connects this crate to the running services.
+
+#![warn(unreachable_pub)]
 
 mod access;
 pub mod blocking;
@@ -33,7 +35,7 @@ mod changes;
 pub mod command;
 #[cfg(test)]
 mod distance;
-pub mod draw;
+mod draw;
 pub mod files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -49,10 +51,10 @@ pub mod pace;
 pub mod point_closing;
 pub mod protections;
 pub mod protocol;
-pub mod raft;
+mod raft;
 mod reasons;
-pub mod rediscovery;
-pub mod rotation;
+mod rediscovery;
+mod rotation;
 pub mod services;
 mod slots;
 pub mod socket;

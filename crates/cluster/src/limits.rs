@@ -11,7 +11,7 @@ pub(crate) use rustbalance_types::limits::*;
 
 /// The most machines that the cluster remembers, so that they can rejoin without a ticket. Beyond
 /// this number, the machine with the oldest admission is forgotten.
-pub const CLUSTER_MACHINES_MAX: usize = 256;
+pub(crate) const CLUSTER_MACHINES_MAX: usize = 256;
 /// The most changes of the selection that the state and a node's history keep. The oldest is
 /// dropped first.
 pub(crate) const CLUSTER_SELECTION_EVENTS_MAX: usize = 128;
@@ -21,32 +21,30 @@ pub(crate) const CLUSTER_SELECTION_EVENTS_MIN: usize = 10;
 pub(crate) const CLUSTER_SELECTION_EVENTS_SECONDS: u64 = 3600;
 const _: () = assert!(CLUSTER_SELECTION_EVENTS_MIN <= CLUSTER_SELECTION_EVENTS_MAX);
 /// The most addresses of one member.
-pub const CLUSTER_ADDRESSES_MAX: usize = 4;
+pub(crate) const CLUSTER_ADDRESSES_MAX: usize = 4;
 /// The longest name or address of a member, in bytes.
-pub const CLUSTER_TEXT_BYTES_MAX: usize = 128;
+pub(crate) const CLUSTER_TEXT_BYTES_MAX: usize = 128;
 /// The most used tickets that the cluster remembers. A used ticket is remembered until it expires,
 /// to prevent its reuse. While the list is full, no further ticket is accepted.
-pub const CLUSTER_TICKETS_MAX: usize = 256;
-/// A ticket's lifetime, unless the operator gives one.
-pub const CLUSTER_TICKET_SECONDS_DEFAULT: u64 = 600;
+pub(crate) const CLUSTER_TICKETS_MAX: usize = 256;
 /// The most blinded keys whose last revision counter is stored. A service has one blinded key for
 /// each time period. There is room for the periods in use, and for the same number of earlier
 /// periods. Beyond that, the least recently used key is dropped.
-pub const CLUSTER_KEYS_MAX: usize = 2 * SERVICES_MAX * PERIODS_LIVE_MAX;
+pub(crate) const CLUSTER_KEYS_MAX: usize = 2 * SERVICES_MAX * PERIODS_LIVE_MAX;
 /// The largest step by which one command may raise a revision counter. Without this limit, a member
 /// could set the counter to its maximum, and no later descriptor could have a higher counter. In
 /// steps of this size, reaching the 64-bit maximum takes hours. One step is enough to reach any
 /// counter that C tor has published, because those have at most 33 bits.
-pub const CLUSTER_COUNTER_LEAP_MAX: u64 = 1 << 40;
+pub(crate) const CLUSTER_COUNTER_LEAP_MAX: u64 = 1 << 40;
 /// The most descriptors that one command records. This is enough for one *round*: the descriptors
 /// of a time period that are built and uploaded together.
-pub const CLUSTER_DOCUMENTS_MAX: usize = DOCUMENTS_PER_PERIOD_MAX;
+pub(crate) const CLUSTER_DOCUMENTS_MAX: usize = DOCUMENTS_PER_PERIOD_MAX;
 /// The most digests of descriptors that the replicated state keeps for each blinded key. The oldest
 /// is dropped first. Each member also keeps digests on its disk, up to `PUBLISHED_KEPT_MAX`.
-pub const CLUSTER_DOCUMENTS_KNOWN_MAX: usize = 256;
+pub(crate) const CLUSTER_DOCUMENTS_KNOWN_MAX: usize = 256;
 /// The most rounds that a machine stores on disk, in case the Raft log is lost. This covers three
 /// hours for several services, if the publisher changes every ten minutes.
-pub const CLUSTER_ROUNDS_KEPT_MAX: usize = 1024;
+pub(crate) const CLUSTER_ROUNDS_KEPT_MAX: usize = 1024;
 
 // Raft.
 
@@ -56,35 +54,35 @@ pub(crate) const VOTERS_MAX: usize = 15;
 /// Silent voters keep their votes, as far as fewer voters than this would remain.
 pub(crate) const VOTERS_MIN: usize = 3;
 /// A voter that is silent for this long loses its vote, so that the cluster outlives more deaths.
-pub const CLUSTER_VOTER_SILENCE_SECONDS: u64 = 10;
+pub(crate) const CLUSTER_VOTER_SILENCE_SECONDS: u64 = 10;
 /// The longest command that a member may ask the leader to write into the log.
-pub const CLUSTER_COMMAND_BYTES_MAX: usize = 64 << 10;
+pub(crate) const CLUSTER_COMMAND_BYTES_MAX: usize = 64 << 10;
 /// The most log entries in one request to another member.
-pub const CLUSTER_ENTRIES_MAX: u64 = 64;
+pub(crate) const CLUSTER_ENTRIES_MAX: u64 = 64;
 /// The interval of the leader's heartbeats.
-pub const CLUSTER_HEARTBEAT_MS: u64 = 300;
+pub(crate) const CLUSTER_HEARTBEAT_MS: u64 = 300;
 /// The shortest election timeout. After the last heartbeat, a member first waits for
 /// `CLUSTER_ELECTION_MS_MAX`. Only then does its election timeout start to run.
-pub const CLUSTER_ELECTION_MS_MIN: u64 = 450;
+pub(crate) const CLUSTER_ELECTION_MS_MIN: u64 = 450;
 /// The longest election timeout.
-pub const CLUSTER_ELECTION_MS_MAX: u64 = 900;
+pub(crate) const CLUSTER_ELECTION_MS_MAX: u64 = 900;
 /// The timeout for sending a snapshot to a member whose log is behind.
-pub const CLUSTER_SNAPSHOT_MS_MAX: u64 = 10_000;
+pub(crate) const CLUSTER_SNAPSHOT_MS_MAX: u64 = 10_000;
 
 // Links.
 
 /// The most incoming links from members at one time; a further link is closed. Each member keeps
 /// three links to every other member, and opens temporary links for some requests.
-pub const CLUSTER_LINKS_MAX: usize = 4 * CLUSTER_MEMBERS_MAX;
+pub(crate) const CLUSTER_LINKS_MAX: usize = 4 * CLUSTER_MEMBERS_MAX;
 /// The most incoming links from non-members at one time; a further link is closed. Before the
 /// handshake, a member is recognized by its IP address. Afterwards, it is recognized by its key.
-pub const CLUSTER_STRANGERS_MAX: usize = 32;
+pub(crate) const CLUSTER_STRANGERS_MAX: usize = 32;
 /// The longest frame between members, sized for a snapshot of the state.
-pub const CLUSTER_FRAME_BYTES_MAX: u32 = 16 << 20;
+pub(crate) const CLUSTER_FRAME_BYTES_MAX: u32 = 16 << 20;
 /// How long the handshake of a link may take.
-pub const CLUSTER_HANDSHAKE_SECONDS_MAX: u64 = 5;
+pub(crate) const CLUSTER_HANDSHAKE_SECONDS_MAX: u64 = 5;
 /// A link that receives nothing for this long is closed.
-pub const CLUSTER_LINK_IDLE_SECONDS_MAX: u64 = 10;
+pub(crate) const CLUSTER_LINK_IDLE_SECONDS_MAX: u64 = 10;
 /// A link stays open for the answer to a request that was given up, until the request is this old.
 pub(crate) const CLUSTER_LATE_ANSWER_SECONDS_MAX: u64 = 3;
 /// The pause between two requests that keep a link for votes open.
@@ -102,7 +100,7 @@ pub(crate) const CLUSTER_PORT_RANGES_MAX: usize = 256;
 // Reports and the publish permit.
 
 /// The interval at which a member sends its status report to all other members.
-pub const CLUSTER_REPORT_MS: u64 = 500;
+pub(crate) const CLUSTER_REPORT_MS: u64 = 500;
 /// The size limit of the message in which a member lists its onion addresses and introduction
 /// points.
 pub const CLUSTER_SERVES_BYTES_MAX: usize = 1 << 20;
@@ -113,10 +111,10 @@ pub const CLUSTER_SERVES_BYTES_MAX: usize = 1 << 20;
 pub(crate) const CLUSTER_ACCEPTED_POINTS_MAX: usize = 1024;
 /// The leader chooses the publisher, and the nodes whose introduction points are published. A
 /// member that was silent for this long is not a candidate in either choice.
-pub const CLUSTER_SILENCE_MS: u64 = 1500;
+pub(crate) const CLUSTER_SILENCE_MS: u64 = 1500;
 /// The introduction points of a member that was silent for this long are removed from the
 /// descriptor.
-pub const CLUSTER_POINTS_SILENCE_MS: u64 = 3000;
+pub(crate) const CLUSTER_POINTS_SILENCE_MS: u64 = 3000;
 /// How often the leader checks whether another member has to become the publisher.
 pub const CLUSTER_POLL_MS: u64 = 250;
 /// How long a publish permit is valid, counted from when the publisher asked to renew it.
@@ -132,9 +130,9 @@ pub const CLUSTER_LEAVE_SECONDS_MAX: u64 = 5;
 pub(crate) const CLUSTER_EVICTION_SECONDS_MAX: u64 = 10;
 /// If the wall clock jumps by more than this, the machine rejoins the cluster, because the machine
 /// may have been resumed from a VM snapshot.
-pub const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;
+pub(crate) const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;
 /// How often a machine that searches for its former cluster polls that cluster's machines.
-pub const CLUSTER_GATHER_MS: u64 = 500;
+pub(crate) const CLUSTER_GATHER_MS: u64 = 500;
 /// How long it waits for each machine. A poll waits for the dead machines too, so a longer time
 /// would let a new cluster give up before its members have found it.
 pub(crate) const CLUSTER_MEET_MS: u64 = 1000;
@@ -143,7 +141,7 @@ pub(crate) const CLUSTER_MEET_MS: u64 = 1000;
 pub(crate) const CLUSTER_MOST_WAITING_MS: u64 = 15_000;
 /// How often a member checks whether machines that are absent from its cluster have formed a second
 /// cluster.
-pub const CLUSTER_OTHERS_SECONDS: u64 = 10;
+pub(crate) const CLUSTER_OTHERS_SECONDS: u64 = 10;
 
 // Closing the introduction points of an absent machine.
 

@@ -97,7 +97,7 @@ impl LinkError {
     }
 
     /// Whether the cause of this error is an invalid or misaddressed frame.
-    pub fn is_of_frame(&self) -> bool {
+    pub(crate) fn is_of_frame(&self) -> bool {
         use LinkError::{Astray, Text, TooLong, Version};
         matches!(self, Version(_) | Astray | TooLong(_) | Text(_))
     }
@@ -118,7 +118,7 @@ impl Identity {
     ///
     /// # Errors
     /// [`LinkError::Key`].
-    pub fn from_pkcs8(der: &[u8]) -> Result<Identity, LinkError> {
+    pub(crate) fn from_pkcs8(der: &[u8]) -> Result<Identity, LinkError> {
         let der = PrivatePkcs8KeyDer::from(der);
         let key = ring::sign::any_eddsa_type(&der).map_err(|_| LinkError::Key)?;
         let public = key.public_key().ok_or(LinkError::Key)?;
@@ -157,7 +157,7 @@ pub(crate) fn pkcs8(seed: &[u8; 32]) -> Zeroizing<Vec<u8>> {
 }
 
 /// Whether `signature` is a valid signature of `message` by the key `machine`.
-pub fn is_signed(machine: Name32, message: &[u8], signature: &[u8]) -> bool {
+pub(crate) fn is_signed(machine: Name32, message: &[u8], signature: &[u8]) -> bool {
     let mapping = tls::provider().signature_verification_algorithms.mapping;
     let ed25519 = mapping.iter().filter(|(scheme, _)| *scheme == SignatureScheme::ED25519);
     let mut algorithms = ed25519.flat_map(|(_, algorithms)| algorithms.iter());
@@ -289,14 +289,14 @@ impl ClientCertVerifier for AnyKeyVerifier {
 }
 
 /// A link to another machine.
-pub struct Link {
+pub(crate) struct Link {
     stream: TlsStream<Compat<PeerSocket>>,
     peer: Name32,
 }
 
 /// The addressing fields of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Route {
+pub(crate) struct Route {
     /// The cluster's ID.
     pub cluster: ClusterId,
     /// The sender's member ID; 0 for a machine that is not a member yet.
@@ -311,7 +311,7 @@ impl Link {
     ///
     /// # Errors
     /// [`LinkError`].
-    pub async fn connect(
+    pub(crate) async fn connect(
         address: &str,
         identity: &Identity,
         machine: Name32,
@@ -375,7 +375,7 @@ impl Link {
     }
 
     /// Returns the key of the machine at the other end.
-    pub fn peer(&self) -> Name32 {
+    pub(crate) fn peer(&self) -> Name32 {
         self.peer
     }
 
@@ -391,24 +391,20 @@ impl Link {
     ///
     /// # Errors
     /// [`LinkError`].
-    pub async fn write(&mut self, route: Route, body: &impl Serialize) -> Result<(), LinkError> {
+    pub(crate) async fn write(
+        &mut self,
+        route: Route,
+        body: &impl Serialize,
+    ) -> Result<(), LinkError> {
         self.stream.write_all(&frame(route, body)?).await?;
         Ok(self.stream.flush().await?)
     }
 
-    /// Reads a frame, and returns its route and body. After an error the link is unusable.
+    /// Reads a frame with a body of at most `bytes_max` bytes. After an error the link is unusable.
     ///
     /// # Errors
     /// [`LinkError`].
-    pub async fn read<T: DeserializeOwned>(&mut self) -> Result<(Route, T), LinkError> {
-        self.read_up_to(CLUSTER_FRAME_BYTES_MAX).await
-    }
-
-    /// Like [`Link::read`], but refuses a body of more than `bytes_max` bytes.
-    ///
-    /// # Errors
-    /// [`LinkError`].
-    pub async fn read_up_to<T: DeserializeOwned>(
+    pub(crate) async fn read<T: DeserializeOwned>(
         &mut self,
         bytes_max: u32,
     ) -> Result<(Route, T), LinkError> {
@@ -497,7 +493,7 @@ pub(crate) mod tests {
     use super::{Identity, Link, LinkError, Route, pkcs8};
 
     /// The identity of a machine with this number.
-    pub fn identity(number: u8) -> Identity {
+    pub(crate) fn identity(number: u8) -> Identity {
         Identity::from_pkcs8(&pkcs8(&[number; 32])).expect("any seed is a key")
     }
 
@@ -522,14 +518,15 @@ pub(crate) mod tests {
                     .await
                     .expect("a handshake");
                 assert_eq!(link.peer(), ours.public());
-                let (route, text): (Route, String) = link.read().await.expect("a valid frame");
+                let (route, text): (Route, String) =
+                    link.read(u32::MAX).await.expect("a valid frame");
                 link.write(route, &format!("{text}!")).await.expect("it reads");
             };
             let client = async {
                 let mut link =
                     Link::connect(&address, &ours, theirs.public()).await.expect("the right key");
                 link.write(ROUTE, &"hello").await.expect("it reads");
-                let (route, text): (Route, String) = link.read().await.expect("an answer");
+                let (route, text): (Route, String) = link.read(u32::MAX).await.expect("an answer");
                 assert_eq!((route, text.as_str()), (ROUTE, "hello!"));
             };
             futures::future::join(server, client).await;

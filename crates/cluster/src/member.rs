@@ -196,11 +196,11 @@ impl Host {
 /// The parameters of a new cluster. They are empty unless the new cluster replaces a previous
 /// cluster that has lost more than half of its members at once.
 #[derive(Clone, Debug, Default)]
-pub struct Founding {
+pub(crate) struct Founding {
     /// Machines of the previous cluster, which may join without a ticket.
     pub known: Vec<Name32>,
     /// Nothing is published until the cluster has this many members.
-    pub members_min: u16,
+    pub(crate) members_min: u16,
     /// Voters of the previous cluster that do not answer. They may still run as a separate cluster.
     pub lost: Vec<NamedMachine>,
 }
@@ -467,7 +467,7 @@ impl Member {
     }
 
     /// Returns each member's endpoint: its machine's key and its addresses.
-    pub fn endpoints(&self) -> Vec<PeerEndpoint> {
+    pub(crate) fn endpoints(&self) -> Vec<PeerEndpoint> {
         let state = self.log.current();
         let endpoint = |member: &MemberRecord| PeerEndpoint {
             machine: member.machine,
@@ -497,7 +497,7 @@ impl Member {
     ///
     /// # Errors
     /// [`MemberError`]. After [`MemberError::Link`] the command may still have been committed.
-    pub async fn propose(&self, command: &Command) -> Result<Committed, MemberError> {
+    pub(crate) async fn propose(&self, command: &Command) -> Result<Committed, MemberError> {
         let written = Written::new(command).map_err(LinkError::from)?;
         let committed = match self.commit_if_leader(written.clone()).await? {
             Wrote::Committed(index, outcome) => Some((index, outcome)),

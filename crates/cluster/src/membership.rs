@@ -31,7 +31,7 @@ use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY_PAUSE};
 use crate::node::{End, Node, Waits};
-use crate::rediscovery::{find_better_cluster, founding_without_absent, rediscover_on};
+use crate::rediscovery::{find_better_cluster, founding_without_absent, rediscover};
 use crate::socket::LinkListener;
 use crate::state::State;
 use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
@@ -231,7 +231,7 @@ impl Membership {
                     self.stage.send_replace(MembershipStage::Gathering);
                     let timeout = self.waits.refound;
                     tokio::select! {
-                        found = rediscover_on(&self.host, &membership, listener, timeout) => {
+                        found = rediscover(&self.host, &membership, listener, timeout) => {
                             self.finish_rediscovery(found)
                         }
                         Some(command) = receiver.recv() => {

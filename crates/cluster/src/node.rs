@@ -213,7 +213,7 @@ impl Node {
     }
 
     /// Report that the log now records all descriptors that this machine published before joining.
-    pub fn note_rounds_added(&self) {
+    pub(crate) fn note_rounds_added(&self) {
         self.set_report(|report| &mut report.is_adding_rounds, false);
     }
 
@@ -247,7 +247,7 @@ impl Node {
     }
 
     /// Whether the cluster keeps a quorum without this member: most other voters are reporting.
-    pub fn can_be_spared(&self) -> bool {
+    pub(crate) fn can_be_spared(&self) -> bool {
         let mut voters = self.member.log().voters();
         let state = self.member.current();
         voters.remove(&self.member.id());
@@ -258,7 +258,7 @@ impl Node {
     }
 
     /// Wait until the leader has withdrawn this member's vote, or until a timeout.
-    pub async fn be_voted_out(&self) {
+    pub(crate) async fn be_voted_out(&self) {
         let voted_out = async {
             while self.member.log().votes(self.member.id()) {
                 tokio::time::sleep(RETRY_PAUSE).await;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// The protections of a node, by onion address.
-pub type ServiceProtections = BTreeMap<String, Protections>;
+pub(crate) type ServiceProtections = BTreeMap<String, Protections>;
 
 /// The protections that a node enforces for one onion address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -41,13 +41,13 @@ pub struct Report {
     /// A new member has a record of the descriptors that were published before it joined. This flag
     /// is set until the member has added that record to the Raft log.
     #[serde(rename = "hands_in")]
-    pub is_adding_rounds: bool,
+    pub(crate) is_adding_rounds: bool,
     /// Set only by the leader: why the descriptors still list the points of a flooded member.
     pub kept: Option<Kept>,
     /// Set only by the leader: whether Roulette's next draw is postponed, because too few members
     /// are ready. Roulette draws the members whose introduction points the descriptors list.
     #[serde(rename = "puts_off")]
-    pub is_draw_postponed: bool,
+    pub(crate) is_draw_postponed: bool,
 }
 
 /// Why a member cannot publish.
@@ -111,7 +111,7 @@ impl Served {
 
 /// For each onion address, the introduction points in the descriptors that HSDirs have accepted
 /// from one member. A point's name is the first four bytes of its key.
-pub type AcceptedPointNames = BTreeMap<String, Vec<u32>>;
+pub(crate) type AcceptedPointNames = BTreeMap<String, Vec<u32>>;
 
 /// For each onion address, the first and the last port of each of its ranges of ports.
 pub type ServicePorts = BTreeMap<String, Vec<(u16, u16)>>;

@@ -5,10 +5,10 @@
 //! with a new ID. So no member ever returns with an older log, and a majority of live members knows
 //! every committed entry.
 
-pub mod engine;
-pub mod log;
-pub mod machine;
-pub mod network;
+pub(crate) mod engine;
+pub(crate) mod log;
+pub(crate) mod machine;
+pub(crate) mod network;
 pub(crate) mod vote_links;
 pub(crate) mod wire;
 
@@ -18,7 +18,7 @@ use crate::command::{Name32, Outcome, Written};
 
 openraft::declare_raft_types!(
     /// The types of this cluster's Raft. A log entry has a command as JSON (`Written`).
-    pub Types:
+    pub(crate) Types:
         D = Written,
         R = Outcome,
         NodeId = u64,
@@ -27,7 +27,7 @@ openraft::declare_raft_types!(
 
 /// The identity and addresses of a member's machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Peer {
+pub(crate) struct Peer {
     /// The machine's public identity key.
     pub machine: Name32,
     /// The machine's addresses, in the order in which they are tried.

@@ -48,7 +48,7 @@ use crate::member::answers::{answer_vault, frame_bytes_max};
 use crate::member::{Founding, Host, Member, MemberError};
 use crate::protocol::{MeetAnswer, Request};
 use crate::slots::{LinkSlot, accept_links};
-use crate::socket::{self, LinkListener, PeerSocket};
+use crate::socket::{LinkListener, PeerSocket};
 use crate::ticket::PeerEndpoint;
 
 const POLL: Duration = Duration::from_millis(CLUSTER_GATHER_MS);
@@ -114,19 +114,8 @@ enum Step {
 /// than half of the cluster's machines.
 ///
 /// # Errors
-/// [`Rejection::Stranger`] if this machine was evicted and needs a ticket. An I/O error if the
-/// listener cannot be duplicated.
-pub async fn rediscover(
-    host: &Host,
-    membership: &StoredMembership,
-    (listener, timeout): (&std::net::TcpListener, Duration),
-) -> Result<Member, MemberError> {
-    let listener = socket::duplicate(listener).map_err(LinkError::Io)?;
-    rediscover_on(host, membership, &listener, timeout).await
-}
-
-/// As [`rediscover`].
-pub(crate) async fn rediscover_on(
+/// [`Rejection::Stranger`] if this machine was evicted and needs a ticket.
+pub(crate) async fn rediscover(
     host: &Host,
     membership: &StoredMembership,
     listener: &LinkListener,
@@ -359,7 +348,7 @@ async fn answer_link(
     let bytes_max = frame_bytes_max(&*host.services, link.peer(), false);
     let mut timeout = POLL * 4;
     loop {
-        let read = tokio::time::timeout(timeout, link.read_up_to(bytes_max)).await;
+        let read = tokio::time::timeout(timeout, link.read(bytes_max)).await;
         let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
         let reply_route = Route { from: route.to, to: route.from, ..route };
         match request {

@@ -21,7 +21,7 @@ use crate::state::{Lease, State};
 
 /// The time limits of the publish permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Times {
+pub(crate) struct Times {
     /// How long the permit lasts without a renewal. After that, the leader assigns it anew.
     pub lease: Duration,
     /// How long one member publishes before the leader draws a publisher again.
@@ -30,7 +30,7 @@ pub struct Times {
 
 /// The leader's side: keeps the permit with a member that can publish. All times are monotonic.
 #[derive(Debug)]
-pub struct Rotation {
+pub(crate) struct Rotation {
     times: Times,
     /// The lease at the last call of [`Self::decide`].
     observed_lease: Option<ObservedLease>,
@@ -49,7 +49,7 @@ struct ObservedLease {
 impl Rotation {
     /// Creates the leader's side. If a member already has the permit, its time limits count from
     /// the first call of [`Self::decide`].
-    pub fn new(times: Times) -> Rotation {
+    pub(crate) fn new(times: Times) -> Rotation {
         Rotation { times, observed_lease: None }
     }
 
@@ -57,7 +57,7 @@ impl Rotation {
     ///
     /// `able` are the members that could publish. `unable` are the members that have reported that
     /// they cannot. A publisher in neither set keeps the permit until a time limit is reached.
-    pub fn decide(
+    pub(crate) fn decide(
         &mut self,
         now: Duration,
         state: &State,
@@ -106,12 +106,12 @@ pub struct HeldLease {
 impl HeldLease {
     /// Records that a renewal, proposed at `asked_at`, was committed. The permit ends 1 % early, to
     /// allow for clock drift.
-    pub fn renewed(&mut self, token: FencingToken, asked_at: Duration, lease: Duration) {
+    pub(crate) fn renewed(&mut self, token: FencingToken, asked_at: Duration, lease: Duration) {
         self.permit = Some((token, asked_at + lease - lease / 100));
     }
 
     /// Records that this member no longer has the permit.
-    pub fn lost(&mut self) {
+    pub(crate) fn lost(&mut self) {
         self.permit = None;
     }
 

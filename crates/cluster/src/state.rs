@@ -142,12 +142,12 @@ impl State {
     }
 
     /// Whether a machine may join without a ticket.
-    pub fn is_known(&self, machine: Name32) -> bool {
+    pub(crate) fn is_known(&self, machine: Name32) -> bool {
         self.known.contains(&machine)
     }
 
     /// Whether the ticket with this nonce has already admitted a machine.
-    pub fn was_used(&self, nonce: Name32) -> bool {
+    pub(crate) fn was_used(&self, nonce: Name32) -> bool {
         self.tickets.iter().any(|(used, _)| *used == nonce)
     }
 
@@ -177,22 +177,22 @@ impl State {
     }
 
     /// Whether a machine was evicted after this log index.
-    pub fn was_evicted_after(&self, machine: Name32, after: u64) -> bool {
+    pub(crate) fn was_evicted_after(&self, machine: Name32, after: u64) -> bool {
         self.evicted.iter().any(|(evicted, at)| *evicted == machine && *at > after)
     }
 
     /// How many members must have joined, and be voters, before any of them may publish.
-    pub fn members_min(&self) -> usize {
+    pub(crate) fn members_min(&self) -> usize {
         usize::from(self.members_min)
     }
 
     /// Whether fewer than [`Self::members_min`] members have joined, so that none may publish.
-    pub fn lacks_members(&self) -> bool {
+    pub(crate) fn lacks_members(&self) -> bool {
         self.members.len() < usize::from(self.members_min)
     }
 
     /// Whether the member `id` was admitted, and has been removed since.
-    pub fn has_removed(&self, id: MemberId) -> bool {
+    pub(crate) fn has_removed(&self, id: MemberId) -> bool {
         // An ID is the log index of the admission, except that the founder has ID 0 and is admitted
         // by the first command.
         self.last >= id.max(1) && !self.members.contains_key(&id)
@@ -204,12 +204,12 @@ impl State {
     }
 
     /// Record that the log entry at `index` has changed the set of Raft voters.
-    pub fn note_votes(&mut self, index: u64) {
+    pub(crate) fn note_votes(&mut self, index: u64) {
         self.votes_since = index;
     }
 
     /// The log index of the last change of voters.
-    pub fn votes_since(&self) -> u64 {
+    pub(crate) fn votes_since(&self) -> u64 {
         self.votes_since
     }
 
@@ -224,7 +224,7 @@ impl State {
     }
 
     /// The machine to which the publish permit was last assigned.
-    pub fn published_before(&self) -> Option<Name32> {
+    pub(crate) fn published_before(&self) -> Option<Name32> {
         self.last_publisher
     }
 
@@ -321,7 +321,7 @@ impl State {
 
     /// Caps the revision counter in a `Publish` command that another member has proposed, so that
     /// the counter cannot leap far ahead of the ledger. Returns other commands unchanged.
-    pub fn with_capped_counter(&self, written: Written) -> Written {
+    pub(crate) fn with_capped_counter(&self, written: Written) -> Written {
         match written.read() {
             Some(Command::Publish { token, key, counter, documents })
                 if counter > self.counter_max(key) =>

@@ -53,7 +53,7 @@ pub struct Ticket {
     /// The cluster to which the ticket admits.
     pub cluster: ClusterId,
     /// The ticket's unique number.
-    pub nonce: Name32,
+    pub(crate) nonce: Name32,
     /// When the ticket expires, in seconds since the Unix epoch.
     pub until: u64,
     /// The keys that the admitted machine receives.
@@ -63,7 +63,7 @@ pub struct Ticket {
     pub holder: Option<Name32>,
     /// The endpoints of the members to which the new machine can present the ticket.
     #[serde(rename = "doors")]
-    pub endpoints: Vec<PeerEndpoint>,
+    pub(crate) endpoints: Vec<PeerEndpoint>,
     /// The machine that has signed the ticket.
     pub signer: Name32,
     /// The last index of the Raft log when the ticket was made. A machine that was evicted after

@@ -376,7 +376,7 @@ impl Credentials {
 
     /// Set how long before the credentials end the operator is warned.
     #[must_use]
-    pub fn with_warning(self, warn_before: Duration) -> Credentials {
+    pub(crate) fn with_warning(self, warn_before: Duration) -> Credentials {
         Credentials { warn_before, ..self }
     }
 

@@ -7,7 +7,7 @@ use tor_llcrypto::pk::ed25519::ExpandedKeypair;
 use crate::memory::SecretMemory;
 
 /// Scalar (32 bytes, little endian) and nonce prefix (32 bytes).
-pub type Secret = SecretMemory<64>;
+pub(crate) type Secret = SecretMemory<64>;
 
 /// Returns `secret` as arti's type of key pair, which always keeps the scalar and the nonce prefix
 /// together. Moving the value leaves copies on the stack: call this inside [`crate::stack::wiped`].

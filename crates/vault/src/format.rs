@@ -55,7 +55,7 @@ impl std::fmt::Display for KeyFormat {
 }
 
 /// Parse a master key in either format.
-pub fn parse(bytes: &[u8]) -> Result<(Secret, KeyFormat), KeyFormatError> {
+pub(crate) fn parse(bytes: &[u8]) -> Result<(Secret, KeyFormat), KeyFormatError> {
     if is_sealed(bytes) {
         return Err(KeyFormatError::Sealed);
     }

@@ -19,18 +19,20 @@
 //! derived. Every signature is made with an expanded key (scalar and nonce prefix) through arti's
 //! types, never a bare scalar.
 
-pub mod address;
+#![warn(unreachable_pub)]
+
+mod address;
 pub mod authorized_clients;
 pub mod certificate_request;
 pub mod client_keys;
 pub mod config;
 pub mod control_port;
 mod counter;
-pub mod credentials;
+mod credentials;
 pub mod error;
 mod expanded_key;
 pub mod file;
-pub mod file_protection;
+mod file_protection;
 mod format;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -40,7 +42,7 @@ pub mod key;
 pub mod limits;
 pub mod memory;
 mod pem;
-pub mod period;
+mod period;
 pub mod point_record;
 pub mod scrypt_memory;
 #[cfg(feature = "sealed")]

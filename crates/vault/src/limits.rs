@@ -16,7 +16,7 @@ pub const DESCRIPTOR_CERT_LIFETIME_SECONDS: u64 = 54 * 3600;
 pub const CREDENTIALS_PERIODS_MAX: u32 = 366;
 /// A service is `degraded` if its credentials cover fewer remaining periods than this, which is two
 /// days on the public network.
-pub const CREDENTIALS_PERIODS_NEEDED: u32 = 2;
+pub(crate) const CREDENTIALS_PERIODS_NEEDED: u32 = 2;
 /// By default, warnings begin this many days before credentials expire.
 pub const CREDENTIALS_WARN_DAYS_DEFAULT: u64 = 14;
 /// Maximum size of a file of credentials. 366 periods of the maximum length, ten days, take 12 MB;
@@ -30,10 +30,10 @@ pub const KEY_FILE_BYTES_MAX: usize = 4096;
 /// Bytes of the stack that are overwritten after work with a secret key. A test that derives the
 /// credentials of four periods finds no copy of a blinded key's nonce prefix in memory
 /// (`vault::tests::memory`). Without the overwriting it finds six.
-pub const SECRET_STACK_BYTES: usize = 128 << 10;
+pub(crate) const SECRET_STACK_BYTES: usize = 128 << 10;
 /// Maximum size of the decrypted keys that a process exports to another process. They take 1.2 MB
 /// for a service with a year's credentials, and 200 bytes for a service with its master key.
-pub const SHARED_BYTES_MAX: usize = 128 << 20;
+pub(crate) const SHARED_BYTES_MAX: usize = 128 << 20;
 /// Decrypted keys are exported in an in-memory file. Without memfd_secret(2), the exporting process
 /// keeps that file out of swap (mlock(2)) for this long. The importing process reads the keys right
 /// after its configuration. If that takes longer, the keys can be swapped out.
@@ -58,11 +58,12 @@ pub const SCRYPT_LOG_MAX: u8 = 20;
 pub const SCRYPT_LOG_NEW: u8 = 18;
 /// The fewest visible characters of a passphrase to which a file is sealed.
 #[cfg(feature = "sealed")]
+#[cfg(feature = "sealed")]
 pub(crate) const PASSPHRASE_CHARS_MIN: usize = 8;
 /// The memory that has to be free beside scrypt's, for the clients that are served meanwhile.
 pub(crate) const SCRYPT_SPARE_BYTES: u64 = 32 << 20;
 /// How many attempts the operator has to type the right passphrase.
-pub const PASSPHRASE_TRIES_MAX: u32 = 3;
+pub(crate) const PASSPHRASE_TRIES_MAX: u32 = 3;
 
 // Client authorization.
 

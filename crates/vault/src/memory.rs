@@ -47,13 +47,13 @@ pub fn protection() -> Protection {
 }
 
 /// `N` secret bytes in pages of their own. `Debug` prints `[redacted]`.
-pub struct SecretMemory<const N: usize> {
+pub(crate) struct SecretMemory<const N: usize> {
     pages: Pages,
 }
 
 impl<const N: usize> SecretMemory<N> {
     /// Returns a secret of zeros, to be filled through [`SecretMemory::expose_mut`].
-    pub fn zeroed() -> SecretMemory<N> {
+    pub(crate) fn zeroed() -> SecretMemory<N> {
         SecretMemory::at_most(Protection::Secret)
     }
 
@@ -69,19 +69,19 @@ impl<const N: usize> SecretMemory<N> {
     }
 
     /// A copy of `bytes`; the caller wipes the original.
-    pub fn copied_from(bytes: &[u8; N]) -> SecretMemory<N> {
+    pub(crate) fn copied_from(bytes: &[u8; N]) -> SecretMemory<N> {
         let mut secret = SecretMemory::zeroed();
         secret.expose_mut().copy_from_slice(bytes);
         secret
     }
 
     /// Returns how the secret is protected.
-    pub fn protection(&self) -> Protection {
+    pub(crate) fn protection(&self) -> Protection {
         self.pages.protection
     }
 
     /// Returns the secret bytes.
-    pub fn expose(&self) -> &[u8; N] {
+    pub(crate) fn expose(&self) -> &[u8; N] {
         // SAFETY: the last N bytes of a page that is mapped for as long as `self` lives, and that
         // was zeroed when it was mapped; every alignment is right for bytes. `&self` keeps writers
         // away.
@@ -89,7 +89,7 @@ impl<const N: usize> SecretMemory<N> {
     }
 
     /// Returns the secret bytes for writing.
-    pub fn expose_mut(&mut self) -> &mut [u8; N] {
+    pub(crate) fn expose_mut(&mut self) -> &mut [u8; N] {
         // SAFETY: as for `expose`; `&mut self` excludes every other reference.
         unsafe { self.pages.last_bytes(N).cast::<[u8; N]>().as_mut() }
     }

@@ -1,8 +1,8 @@
 //! The master key: published vectors, comparisons with tor, and which files are refused.
 
 mod credentials;
-mod files;
 mod file_protection;
+mod files;
 mod links;
 mod memory;
 mod offline;

@@ -29,7 +29,8 @@ fn seal_new_key(binary: &str, directory: &Path) {
     let file = options.create_new(true).write(true).mode(0o600).open(directory.join("passphrase"));
     let written = file.and_then(|mut file| file.write_all(b"correct horse battery staple\n"));
     written.expect("the directory is ours");
-    let script = r#""$0" key new plain && "$0" key seal plain sealed --passphrase-fd 3 3<passphrase"#;
+    let script =
+        r#""$0" key new plain && "$0" key seal plain sealed --passphrase-fd 3 3<passphrase"#;
     let done = Command::new("sh").args(["-c", script, binary]).current_dir(directory).output();
     let done = done.expect("there is a shell");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
@@ -45,7 +46,8 @@ fn wait_for_open_keys(nodes: &[Node]) {
 /// Kills the leader, and checks that the others elect one, commit and serve. Then starts the dead
 /// node again, which has to get its key from them. Returns that node's index.
 fn kill_the_leader(lab: &Lab, nodes: &mut Vec<Node>) -> usize {
-    let has_vote = |node: &Node| leads(node) || node.cluster().is_some_and(|it| it["role"] == "voter");
+    let has_vote =
+        |node: &Node| leads(node) || node.cluster().is_some_and(|it| it["role"] == "voter");
     agreed(nodes, "all vote", || nodes.iter().all(has_vote).then_some(()));
     aggregated(nodes, 3);
     let index = agreed(nodes, "one leads", || nodes.iter().position(leads));

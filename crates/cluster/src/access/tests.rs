@@ -25,6 +25,7 @@ use crate::raft::network::{Asker, MemberClient};
 use crate::raft::wire::RaftRequest;
 use crate::raft::{Peer, Types};
 use crate::rediscovery::rediscover;
+use crate::socket::LinkListener;
 use crate::ticket::PeerEndpoint;
 
 mod shared_points;
@@ -270,7 +271,7 @@ fn a_copy_of_the_receiver_is_no_member() {
 fn a_copy_does_not_draw_a_node_in_rediscovery_away_from_the_original() {
     run(async {
         let (waiting, listener) = machine(2).await;
-        let listener = listener.into_std().expect("the listener is a socket");
+        let listener: LinkListener = Arc::new(listener);
         let founding = Founding { known: vec![waiting.identity.public()], ..Founding::default() };
         let mut founders = Vec::new();
         for _ in ["original", "copy"] {
@@ -281,7 +282,7 @@ fn a_copy_does_not_draw_a_node_in_rediscovery_away_from_the_original() {
         let stored = membership(vec![endpoint(&founders[0].0), endpoint(&waiting)]);
         let there = endpoint(&waiting);
         let (joined, ()) = tokio::join!(
-            rediscover(&waiting, &stored, (&listener, LONGEST)),
+            rediscover(&waiting, &stored, &listener, LONGEST),
             founders[1].0.send_addresses(&there)
         );
         assert_eq!(joined.expect("the machine is known").cluster_id(), founders[0].1.cluster_id());

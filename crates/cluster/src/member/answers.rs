@@ -102,7 +102,7 @@ impl Member {
             let is_member_key = self.has_member(|_, machine| machine == peer);
             slot = slot.authenticated(is_member_key)?;
             let bytes_max = frame_bytes_max(&*self.host_services, peer, is_member_key);
-            let read = tokio::time::timeout(IDLE_TIMEOUT, link.read_up_to(bytes_max)).await;
+            let read = tokio::time::timeout(IDLE_TIMEOUT, link.read(bytes_max)).await;
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
             let reply = Route { from: route.to, to: route.from, ..route };
             let is_for_us = route.cluster == self.cluster_id() && route.to == self.id();

@@ -195,7 +195,7 @@ impl Member {
     }
 
     /// Returns the other members' reports that have arrived within the last `max_age`.
-    pub fn recent_reports(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
+    pub(crate) fn recent_reports(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
         let mut reports = self.last_reports.lock();
         let now = clock::boot_time();
         let state = self.log.current();

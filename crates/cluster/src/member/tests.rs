@@ -49,7 +49,7 @@ pub(crate) async fn founder() -> Member {
 }
 
 /// A ticket of this member's.
-pub fn ticket(member: &Member, signer: u8) -> String {
+pub(crate) fn ticket(member: &Member, signer: u8) -> String {
     let (lifetime, now) = (Duration::from_secs(600), clock::wall());
     let place = (member.endpoints(), member.current().last());
     let ticket = Ticket::new(
@@ -97,7 +97,7 @@ fn what_is_no_question_to_a_member_ends_the_link_and_is_counted() {
             let mut link = link.expect("it listens");
             let astray = Route { cluster: [9; 16], from: 0, to: 0 };
             link.write(astray, &text).await.expect("it reads");
-            assert!(link.read::<()>().await.is_err());
+            assert!(link.read::<()>(u32::MAX).await.is_err());
             assert_eq!(founder.wrong_frames.load(Ordering::Relaxed), count, "{text}");
         }
     });

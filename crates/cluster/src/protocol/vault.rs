@@ -212,7 +212,7 @@ pub(crate) struct HandOver {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) credentials: Vec<SealedCredentials>,
     /// Whether the sender knows of all evictions.
-    pub is_informed: bool,
+    pub(crate) is_informed: bool,
     /// The newest grants that the sender knows.
     pub(crate) grants: Vec<MasterSigned<NodeGrant>>,
     /// The nodes that the sender knows to have `[vault] rejoin = "approve"`.

@@ -62,7 +62,7 @@ impl EngineError {
 }
 
 /// The result of [`RaftLog::write`].
-pub enum Wrote {
+pub(crate) enum Wrote {
     /// The command was committed, with this log index and outcome.
     Committed(u64, Outcome),
     /// This member is not the leader. The value is the leader to which the command should be sent,
@@ -72,7 +72,7 @@ pub enum Wrote {
 
 /// A handle to a member's Raft instance, and to the state that Raft replicates.
 #[derive(Clone)]
-pub struct RaftLog {
+pub(crate) struct RaftLog {
     raft: Raft<Types, StateMachine>,
     state: watch::Receiver<Arc<State>>,
     pub(crate) vote_links: VoteLinks,
@@ -87,7 +87,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// [`EngineError`].
-    pub async fn start(asker: &Arc<Asker>, pace: Pace) -> Result<RaftLog, EngineError> {
+    pub(crate) async fn start(asker: &Arc<Asker>, pace: Pace) -> Result<RaftLog, EngineError> {
         let config = Arc::new(config(pace).validate().map_err(|error| EngineError::new(&error))?);
         let (machine, state) = StateMachine::new();
         let vote_links = VoteLinks::default();
@@ -106,7 +106,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// [`EngineError`].
-    pub async fn found(&self, id: MemberId, peer: Peer) -> Result<(), EngineError> {
+    pub(crate) async fn found(&self, id: MemberId, peer: Peer) -> Result<(), EngineError> {
         let voters = BTreeMap::from([(id, peer)]);
         self.raft.initialize(voters).await.map_err(|error| EngineError::new(&error))
     }
@@ -117,12 +117,12 @@ impl RaftLog {
     }
 
     /// Returns a receiver that is notified when the replicated state changes.
-    pub fn state(&self) -> &watch::Receiver<Arc<State>> {
+    pub(crate) fn state(&self) -> &watch::Receiver<Arc<State>> {
         &self.state
     }
 
     /// Returns the current leader, if this member knows of one.
-    pub async fn leader(&self) -> Option<MemberId> {
+    pub(crate) async fn leader(&self) -> Option<MemberId> {
         self.raft.current_leader().await
     }
 
@@ -138,7 +138,7 @@ impl RaftLog {
     ///
     /// # Errors
     /// [`EngineError`].
-    pub async fn write(&self, command: Written) -> Result<Wrote, EngineError> {
+    pub(crate) async fn write(&self, command: Written) -> Result<Wrote, EngineError> {
         match self.raft.client_write(command).await {
             Ok(done) => Ok(Wrote::Committed(done.log_id.index(), done.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader {
@@ -192,16 +192,8 @@ impl RaftLog {
     }
 
     /// Whether this member leads.
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raft.is_leader()
-    }
-
-    /// Whether a majority of voters has acknowledged this leader within the last `max_age`. Always
-    /// `true` on a member that is not the leader.
-    pub fn is_answered(&self, max_age: Duration) -> bool {
-        let metrics = self.raft.metrics();
-        let last = metrics.borrow_watched().last_quorum_acked;
-        !self.is_leader() || last.is_none_or(|at| at.elapsed() < max_age)
     }
 
     /// Whether the cluster has had a leader within the last `max_age`: this member has followed
@@ -214,12 +206,12 @@ impl RaftLog {
     }
 
     /// Whether member `id` is a voter, as far as this member knows.
-    pub fn votes(&self, id: MemberId) -> bool {
+    pub(crate) fn votes(&self, id: MemberId) -> bool {
         self.raft.voter_ids().any(|voter| voter == id)
     }
 
     /// Returns the voters, as far as this member knows them.
-    pub fn voters(&self) -> BTreeSet<MemberId> {
+    pub(crate) fn voters(&self) -> BTreeSet<MemberId> {
         self.raft.voter_ids().collect()
     }
 
@@ -228,7 +220,7 @@ impl RaftLog {
     ///
     /// A member that does not receive the log within `timeout` gets no vote, because an unreachable
     /// voter could cost the cluster its majority.
-    pub async fn add_member(&self, id: MemberId, peer: Peer, timeout: Duration) -> bool {
+    pub(crate) async fn add_member(&self, id: MemberId, peer: Peer, timeout: Duration) -> bool {
         let replicate = async {
             let added = self.raft.add_learner(id, peer, false).await.ok()?;
             let has_log = |metrics: &RaftMetrics<Types>| {
@@ -258,7 +250,7 @@ impl RaftLog {
     }
 
     /// Transfers the leadership to member `to`, if this member is the leader.
-    pub async fn hand_over(&self, to: MemberId) {
+    pub(crate) async fn hand_over(&self, to: MemberId) {
         // Raft may have stopped already.
         let _ = self.raft.trigger().transfer_leader(to).await;
     }
@@ -267,7 +259,7 @@ impl RaftLog {
     ///
     /// Removed members lose their votes, and so do `silent` ones while three voters remain.
     /// `reachable` members become voters, up to the maximum number.
-    pub async fn settle_voters(
+    pub(crate) async fn settle_voters(
         &self,
         reachable: &BTreeSet<MemberId>,
         silent: &BTreeSet<MemberId>,
@@ -307,7 +299,7 @@ impl RaftLog {
     }
 
     /// Shuts Raft down. This member answers no Raft request afterwards.
-    pub async fn end(&self) {
+    pub(crate) async fn end(&self) {
         // Raft may have stopped already.
         let _ = self.raft.shutdown().await;
     }

@@ -15,7 +15,7 @@ use super::Types;
 
 /// Raft's log storage. All clones share the same contents.
 #[derive(Clone, Default)]
-pub struct MemoryLog(Arc<Mutex<Contents>>);
+pub(crate) struct MemoryLog(Arc<Mutex<Contents>>);
 
 #[derive(Default)]
 struct Contents {

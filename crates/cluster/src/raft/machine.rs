@@ -16,7 +16,7 @@ use crate::command::Outcome;
 use crate::state::State;
 
 /// Raft's state machine, around a [`State`].
-pub struct StateMachine {
+pub(crate) struct StateMachine {
     /// The state, as the rest of the process sees it.
     state: watch::Sender<Arc<State>>,
     /// The ID of the last log entry that was applied to `state`.
@@ -29,7 +29,7 @@ pub struct StateMachine {
 
 impl StateMachine {
     /// Returns a state machine with an empty state, and a receiver of that state.
-    pub fn new() -> (StateMachine, watch::Receiver<Arc<State>>) {
+    pub(crate) fn new() -> (StateMachine, watch::Receiver<Arc<State>>) {
         let (state, reader) = watch::channel(Arc::default());
         let membership = StoredMembershipOf::<Types>::default();
         (StateMachine { state, applied: None, membership, snapshot: Arc::default() }, reader)
@@ -39,7 +39,7 @@ impl StateMachine {
 type LastSnapshot = Arc<Mutex<Option<SnapshotOf<Types, Vec<u8>>>>>;
 
 /// Builds a snapshot of the state as it was when this builder was created.
-pub struct SnapshotBuilder {
+pub(crate) struct SnapshotBuilder {
     /// Shared with the [`StateMachine`]; receives the finished snapshot.
     last_snapshot: LastSnapshot,
     state: Arc<State>,

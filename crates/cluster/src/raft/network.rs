@@ -46,7 +46,7 @@ enum WrappedRequest {
 
 /// The identity under which this machine sends requests.
 #[derive(Clone)]
-pub struct Asker {
+pub(crate) struct Asker {
     /// The machine's identity.
     pub identity: Identity,
     /// The machine's cluster.
@@ -56,7 +56,7 @@ pub struct Asker {
 }
 
 /// A connection to one member, made on demand.
-pub struct MemberClient {
+pub(crate) struct MemberClient {
     asker: Arc<Asker>,
     to: MemberId,
     peer: Peer,
@@ -89,7 +89,7 @@ impl Drop for MemberClient {
 
 impl MemberClient {
     /// Create a client, which connects at its first request.
-    pub fn new(asker: Arc<Asker>, to: MemberId, peer: Peer) -> MemberClient {
+    pub(crate) fn new(asker: Arc<Asker>, to: MemberId, peer: Peer) -> MemberClient {
         MemberClient {
             asker,
             to,
@@ -106,7 +106,7 @@ impl MemberClient {
     ///
     /// # Errors
     /// [`LinkError`].
-    pub async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn ask<T: DeserializeOwned>(
         &mut self,
         question: &impl Serialize,
         timeout: Duration,
@@ -207,7 +207,7 @@ async fn connect(peer: &Peer, asker: &Asker) -> Result<Link, LinkError> {
 }
 
 /// Makes [`MemberClient`]s for Raft.
-pub struct MemberClients(pub Arc<Asker>);
+pub(crate) struct MemberClients(pub Arc<Asker>);
 
 impl RaftNetworkFactory<Types> for MemberClients {
     type Network = MemberClient;
@@ -295,7 +295,7 @@ mod tests {
             else {
                 continue;
             };
-            while let Ok((route, number)) = link.read::<u32>().await {
+            while let Ok((route, number)) = link.read::<u32>(u32::MAX).await {
                 if std::mem::take(&mut is_first) {
                     asked.notify_one();
                     answer.notified().await;

@@ -498,7 +498,9 @@ impl KeyTransfer {
             {
                 Some(with_borrowed(locked, credentials))
             }
-            (_, received) => store(&self.vault, receiver.as_ref(), handed, terms, received.onion_address())?,
+            (_, received) => {
+                store(&self.vault, receiver.as_ref(), handed, terms, received.onion_address())?
+            }
         };
         let Some((keys, how)) = installed else { return Ok(None) };
         self.vault.cancel_removal(name);

@@ -186,7 +186,9 @@ fn with_mounts(directory: &Path) {
     key(&unit.join("master.key"), 0o440);
     let credential = unit.join("master.key");
     assert_eq!(protection(&credential, Some(&unit)), Ok(FileProtection::SystemdCredential));
-    assert!(protection(&credential, None).is_err() && guard(&credential, Some(directory)).is_err());
+    assert!(
+        protection(&credential, None).is_err() && protection(&credential, Some(directory)).is_err()
+    );
     chmod(&credential, 0o444);
     assert!(protection(&credential, Some(&unit)).is_err());
 

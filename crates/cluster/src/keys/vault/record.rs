@@ -56,7 +56,7 @@ pub struct VaultRecord {
     pub(super) logged: BTreeMap<Name32, u64>,
     /// Whether this process knows of all evictions. A new process uses the stored value only if it
     /// takes over directly from the previous process. Otherwise it starts with `false`.
-    pub is_informed: bool,
+    pub(crate) is_informed: bool,
 }
 
 /// A node that asks for the keys of one onion address.

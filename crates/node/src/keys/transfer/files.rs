@@ -59,7 +59,7 @@ pub(super) fn store(
     terms: &GrantTerms,
     address: OnionAddress,
 ) -> Result<Option<(Arc<ServiceKeys>, String)>, NotTaken> {
-    let storage = Storage::of(terms, address, &vault.unlocker());
+    let storage = Storage::of(terms, address, vault.unlocker());
     let Some(source) = find_or_write(vault, receiver, handed, storage)? else { return Ok(None) };
     let path = source.path().to_owned();
     let (keys, is_sealed) = match Unlocker::closed().load(&source)? {
