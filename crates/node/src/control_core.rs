@@ -63,7 +63,7 @@ impl ControlCore {
     ) -> std::io::Result<JoinHandle<()>> {
         let process = Arc::new(process);
         let take_over = predecessor.as_ref().map(|old| TakeOver::connect(old, &process));
-        let old_process = take_over.as_ref().and_then(|take_over| take_over.old_process.clone());
+        let old_process = take_over.as_ref().map(|take_over| Arc::clone(&take_over.old_process));
         let commands = Arc::new(CommandRunner::new(&process, old_process.clone(), reloads));
         let admin_handler = AdminHandler::new(&process, &commands, old_process);
         let core = ControlCore { process, commands, admin_handler, take_over };

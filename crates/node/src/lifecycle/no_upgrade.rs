@@ -24,7 +24,7 @@ impl OldProcess {
 }
 
 pub(crate) struct TakeOver {
-    pub(crate) old_process: Option<Arc<OldProcess>>,
+    pub(crate) old_process: Arc<OldProcess>,
 }
 
 impl TakeOver {

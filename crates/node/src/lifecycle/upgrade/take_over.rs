@@ -38,7 +38,7 @@ pub(crate) struct TakeOver {
     old_had_guard: bool,
     /// The connection that carries revocations to the old process. It closes when that process
     /// exits.
-    pub(crate) old_process: Option<Arc<OldProcess>>,
+    pub(crate) old_process: Arc<OldProcess>,
 }
 
 impl TakeOver {
@@ -57,12 +57,7 @@ impl TakeOver {
         commands::inherit(process);
         let old_had_guard = links::has_guard_link(&admin_socket);
         let links = BorrowedLinks::new(process);
-        TakeOver {
-            process: Arc::clone(process),
-            links,
-            old_had_guard,
-            old_process: Some(old_process),
-        }
+        TakeOver { process: Arc::clone(process), links, old_had_guard, old_process }
     }
 
     /// Runs the upgrade, once the data cores run. Returns only if this process has to give up, with
@@ -128,7 +123,7 @@ impl TakeOver {
             StartStep::AwaitOldExit => {
                 // A process that has closed the dialogue may still have clients and keys.
                 dialogue.ended().await;
-                poll_until(|| !self.is_old_connected()).await;
+                poll_until(|| !self.old_process.is_connected()).await;
             }
             StartStep::Cores
             | StartStep::Links
@@ -187,7 +182,7 @@ impl TakeOver {
                 // Without a connection to the old process, its exit cannot be seen. Giving up could
                 // then leave the service without any process.
                 let state = self.process.lifecycle.state();
-                if state.gives_up_without_guard_link() && self.is_old_connected() {
+                if state.gives_up_without_guard_link() && self.old_process.is_connected() {
                     let text = "a link to a guard has closed during the upgrade: the old process \
                                 goes on; try again";
                     return text.to_owned();
@@ -199,13 +194,9 @@ impl TakeOver {
         pending().await
     }
 
-    fn is_old_connected(&self) -> bool {
-        self.old_process.as_ref().is_some_and(|old| old.is_connected())
-    }
-
     /// Returns whether the old process is known to have exited, and reports that to the machine.
     fn poll_old_exit(&self) -> bool {
-        let has_exited = self.old_process.as_ref().is_some_and(|old| old.has_ended());
+        let has_exited = self.old_process.has_ended();
         if has_exited && !self.process.lifecycle.state().has_old_process_exited() {
             self.process.lifecycle.update(LifecycleMachine::old_process_exited);
         }
@@ -221,16 +212,13 @@ impl TakeOver {
 
     /// Sends the revocations of this process's services to the old process. Never returns.
     async fn send_revocations(&self) {
-        let Some(old_process) = &self.old_process else { return pending().await };
         self.process.lifecycle.wait_until(LifecycleMachine::may_start_publishers).await;
-        revocations::send_changes(old_process, &self.process.components.registry).await;
+        revocations::send_changes(&self.old_process, &self.process.components.registry).await;
     }
 
     /// Applies this process's reloads and its stop to the old process's streams. Never returns.
     async fn direct_old_drain(&self) {
-        if let Some(old_process) = &self.old_process {
-            old_streams::send_changes(old_process, &self.process).await;
-        }
+        old_streams::send_changes(&self.old_process, &self.process).await;
         pending().await
     }
 
@@ -344,10 +332,8 @@ impl TakeOver {
 
     async fn notify_old_process(&self, dialogue: &mut Successor) -> TakeOverResult {
         let stacks = &self.process.components.stacks;
-        if let Some(old_process) = &self.old_process {
-            // An old process that does not obey ends within `drain_s`.
-            let _ = Arc::clone(old_process).command_drain(DrainCommand::KeepStreams).await;
-        }
+        // An old process that does not obey ends within `drain_s`.
+        let _ = Arc::clone(&self.old_process).command_drain(DrainCommand::KeepStreams).await;
         let notified = dialogue.published().await;
         // The answer may report a link that the two processes do not share.
         if self.needs_rationing(dialogue) && stacks.share().is_none() {
