@@ -8,8 +8,7 @@
 //!
 //! "The first RustBalance" is this program's predecessor, which had another configuration format.
 //!
-//! An import reads the given files and the files that they include. It
-//! never reads a secret key.
+//! An import reads the given files and the files that they include. It never reads a secret key.
 
 pub(crate) mod escape;
 pub(crate) mod first_rustbalance;

@@ -72,7 +72,7 @@ enum OldBackend {
 }
 
 /// Reads values from the file's tables, and collects all problems.
-struct Reader {
+struct TomlReader {
     tables: Table,
     problems: Vec<Problem>,
 }
@@ -99,7 +99,7 @@ impl FirstRustBalance {
             let fix = "correct the line; see https://toml.io".to_owned();
             ConfigError::wrong(file, vec![Problem { line, key: String::new(), reason, fix }])
         })?;
-        let mut reader = Reader { tables, problems: Vec::new() };
+        let mut reader = TomlReader { tables, problems: Vec::new() };
         let mut warnings = Vec::new();
         let key = reader.text("master", "identity_key_path").map(|path| resolve_path(file, &path));
         if key.is_none() && reader.problems.is_empty() {
@@ -245,7 +245,7 @@ const HEAD: &str = "\
 #   lower for up to two days. RustBalance asks them for theirs and goes on from there.
 ";
 
-impl Reader {
+impl TomlReader {
     fn value(&self, table: &str, key: &str) -> Option<&Value> {
         self.tables.get(table)?.get(key)
     }

@@ -36,7 +36,7 @@ mod text;
 pub(crate) struct OnionBalance {
     file: PathBuf,
     /// The services; at least one.
-    pub(crate) services: Vec<Frontend>,
+    pub(crate) services: Vec<OnionBalanceService>,
     /// The path of the status socket.
     pub(crate) status_socket: Option<PathBuf>,
     /// One sentence for each ignored entry, with its line.
@@ -45,7 +45,7 @@ pub(crate) struct OnionBalance {
 
 /// A service of OnionBalance: the onion address that clients visit, and the instances behind it.
 #[derive(Clone, Debug)]
-pub(crate) struct Frontend {
+pub(crate) struct OnionBalanceService {
     /// A generated name, because OnionBalance's services have none.
     pub(crate) name: String,
     /// The absolute path of the key file.
@@ -82,7 +82,7 @@ struct YamlMap<'n> {
 }
 
 /// Reads the YAML document, and collects all problems.
-struct Reader<'a> {
+struct YamlReader<'a> {
     file: &'a Path,
     problems: Vec<Problem>,
     /// One sentence for each ignored entry.
@@ -105,7 +105,7 @@ impl OnionBalance {
     pub(crate) fn from_text(text: &str, file: &Path) -> Result<OnionBalance, ConfigError> {
         let document =
             yaml::read(text).map_err(|problem| ConfigError::wrong(file, vec![problem]))?;
-        let mut reader = Reader { file, problems: Vec::new(), warnings: Vec::new() };
+        let mut reader = YamlReader { file, problems: Vec::new(), warnings: Vec::new() };
         let mut services = Vec::new();
         let mut status_socket = None;
         let keys = ["services", "status-socket-location"];
@@ -114,7 +114,7 @@ impl OnionBalance {
             let location = reader.text(&top, "status-socket-location", None);
             status_socket = location.map(|(_, path)| resolve_path(Path::new(""), path));
         }
-        let Reader { problems, warnings, .. } = reader;
+        let YamlReader { problems, warnings, .. } = reader;
         if problems.is_empty() {
             Ok(OnionBalance { file: file.to_owned(), services, status_socket, warnings })
         } else {
@@ -140,7 +140,7 @@ impl OnionBalance {
     }
 }
 
-impl Reader<'_> {
+impl YamlReader<'_> {
     fn warn(&mut self, line: usize, key: &str, text: &str) {
         self.warnings.push(format!("{line}: {key}: {text}"));
     }
@@ -211,9 +211,9 @@ impl Reader<'_> {
     }
 
     /// Reads the list `services` of the document's top-level map.
-    fn services(&mut self, top: &YamlMap<'_>) -> Vec<Frontend> {
+    fn services(&mut self, top: &YamlMap<'_>) -> Vec<OnionBalanceService> {
         let list = self.list(top, "services", CONFIGURED_SERVICES_MAX);
-        let mut services: Vec<Frontend> = Vec::new();
+        let mut services: Vec<OnionBalanceService> = Vec::new();
         for (number, node) in list.iter().enumerate() {
             let place = format!("services[{number}]");
             let Some(map) = self.map(node, &place, &["key", "instances"]) else { continue };
@@ -228,7 +228,7 @@ impl Reader<'_> {
             }
             let is_taken = |name: &str| services.iter().any(|service| service.name == name);
             let name = service_name(&file, number, is_taken);
-            services.push(Frontend { name, key: file, instances });
+            services.push(OnionBalanceService { name, key: file, instances });
         }
         services
     }

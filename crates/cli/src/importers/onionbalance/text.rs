@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use rustbalance_config::shown::{quoted, quoted_path};
 
-use super::{Frontend, InProcess, LocalPorts, OnionBalance};
+use super::{InProcess, LocalPorts, OnionBalance, OnionBalanceService};
 
 /// The comment at the top of the output.
 const HEAD: &str = "\
@@ -64,7 +64,7 @@ impl OnionBalance {
 /// Writes one `[[service]]`, with a `[[service.remote]]` for each of its instances. `target` says
 /// what serves the clients of in-process instances. Without it, the service gets no port.
 fn write_service(
-    service: &Frontend,
+    service: &OnionBalanceService,
     target: Option<&LocalPorts>,
     out: &mut String,
 ) -> std::fmt::Result {
