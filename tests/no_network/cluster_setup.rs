@@ -143,6 +143,14 @@ fn a_join_writes_nothing_where_it_would_lose_or_expose_something() {
 }
 
 #[test]
+fn a_join_writes_nothing_if_the_control_port_would_not_open() {
+    let first = first_machine("");
+    let _first = found(&first);
+    let new = machine(&format!("[control]\nlisten = 'unix:control'\ncookie_file = '{FILE}'"));
+    refuses(&new, &join_line(&ticket(&first, &new)), "would not start: [control] cookie_file");
+}
+
+#[test]
 fn an_init_that_fails_leaves_the_file_the_state_and_the_process() {
     let Some(place) = machine_with_user() else { return };
     let init = format!("cluster init --listen {}", free_address());
