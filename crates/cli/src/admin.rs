@@ -1,19 +1,69 @@
 //! `rustbalance admin`: prints the dashboard's access tokens. It reads them from their files, so
 //! the service need not be running.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::{Args, Subcommand};
 use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, local_url, login_url};
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig, Overrides, from_backends, with_overrides};
 use rustbalance_vault::MasterKey;
 
-use crate::args::{AdminArgs, AdminSubcommand, TokenArgs};
 use crate::output::{finish, print_stdout};
 use crate::target::{TargetError, locate};
 use crate::{configuration, package};
 
+/// Arguments of `admin`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance admin token --url        open this in a browser\n  \
+        curl -H \"Authorization: Bearer $(rustbalance admin token)\" \\\n       \
+        http://127.0.0.1:9180/api/v1/status\n  \
+        rustbalance admin token --metrics    for Prometheus\n\n\
+        The dashboard is off unless the configuration has `listen` under [admin].")]
+pub(crate) struct AdminArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub(crate) command: AdminSubcommand,
+}
+
+/// The subcommands of `admin`.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum AdminSubcommand {
+    /// Print the token that opens the dashboard and the API
+    Token(TokenArgs),
+}
+
+/// Which token, and how.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TokenArgs {
+    /// Print a URL that logs a browser in
+    #[arg(long, conflicts_with = "metrics")]
+    pub(crate) url: bool,
+
+    /// Print the URL for Tor Browser, where the dashboard is an onion service
+    #[arg(long, conflicts_with_all = ["metrics", "url"])]
+    pub(crate) onion: bool,
+
+    /// Print the token that opens only /metrics
+    #[arg(long)]
+    pub(crate) metrics: bool,
+
+    /// The configuration file of the running service
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// The config.yaml of OnionBalance or GoBalance of the running service, alone or with --config
+    #[arg(long, value_name = "CONFIG.yaml")]
+    pub(crate) onionbalance: Option<PathBuf>,
+
+    /// The state directory of the running service, if it was started with this option
+    #[arg(long, value_name = "DIR")]
+    pub(crate) state_dir: Option<PathBuf>,
+}
+
 /// Runs `rustbalance admin`.
-pub fn run(args: &AdminArgs) -> ExitCode {
+pub(crate) fn run(args: &AdminArgs) -> ExitCode {
     let AdminSubcommand::Token(args) = &args.command;
     let config = match load_config(args) {
         Ok(config) => config,
@@ -77,8 +127,8 @@ mod tests {
     use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token};
     use rustbalance_vault::MasterKey;
 
+    use super::TokenArgs;
     use super::{load_config, token_or_url};
-    use crate::args::TokenArgs;
 
     #[test]
     fn the_token_is_printed_alone_or_behind_the_address_and_never_in_a_query() {

@@ -4,16 +4,73 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::{Args, Subcommand};
 use rustbalance_admin::status::FullStatus;
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
 use serde_json::Value;
 
-use crate::args::{BackendArgs, BackendCommandArgs, BackendSubcommand};
+use crate::args::Target;
 use crate::output::{json, show};
 use crate::status::backend_table;
 
+/// Arguments of `backend`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance backend list\n  \
+        rustbalance backend drain 127.0.0.1:8080       no new streams; open ones go on\n  \
+        rustbalance backend maintenance unix:/run/app.sock   no health checks either\n  \
+        rustbalance backend ready 127.0.0.1:8080       as before\n\n\
+        A backend keeps this state until the next command or the end of the process, also over a \
+        reload.")]
+pub(crate) struct BackendArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub(crate) command: BackendSubcommand,
+}
+
+/// The subcommands of `backend`.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum BackendSubcommand {
+    /// Show every backend: state, connections, failures, the last health check
+    List {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Send no new streams to a backend; open streams continue
+    Drain(BackendCommandArgs),
+    /// Send no new streams to a backend, and stop its health checks
+    Maintenance(BackendCommandArgs),
+    /// Send streams to a backend again
+    Ready(BackendCommandArgs),
+}
+
+/// Which backend is meant.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct BackendCommandArgs {
+    /// The backend's address, as `rustbalance backend list` shows it
+    #[arg(value_name = "ADDRESS")]
+    pub(crate) address: String,
+
+    /// Only for this service
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
+
+    /// Only for this virtual port
+    #[arg(long, value_name = "PORT")]
+    pub(crate) port: Option<u16>,
+
+    /// Which running service is meant.
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
 /// Runs `rustbalance backend`.
-pub fn run(args: &BackendArgs) -> ExitCode {
+pub(crate) fn run(args: &BackendArgs) -> ExitCode {
     match &args.command {
         BackendSubcommand::List { json: as_json, target } => {
             show(target, client::status, |status| {

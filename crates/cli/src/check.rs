@@ -3,9 +3,10 @@
 //! configuration is right, it also tries the [`local_backends`].
 
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::Args;
 use rustbalance_config::{ConfigError, FullConfig, Overrides, explain, with_overrides, workload};
 use rustbalance_host::sizing::chosen_instances;
 use rustbalance_node::capacity;
@@ -13,11 +14,43 @@ use rustbalance_node::preflight::{self, Lasts, StartProblem, existing_keys};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
-use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE};
 use crate::importers::escape::{printable_path, shell_word};
 use crate::importers::torrc;
 use crate::package::{self, PACKAGE_FILE};
 use crate::{configuration, local_backends};
+
+/// The description at the top of `check --help`.
+pub(crate) const LONG: &str = "Check a configuration and the keys it names; start and write \
+    nothing.\n\n\
+    Exits with 0, or with 78 and one line on stderr for each mistake: file, line, key, reason and \
+    what to do. Connects once to each backend on loopback or a unix socket, and warns if that \
+    fails.";
+
+/// Arguments of `check`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance check\n  \
+        rustbalance check --config rustbalance.toml\n  \
+        rustbalance check --config rustbalance.toml --explain > effective.toml\n  \
+        rustbalance check --onionbalance config.yaml")]
+pub(crate) struct CheckArgs {
+    /// The configuration file; by default the package's
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// The config.yaml of OnionBalance or GoBalance, as `run --onionbalance` takes it
+    #[arg(long, value_name = "CONFIG.yaml")]
+    pub(crate) onionbalance: Option<PathBuf>,
+
+    /// Print the effective configuration, defaults filled in, as TOML
+    #[arg(long)]
+    pub(crate) explain: bool,
+
+    /// The directory for keys, sockets and Tor's state, as `run --state-dir` takes it
+    #[arg(long, value_name = "DIR")]
+    pub(crate) state_dir: Option<PathBuf>,
+}
 
 /// Runs `rustbalance check`.
 ///

@@ -3,6 +3,7 @@
 //! A node is *published* (in the status: `named`) while the descriptors list its introduction
 //! points.
 
+pub(crate) mod args;
 #[cfg(feature = "cluster")]
 mod setup;
 #[cfg(not(feature = "cluster"))]
@@ -23,10 +24,8 @@ use rustbalance_admin::status::{
 };
 use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 
-use crate::args::{
-    ClusterArgs, ClusterGrant as Grant, ClusterSubcommand, EXIT_FAILED, EXIT_USAGE, InitArgs,
-    JoinArgs, RouletteSubcommand, Target,
-};
+use self::args::{ClusterArgs, ClusterSubcommand, Grant, InitArgs, JoinArgs, RouletteSubcommand};
+use crate::args::{EXIT_FAILED, EXIT_USAGE, Target};
 use crate::errors::error_text;
 use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;

@@ -3,21 +3,32 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::CommandFactory as _;
+use clap::Args;
 use clap_complete::Shell;
 
-use crate::args::{Cli, CompletionsArgs};
 use crate::output::finish;
 
+/// Arguments of `completions`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance completions bash > /etc/bash_completion.d/rustbalance\n  \
+        rustbalance completions zsh > /usr/local/share/zsh/site-functions/_rustbalance\n  \
+        rustbalance completions fish > ~/.config/fish/completions/rustbalance.fish")]
+pub(crate) struct CompletionsArgs {
+    /// bash, elvish, fish, powershell or zsh
+    #[arg(value_name = "SHELL", hide_possible_values = true)]
+    pub(crate) shell: Shell,
+}
+
 /// Runs `rustbalance completions`.
-pub fn run(args: &CompletionsArgs) -> ExitCode {
-    let written = std::io::stdout().write_all(&script(args.shell));
+pub(crate) fn run(args: &CompletionsArgs, root: clap::Command) -> ExitCode {
+    let written = std::io::stdout().write_all(&script(args.shell, root));
     finish(written.map_err(|error| format!("cannot write to standard output: {error}")))
 }
 
-fn script(shell: Shell) -> Vec<u8> {
+fn script(shell: Shell, mut root: clap::Command) -> Vec<u8> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "rustbalance", &mut script);
+    clap_complete::generate(shell, &mut root, "rustbalance", &mut script);
     script
 }
 
@@ -35,7 +46,7 @@ mod tests {
     fn bash_reads_them_and_completes_a_command() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("rustbalance.bash");
-        std::fs::write(&path, script(Shell::Bash)).expect("it is ours");
+        std::fs::write(&path, script(Shell::Bash, crate::command())).expect("it is ours");
         let checked = Command::new("bash").arg("-n").arg(&path).output().expect("bash is there");
         assert!(checked.status.success() && checked.stderr.is_empty(), "{checked:?}");
         let mut bash = Command::new("bash")
@@ -59,7 +70,7 @@ mod tests {
     #[test]
     fn every_shell_gets_some_that_know_our_commands() {
         for shell in [Shell::Bash, Shell::Elvish, Shell::Fish, Shell::PowerShell, Shell::Zsh] {
-            let text = String::from_utf8(script(shell)).expect("a text");
+            let text = String::from_utf8(script(shell, crate::command())).expect("a text");
             assert!(text.contains("rustbalance") && text.contains("turbo"), "{shell}");
         }
     }

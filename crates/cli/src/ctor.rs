@@ -2,27 +2,95 @@
 //! HAProxy serve an onion address instead of RustBalance. The operator starts those programs.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use clap::{ArgGroup, Args, Subcommand};
 use rustbalance_config::{FullConfig, ServiceConfig, from_backends, trust_group};
 use rustbalance_node::preflight::existing_keys;
+use rustbalance_proxy::config::BackendAddress;
 use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::secret::SecretText;
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{MasterKey, ServiceKeys, control_port};
 
-use crate::args::{CtorArgs, CtorSubcommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, parse_backend_address};
 use crate::errors::{error_lines, error_text};
 use crate::generate::{GenerateError, GenerateRequest, generate, ignored_keys};
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{print_stderr, warn};
-use crate::passphrase;
 use crate::service_user::ServiceUser;
+use crate::{limits, passphrase};
+
+/// Arguments of `ctor`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CtorArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub(crate) command: CtorSubcommand,
+}
+
+/// The subcommands of `ctor`.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum CtorSubcommand {
+    /// Write torrcs, OnionBalance's and HAProxy's configuration, and how to run them
+    #[command(long_about = GENERATE_LONG)]
+    Generate(GenerateArgs),
+}
+
+/// The description at the top of `ctor generate --help`.
+const GENERATE_LONG: &str = "Write the classic stack for an onion service into a new directory: \
+    a torrc and keys for each C tor daemon, OnionBalance's config.yaml with the master key, \
+    haproxy.cfg, and a README.md with every command to run them.\n\n\
+    Starts nothing, and never writes over anything. The directory holds keys: it is for its owner \
+    alone (0700). Prints each service's onion address.";
+
+/// Arguments of `ctor generate`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    group(ArgGroup::new("served").args(["config", "backend"]).required(true).multiple(true)),
+    after_help = "Examples:\n  \
+        rustbalance ctor generate stack --backend 127.0.0.1:8080\n  \
+        rustbalance ctor generate stack --config rustbalance.toml --instances 4\n  \
+        rustbalance ctor generate stack --config rustbalance.toml --debian\n\n\
+        With --config, services keep their keys, ports and backends. Stop RustBalance before the\n\
+        stack runs: two publishers of one key write over each other's descriptors."
+)]
+pub(crate) struct GenerateArgs {
+    /// The directory to make; it may exist if it is empty
+    #[arg(value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+
+    /// Take services, keys and backends from this configuration file
+    #[arg(long, value_name = "FILE", conflicts_with = "backend")]
+    pub(crate) config: Option<PathBuf>,
+
+    /// A server for virtual port 80 of a new service: IP:PORT, [IPV6]:PORT, localhost:PORT or
+    /// unix:/PATH
+    #[arg(long, value_name = "ADDR", value_parser = parse_backend_address)]
+    pub(crate) backend: Vec<BackendAddress>,
+
+    /// C tor daemons [default: one for each CPU, at most 8]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::CTOR_DAEMONS_MAX))
+    )]
+    pub(crate) instances: Option<u16>,
+
+    /// For Debian's tor-instance-create and tor@.service, with a drop-in for each daemon
+    #[arg(long)]
+    pub(crate) debian: bool,
+
+    /// A file whose lines end every torrc
+    #[arg(long, value_name = "FILE")]
+    pub(crate) torrc_extra: Option<PathBuf>,
+}
 
 /// Runs `rustbalance ctor`. Exits with 0, with 1 after an error message, or with 78 if the
 /// configuration is wrong.
-pub fn run(args: &CtorArgs) -> ExitCode {
+pub(crate) fn run(args: &CtorArgs) -> ExitCode {
     let CtorSubcommand::Generate(args) = &args.command;
     match execute(args, &mut std::io::stdout().lock()) {
         Ok(()) => ExitCode::SUCCESS,

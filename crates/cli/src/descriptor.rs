@@ -8,16 +8,101 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::{Args, Subcommand};
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{
     FullStatus, Position, PublishedDescriptor, PublishedStatus, Share, Verification, VerifiedStatus,
 };
 
-use crate::args::{DescriptorArgs, DescriptorSubcommand, EXIT_FAILED, Target, VerifyArgs};
+use crate::args::{EXIT_FAILED, Target};
+use crate::limits;
 use crate::output::{TextTable, bytes, json, or_dash, show, show_and_judge, variant_name};
 
+/// Arguments of `descriptor`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance descriptor show\n  \
+        rustbalance descriptor verify main || mail -s 'look at the HSDirs' root\n  \
+        rustbalance descriptor verify --watch --every 600\n\n\
+        HSDirs are numbered: replica 1 or 2, position 1 to 4, of which clients ask the first \
+        three. \
+        --json names the relays as well.")]
+pub(crate) struct DescriptorArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub(crate) command: DescriptorSubcommand,
+}
+
+/// The subcommands of `descriptor`.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum DescriptorSubcommand {
+    /// Show what was published: period, revision, points of each instance, each HSDir's receipt
+    Show {
+        /// The service's name; every service by default
+        #[arg(value_name = "SERVICE")]
+        service: Option<String>,
+
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Fetch the descriptor from each responsible HSDir, and compare it with ours
+    Verify(VerifyArgs),
+}
+
+/// Arguments of `descriptor verify`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    after_help = "The running process asks every HSDir of every live period over Tor, which \
+        takes some seconds to three minutes.\n\n\
+        newest       our newest descriptor\n\
+        older        an older one of ours; it gets the newest again\n\
+        nothing      none; it gets the newest again\n\
+        foreign      one that is signed with the service's key and was not published here: other \
+        software still publishes the address, or the key was stolen\n\
+        unclaimed    the same, while a node of the cluster does not answer that may have published \
+        it\n\
+        unreadable   something that the key did not sign\n\
+        unreachable  it could not be asked\n\n\
+        Exit code 0 when every HSDir holds the newest, 1 when one does not. With --watch it goes \
+        on \
+        until it is interrupted, or RustBalance no longer answers."
+)]
+pub(crate) struct VerifyArgs {
+    /// The service's name; every service by default
+    #[arg(value_name = "SERVICE")]
+    pub(crate) service: Option<String>,
+
+    /// Print JSON; with --watch, one line for each check
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    /// Check repeatedly, with an ALARM line when an HSDir holds a foreign descriptor
+    #[arg(long)]
+    pub(crate) watch: bool,
+
+    /// With --watch: time between two checks
+    #[arg(
+        long = "every",
+        value_name = "SECONDS",
+        default_value_t = 600,
+        requires = "watch",
+        value_parser = clap::value_parser!(u64)
+            .range(limits::VERIFY_SECONDS_MIN..=limits::VERIFY_SECONDS_MAX)
+    )]
+    pub(crate) seconds: u64,
+
+    /// Which running service is meant.
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
 /// Runs `rustbalance descriptor`.
-pub fn run(args: &DescriptorArgs) -> ExitCode {
+pub(crate) fn run(args: &DescriptorArgs) -> ExitCode {
     match &args.command {
         DescriptorSubcommand::Show { service, json, target } => {
             show_published(service.as_deref(), *json, target)

@@ -4,8 +4,10 @@
 //! do. The last line reports what `rustbalance tune apply` would change. The command starts and
 //! writes nothing, and exits with 1 if any check fails.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::Args;
 use rustbalance_admin::client;
 use rustbalance_admin::status::NodeStatus;
 use rustbalance_config::{ConfigError, FullConfig, ServiceConfig, from_backends, workload};
@@ -19,9 +21,34 @@ use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_vault::Ending;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
-use crate::args::{DoctorArgs, EXIT_FAILED};
+use crate::args::EXIT_FAILED;
 use crate::output::{print_stdout, variant_name};
 use crate::{configuration, local_backends, package};
+
+/// The description at the top of `doctor --help`.
+pub(crate) const LONG: &str = "Look for what would go wrong on this machine: clock, cores, limits, \
+    memory locking, directories.\n\nSays what to do about each, and changes nothing.";
+
+/// Arguments of `doctor`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance doctor\n  \
+        rustbalance doctor --config rustbalance.toml --rate 500")]
+pub(crate) struct DoctorArgs {
+    /// Check this configuration's directories, keys and local backends too; root has the package's
+    /// by default
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The config.yaml of OnionBalance or GoBalance, as `run --onionbalance` takes it
+    #[arg(long, value_name = "CONFIG.yaml")]
+    pub(crate) onionbalance: Option<PathBuf>,
+    /// Print a JSON list of {"grade", "what", "text"} instead of lines
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Say which configuration can carry this rate, in Mbit/s
+    #[arg(long, value_name = "MBIT")]
+    pub(crate) rate: Option<u32>,
+}
 
 /// Runs `rustbalance doctor`.
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::{Args, Subcommand};
 use rustbalance_admin::SwapRequest;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::view::{flood_label, instance_label};
@@ -14,9 +15,60 @@ use rustbalance_admin::status::{
 };
 use rustbalance_types::clock;
 
-use crate::args::{EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target};
+use crate::args::{EXIT_FAILED, EXIT_USAGE, Target};
 use crate::limits;
 use crate::output::{TextTable, fail, json, or_dash, show, with_socket};
+
+/// Arguments of `hydra`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance hydra status\n  \
+        rustbalance hydra swap 2                  a standby takes the place of instance 2\n  \
+        rustbalance hydra swap 2 --service main   at this service alone\n\n\
+        Some instances can stand by ([hydra] standby): they have introduction points that no \
+        descriptor names. When another instance is flooded with introductions, a standby takes \
+        its place: new clients do not find the flooded points any more, and these close. No \
+        open stream is cut. With [hydra] mode = \"auto\" that happens by itself.\n\n\
+        swap waits until the HSDirs have the new descriptors. Exit code 0 on success, 1 with \
+        the reason when nothing was replaced, 64 where there is no such instance or service.")]
+pub(crate) struct HydraArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub(crate) command: HydraSubcommand,
+}
+
+/// The subcommands of `hydra`.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum HydraSubcommand {
+    /// Show which instances stand by, which are flooded, and which were replaced
+    Status {
+        /// Print JSON: for each service what the status document has below `hydra`
+        #[arg(long)]
+        json: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Replace a published instance with a standby
+    Swap(SwapArgs),
+}
+
+/// Arguments of `hydra swap`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct SwapArgs {
+    /// The instance's number, as `rustbalance status` shows it
+    #[arg(value_name = "INSTANCE")]
+    pub(crate) instance: u16,
+
+    /// Only for this service
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
+
+    /// Which running service is meant.
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
 
 /// Runs `rustbalance hydra`.
 pub(crate) fn run(args: &HydraArgs) -> ExitCode {

@@ -2,7 +2,7 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | [`args`] | arguments and help texts |
+//! | [`args`] | exit codes, and the arguments that several subcommands read |
 //! | [`run`], `process`, `signals`, `systemd` | run `rustbalance_node` as a daemon |
 //! | `passed` | file descriptors inherited from systemd, or from another RustBalance process |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
@@ -14,28 +14,28 @@
 //! | `target`, `procfs` | find the running process that a command addresses |
 //! | `package` | finds the package's configuration and state directories |
 //! | `service_user` | makes root the service's user before it works in the state directory |
-//! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
+//! | `status`, `turbo`, `top` and others | one subcommand each, with its arguments and its help |
 //!
 //! The exit codes are 0 (success), 1 (failure), 64 (wrong command line) and 78 (wrong
 //! configuration). The last two come from `sysexits.h`.
 
-pub mod admin;
+mod admin;
 mod admission;
 mod allocator;
 pub mod args;
-pub mod backend;
+mod backend;
 mod check;
-pub mod circuit;
+mod circuit;
 mod client;
 mod cluster;
-pub mod completions;
+mod completions;
 mod configuration;
-pub mod ctor;
-pub mod descriptor;
+mod ctor;
+mod descriptor;
 mod doctor;
 mod errors;
 mod event_log;
-pub mod events;
+mod events;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod generate;
@@ -46,11 +46,11 @@ mod journal;
 mod key;
 pub mod limits;
 mod local_backends;
-pub mod log;
+mod log;
 mod log_repeats;
 mod log_writer;
 mod logging;
-pub mod man;
+mod man;
 mod onionbalance;
 mod output;
 mod package;
@@ -67,30 +67,147 @@ mod service;
 mod service_user;
 mod signals;
 mod speed;
-pub mod status;
+mod status;
 mod systemd;
 mod target;
 #[cfg(feature = "top")]
-pub mod top;
-pub mod tune;
-pub mod turbo;
+mod top;
+mod tune;
+mod turbo;
 mod upgrade;
 mod vault;
 
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 pub use rustbalance_runtime::memory::refuse_huge_pages;
 
 pub use self::allocator::Allocator;
-use self::args::CliCommand;
+use self::args::EXIT_USAGE;
+
+/// One onion address on every core of a machine.
+#[derive(Debug, Parser)]
+#[command(
+    name = "rustbalance",
+    version,
+    about = "One onion address on every core of a machine",
+    long_about = "RustBalance puts a server behind one onion address that several Tor instances \
+                  carry, all in this process and one on each core.",
+    after_help = "Examples:\n  \
+        rustbalance run --backend 127.0.0.1:8080     a web server as an onion service, now\n  \
+        rustbalance run --hello                      without a server: a built-in page\n  \
+        rustbalance check --config rustbalance.toml  is the configuration right?\n  \
+        rustbalance run --config rustbalance.toml    run it\n  \
+        rustbalance status                           what it does\n  \
+        rustbalance top                              the same, live\n\n\
+        Exit codes: 0 done, 1 failed, 64 wrong command line, 78 wrong configuration.",
+    arg_required_else_help = true,
+    disable_help_subcommand = true
+)]
+struct Cli {
+    #[command(subcommand)]
+    command: CliCommand,
+}
+
+/// The subcommands. Each needs a place in [`GROUPS`].
+#[derive(Debug, Subcommand)]
+enum CliCommand {
+    /// Run the onion service until SIGTERM
+    #[command(long_about = args::RUN_LONG)]
+    Run(args::RunArgs),
+    /// Check a configuration and its keys; start and write nothing
+    #[command(long_about = check::LONG)]
+    Check(check::CheckArgs),
+    /// Check this machine for problems
+    #[command(long_about = doctor::LONG)]
+    Doctor(doctor::DoctorArgs),
+    /// Tune this machine: plan, apply, verify, roll back
+    #[command(long_about = tune::LONG)]
+    Tune(tune::TuneArgs),
+    /// Make, import or show a master key
+    Key(key::KeyArgs),
+    /// Convert a torrc, or another program's configuration
+    #[command(long_about = import::LONG)]
+    Import(import::ImportArgs),
+    /// Show the status of the running service
+    Status(status::StatusArgs),
+    /// Show the published descriptors, and what the HSDirs hold
+    Descriptor(descriptor::DescriptorArgs),
+    /// List, drain, disable or enable backends
+    Backend(backend::BackendArgs),
+    /// List the busiest circuits of clients; ban, prefer or close one
+    Circuit(circuit::CircuitArgs),
+    /// Admit fewer new clients for some time, when the application is under attack
+    Admission(admission::AdmissionArgs),
+    /// Turn Turbo on or off, or set the number of instances
+    Turbo(turbo::TurboArgs),
+    /// Replace a flooded instance with a standby
+    Hydra(hydra::HydraArgs),
+    /// Seal, lock, unlock or wipe keys
+    Vault(vault::VaultArgs),
+    /// Serve one address with several machines: create, join or leave a cluster
+    #[command(long_about = cluster::args::LONG)]
+    Cluster(cluster::args::ClusterArgs),
+    /// Watch instances, backends and links live
+    #[cfg(feature = "top")]
+    #[command(long_about = top::LONG)]
+    Top(top::TopArgs),
+    /// Show the newest lines of the log
+    Events(events::EventsArgs),
+    /// Show or change the log's level
+    Log(log::LogArgs),
+    /// Print the token for the dashboard and the API
+    Admin(admin::AdminArgs),
+    /// Write the classic stack: C tor daemons, OnionBalance, HAProxy
+    Ctor(ctor::CtorArgs),
+    /// Print the completions of a shell
+    Completions(completions::CompletionsArgs),
+    /// Write the manual pages
+    Man(man::ManArgs),
+    /// Authorize clients of a private service, remove them, list them
+    Client(client::ClientArgs),
+    /// Add a service to the running process, remove it, list them
+    Service(service::ServiceArgs),
+    /// Measure the circuit engine on this machine's cores
+    #[command(long_about = speed::LONG)]
+    Speed(speed::SpeedArgs),
+    /// Apply a changed configuration to the running service
+    #[command(long_about = reload::LONG)]
+    Reload(reload::ReloadArgs),
+    /// Replace the running process with the installed program, without a gap
+    #[command(long_about = upgrade::LONG)]
+    Upgrade(upgrade::UpgradeArgs),
+    /// Visit an onion service as a client, and show each step
+    #[command(long_about = probe::LONG)]
+    Probe(probe::ProbeArgs),
+}
+
+/// The headings of `rustbalance --help` with their commands, the daily ones first.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Daily", &["status", "top", "events", "check", "reload", "backend", "upgrade"]),
+    ("Set up", &["run", "doctor", "key", "import", "tune", "admin"]),
+    ("Find a fault", &["probe", "descriptor", "log"]),
+    ("Defend", &["circuit", "admission", "hydra", "vault", "client"]),
+    ("Grow", &["turbo", "cluster", "service", "speed"]),
+    ("Generate files", &["ctor", "completions", "man"]),
+];
+
+/// Returns the definition of the command line, with all its help.
+pub fn command() -> clap::Command {
+    args::help::complete(Cli::command(), GROUPS)
+}
 
 /// Parses the command line and runs its subcommand.
 pub fn main() -> ExitCode {
     let blocked_signals = signals::block();
-    let cli = match args::parse(std::env::args_os()) {
+    let cli = match command().try_get_matches().and_then(|found| Cli::from_arg_matches(&found)) {
         Ok(cli) => cli,
-        Err(code) => return ExitCode::from(code),
+        Err(error) => {
+            // If the output is closed, the exit code alone reports the error.
+            let _ = error.print();
+            return ExitCode::from(exit_code(&error));
+        }
     };
     if let Err(error) = process::no_core_dumps() {
         // Standard error may be closed; the exit code reports the failure as well.
@@ -121,8 +238,8 @@ pub fn main() -> ExitCode {
         CliCommand::Log(args) => log::run(&args),
         CliCommand::Admin(args) => admin::run(&args),
         CliCommand::Ctor(args) => ctor::run(&args),
-        CliCommand::Completions(args) => completions::run(&args),
-        CliCommand::Man(args) => man::run(&args),
+        CliCommand::Completions(args) => completions::run(&args, Cli::command()),
+        CliCommand::Man(args) => man::run(&args, command()),
         CliCommand::Client(args) => client::run(args),
         CliCommand::Service(args) => service::run(args),
         CliCommand::Speed(args) => speed::run(&args),
@@ -131,3 +248,15 @@ pub fn main() -> ExitCode {
         CliCommand::Probe(args) => probe::run(&args),
     }
 }
+
+/// Returns 0 for `--help` and `--version`, which clap reports as errors.
+fn exit_code(error: &clap::Error) -> u8 {
+    use clap::error::ErrorKind::{DisplayHelp, DisplayVersion};
+    match error.kind() {
+        DisplayHelp | DisplayVersion => 0,
+        _ => EXIT_USAGE,
+    }
+}
+
+#[cfg(test)]
+mod tests;

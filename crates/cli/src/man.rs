@@ -8,14 +8,26 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use clap::Command;
+use clap::{Args, Command};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::no_follow;
 
-use crate::args::{self, ManArgs};
 use crate::output::finish;
+
+/// Arguments of `man`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance man /usr/local/share/man/man1\n  \
+        man rustbalance-turbo\n\n\
+        One page for the program and one for each command, with exit codes, files and environment. \
+        Existing pages are overwritten.")]
+pub(crate) struct ManArgs {
+    /// An existing directory
+    #[arg(value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+}
 
 /// A term and its description.
 type Definition = (&'static str, &'static str);
@@ -68,16 +80,16 @@ const ENVIRONMENT: &[(&[&str], Definition)] = &[
 ];
 
 /// Runs `rustbalance man`.
-pub fn run(args: &ManArgs) -> ExitCode {
-    finish(write(&args.directory).map(drop))
+pub(crate) fn run(args: &ManArgs, root: clap::Command) -> ExitCode {
+    finish(write(root, &args.directory).map(drop))
 }
 
 /// Write every page; returns their paths.
 ///
 /// # Errors
 /// A message that names the page that could not be written.
-fn write(directory: &Path) -> Result<Vec<PathBuf>, String> {
-    let mut root = args::command().disable_help_subcommand(true);
+fn write(root: clap::Command, directory: &Path) -> Result<Vec<PathBuf>, String> {
+    let mut root = root.disable_help_subcommand(true);
     root.build();
     let mut paths = Vec::new();
     let mut commands = vec![(root, None)];
@@ -222,7 +234,7 @@ mod tests {
     #[test]
     fn pages_are_made_for_every_command_and_are_read_without_a_warning() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let pages = write(directory.path()).expect("the directory is writable");
+        let pages = write(crate::command(), directory.path()).expect("the directory is writable");
         let names: Vec<_> = pages.iter().filter_map(|path| path.file_name()?.to_str()).collect();
         for name in ["rustbalance.1", "rustbalance-turbo.1", "rustbalance-backend-drain.1"] {
             assert!(names.contains(&name), "{name} is not in {names:?}");
@@ -262,7 +274,7 @@ mod tests {
     #[test]
     fn a_page_has_examples_as_they_are_typed_and_its_own_environment() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        write(directory.path()).expect("the directory is writable");
+        write(crate::command(), directory.path()).expect("the directory is writable");
         let read = |name: &str| {
             let page = std::fs::read_to_string(directory.path().join(name)).expect("a page");
             page.replace("\\-", "-")

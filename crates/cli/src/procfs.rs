@@ -11,7 +11,13 @@ use clap::Parser as _;
 use nix::sys::signal::Signal;
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 
-use crate::args::{Cli, CliCommand, RunArgs};
+use crate::args::RunArgs;
+
+/// The command line of a process that runs a service.
+#[derive(clap::Parser)]
+enum RunLine {
+    Run(RunArgs),
+}
 
 /// A process id in our PID namespace; 0 for a process outside of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,9 +74,7 @@ impl ProcessId {
         let line = fs::read(self.proc_path("cmdline")).ok()?;
         let words = line.strip_suffix(&[0])?.split(|byte| *byte == 0);
         let words = words.map(|word| OsString::from(OsStr::from_bytes(word)));
-        let CliCommand::Run(mut args) = Cli::try_parse_from(words).ok()?.command else {
-            return None;
-        };
+        let RunLine::Run(mut args) = RunLine::try_parse_from(words).ok()?;
         let directory = fs::read_link(self.proc_path("cwd")).unwrap_or_default();
         let onionbalance = args.onionbalance.iter_mut().flatten();
         for path in args.config.iter_mut().chain(&mut args.state_dir).chain(onionbalance) {

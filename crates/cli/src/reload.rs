@@ -4,14 +4,35 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::Args;
 use rustbalance_admin::{ReloadAnswer, client};
 use rustbalance_config::{AdminConfig, FullConfig, ServiceConfig, restart};
 use rustbalance_node::{Changes, Notice, Running, binary};
 
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, ReloadArgs, RunArgs, Target};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs, Target};
 use crate::logging::{self, inform, warn};
 use crate::output::{fail, print_stdout, with_socket};
 use crate::{configuration, target};
+
+/// The description at the top of `reload --help`.
+pub(crate) const LONG: &str = "Apply a changed configuration to the running service.\n\n\
+    The process reads its file again, as at SIGHUP. The command prints what was applied, and what \
+    needs a restart. If the file is wrong, the service stays as it is, and the command prints each \
+    mistake and exits with 78.";
+
+/// Arguments of `reload`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance reload\n  \
+        rustbalance reload --config /etc/rustbalance/shop.toml")]
+pub(crate) struct ReloadArgs {
+    #[command(flatten)]
+    pub(crate) target: Target,
+
+    /// The state directory, if the process was started with --state-dir
+    #[arg(long, value_name = "DIR", conflicts_with = "socket")]
+    pub(crate) state_dir: Option<PathBuf>,
+}
 
 /// Runs `rustbalance reload`.
 pub(crate) fn run(args: &ReloadArgs) -> ExitCode {

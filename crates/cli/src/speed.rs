@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use clap::Args;
 use rustbalance_circuit::speed::{self, CipherBackend, Throughput};
 use rustbalance_host::cpus::{available_topology, quota_cpus};
 use rustbalance_onion::speed::{IntroductionCount, MeasuredService};
@@ -16,8 +17,22 @@ use rustbalance_runtime::pinning;
 use rustbalance_types::clock;
 use serde::Serialize;
 
-use crate::args::SpeedArgs;
 use crate::output::finish;
+
+/// The description at the top of `speed --help`.
+pub(crate) const LONG: &str = "Measure the circuit engine on this machine's cores.\n\n\
+    Sends data through circuits in memory on 1, 2, 4 ... all usable CPUs, for about eight seconds \
+    in all. Needs no configuration and no network. TLS, the kernel, backends and relays are left \
+    out, so a service is slower than these figures.";
+
+/// Arguments of `speed`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  rustbalance speed")]
+pub(crate) struct SpeedArgs {
+    /// Print a JSON object instead of a table
+    #[arg(long)]
+    pub(crate) json: bool,
+}
 
 /// The total duration of the throughput measurements. The introduction measurements then take the
 /// same time again.

@@ -4,21 +4,46 @@
 use std::process::ExitCode;
 use std::time::SystemTime;
 
+use clap::Args;
 use rustbalance_admin::client;
-use rustbalance_admin::status::questions;
 use rustbalance_admin::status::view::{
     ShownBackendState, addresses_text, age, engine_word, format_seconds, instance_label,
     service_label,
 };
-use rustbalance_admin::status::{BackendStatus, ClusterStatus, FullStatus, ServiceStatus};
+use rustbalance_admin::status::{
+    BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions,
+};
 use rustbalance_types::clock;
 
-use crate::args::StatusArgs;
+use crate::args::Target;
 use crate::limits;
 use crate::output::{TextTable, bytes, json, or_dash, show, show_and_judge, text_or_dash};
 
+/// Arguments of `status`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance status\n  \
+        rustbalance status --config rustbalance.toml --json\n  \
+        rustbalance status --ready                 for health probes: 0 once clients can come\n  \
+        rustbalance status --onionbalance config.yaml --config base.toml\n\n\
+        Without --config and --socket, the socket is admin.sock in the default state directory.")]
+pub(crate) struct StatusArgs {
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    /// Exit with 1 unless a new client can reach every service, and print only the services that
+    /// are not ready
+    #[arg(long, conflicts_with = "json")]
+    pub(crate) ready: bool,
+
+    /// Which running service is meant.
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
+
 /// Runs `rustbalance status`.
-pub fn run(args: &StatusArgs) -> ExitCode {
+pub(crate) fn run(args: &StatusArgs) -> ExitCode {
     if args.ready {
         return show_and_judge(
             &args.target,

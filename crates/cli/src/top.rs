@@ -23,6 +23,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_crossterm::crossterm::event::{self, KeyEventKind};
@@ -35,9 +36,43 @@ use self::palette::Palette;
 use self::poller::StatusPoller;
 use self::screen::Screen;
 use self::view::{LoopAction, TopEvent, View};
-use crate::args::TopArgs;
+use crate::args::Target;
 use crate::limits;
 use crate::output::{finish, print_stdout, with_socket};
+
+/// The description at the top of `top --help`.
+pub(crate) const LONG: &str = "Watch instances, backends and links live, with rates computed from \
+    two polls.\n\nPress ? for the keys. A backend can be drained and put back from here.";
+
+/// Arguments of `top`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance top\n  \
+        rustbalance top --config rustbalance.toml --every 5\n  \
+        rustbalance top --once | mail -s 'how it is' root\n\n\
+        Keys: q ends, ? shows all keys, Tab goes to the next table, s sorts by the next column, S \
+        reverses the order, / filters, d drains the selected backend, r gives it streams again. \
+        Both ask first.\n\n\
+        While the service restarts, top waits for it. Colours are left out where NO_COLOR is set \
+        or the terminal has none.")]
+pub(crate) struct TopArgs {
+    /// Print one screen as text, with every row, and exit
+    #[arg(long)]
+    pub(crate) once: bool,
+
+    /// The refresh interval
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u64).range(1..=limits::TOP_SECONDS_MAX)
+    )]
+    pub(crate) every: u64,
+
+    /// Which running service is meant.
+    #[command(flatten)]
+    pub(crate) target: Target,
+}
 
 /// How long the event loop waits for a key press before it checks for a new status sample.
 const KEY_TIMEOUT: Duration = Duration::from_millis(200);
@@ -50,7 +85,7 @@ const REDRAW_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const DEFAULT_WIDTH: u16 = 120;
 
 /// Runs `rustbalance top`.
-pub fn run(args: &TopArgs) -> ExitCode {
+pub(crate) fn run(args: &TopArgs) -> ExitCode {
     let interval = Duration::from_secs(args.every);
     let palette = Palette::from_environment(|name| std::env::var(name).ok());
     with_socket(&args.target, |socket| {

@@ -146,7 +146,7 @@ fn commands_and_flags_are_taken() {
             return Some(String::from_utf8_lossy(&helped.stderr).into_owned());
         }
         let is_help = words.iter().any(|word| ["-h", "--help", "-V", "--version"].contains(word));
-        let parser = rustbalance_cli::args::command();
+        let parser = rustbalance_cli::command();
         let matches = parser.try_get_matches_from(["rustbalance"].iter().chain(&words));
         matches.err().filter(|_| !is_help).map(|error| error.to_string())
     };

@@ -5,22 +5,13 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// The headings of `rustbalance --help` with their commands, the daily ones first.
-pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Daily", &["status", "top", "events", "check", "reload", "backend", "upgrade"]),
-    ("Set up", &["run", "doctor", "key", "import", "tune", "admin"]),
-    ("Find a fault", &["probe", "descriptor", "log"]),
-    ("Defend", &["circuit", "admission", "hydra", "vault", "client"]),
-    ("Grow", &["turbo", "cluster", "service", "speed"]),
-    ("Generate files", &["ctor", "completions", "man"]),
-];
-
-pub(super) fn complete(root: Command) -> Command {
+/// `groups` are the headings of `rustbalance --help`, with their commands.
+pub(crate) fn complete(root: Command, groups: &[(&str, &[&str])]) -> Command {
     let heading = *root.get_styles().get_header();
     let literal = *root.get_styles().get_literal();
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (title, names) in GROUPS {
+    for (title, names) in groups {
         // Writing to a `String` never fails.
         let _ = writeln!(template, "\n{heading}{title}:{heading:#}");
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {

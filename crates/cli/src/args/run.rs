@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use rustbalance_config::Overrides;
+use rustbalance_config::address::parse_backend_argument;
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_runtime::IoChoice;
 
-use super::backend::parse_backend_address;
 use crate::limits::INSTANCES_MAX;
 
 /// The description at the top of `run --help`.
-pub(super) const LONG: &str = "Run the onion service until SIGTERM or SIGINT.\n\n\
+pub(crate) const RUN_LONG: &str = "Run the onion service until SIGTERM or SIGINT.\n\n\
     Prints `ready` when clients can connect. The onion address is printed only at a terminal; \
     `rustbalance status` shows it too. The first SIGTERM lets open connections end and exits with \
     0; a second one exits at once.";
@@ -99,4 +99,9 @@ fn parse_io_choice(text: &str) -> Result<IoChoice, String> {
         "uring" => Ok(IoChoice::Uring),
         _ => Err("unknown I/O driver; write auto, uring or epoll".to_owned()),
     }
+}
+
+/// Parses the value of `--backend` in `run` and `ctor generate`. The error lists the valid forms.
+pub(crate) fn parse_backend_address(text: &str) -> Result<BackendAddress, String> {
+    parse_backend_argument(text).map_err(|error| error.to_string())
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rustbalance_vault::MasterKey;
 
 use super::check;
-use crate::args::CheckArgs;
+use crate::check::CheckArgs;
 
 /// A directory that only we can write to, as a key's has to be.
 fn directory() -> tempfile::TempDir {

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use anyhow::bail;
 use rustbalance_admin::status::FullStatus;
 
-use crate::args::{InitArgs, JoinArgs, Target};
+use crate::args::Target;
+use crate::cluster::args::{InitArgs, JoinArgs};
 
 const REFUSAL: &str = "this program was built without the feature `cluster`";
 

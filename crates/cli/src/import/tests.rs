@@ -7,7 +7,7 @@ use std::path::Path;
 use rustbalance_vault::MasterKey;
 
 use super::import;
-use crate::args::ImportSubcommand;
+use crate::import::ImportSubcommand;
 
 /// A directory that only we can write to, as a key's has to be.
 fn directory() -> tempfile::TempDir {

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::execute;
-use crate::args::{KeySubcommand, OpeningArgs, PublishedBy};
+use crate::key::{KeySubcommand, OpeningArgs, PublishedBy};
 
 fn directory() -> tempfile::TempDir {
     tempfile::Builder::new()

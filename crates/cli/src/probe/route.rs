@@ -16,7 +16,8 @@ use rustbalance_config::place::{SYSTEM_STATE_DIR, default_state_dir};
 use rustbalance_config::{FullConfig, from_backends, trust_group};
 use rustbalance_types::{bounded_file, socket_file};
 
-use crate::args::{ProbeArgs, Target};
+use crate::args::Target;
+use crate::probe::ProbeArgs;
 use crate::procfs::ProcessId;
 use crate::target::{TargetError, is_same_file, load_config, locate};
 use crate::{limits, package};

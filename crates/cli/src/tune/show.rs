@@ -4,8 +4,8 @@
 use rustbalance_host::tune::APPLY_COMMAND;
 use rustbalance_host::tune::plan::{PlanLine, TuneStep};
 
-use crate::args::TuneSubcommand;
 use crate::output::variant_name;
+use crate::tune::TuneSubcommand;
 
 /// Formats the lines as a JSON array of objects.
 pub(super) fn json(lines: &[PlanLine]) -> String {

@@ -17,7 +17,8 @@ use rustbalance_config::FullConfig;
 
 use super::config_file::ConfigFile;
 use super::installation::{Installation, check_listen, wait_for_node};
-use crate::args::{InitArgs, Target};
+use crate::args::Target;
+use crate::cluster::args::InitArgs;
 use crate::errors::error_text;
 use crate::output::print_stdout;
 use crate::target::is_same_file;

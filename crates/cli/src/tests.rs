@@ -3,10 +3,12 @@
 use clap::{CommandFactory, Parser};
 use rustbalance_runtime::IoChoice;
 
-use super::{
-    BackendSubcommand, Cli, CliCommand, DescriptorSubcommand, EXIT_USAGE, KeyArgs, KeySubcommand,
-    TurboSubcommand, exit_code,
-};
+use crate::args::EXIT_USAGE;
+use crate::backend::BackendSubcommand;
+use crate::descriptor::DescriptorSubcommand;
+use crate::key::{KeyArgs, KeySubcommand};
+use crate::turbo::TurboSubcommand;
+use crate::{Cli, CliCommand, exit_code};
 
 fn read(line: &str) -> Result<Cli, (u8, String)> {
     let words = std::iter::once("rustbalance").chain(line.split_whitespace());

@@ -10,11 +10,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use rustbalance_types::clock;
 
-use super::target::Target;
+use crate::args::Target;
 use crate::limits::CLUSTER_TICKET_SECONDS_MAX;
 
 /// The description at the top of `cluster --help`.
-pub(super) const LONG: &str = "Several machines serve one onion address, and any of them may die. \
+pub(crate) const LONG: &str = "Several machines serve one onion address, and any of them may die. \
     One of them publishes at a time, with the introduction points of all.\n\nEach machine has \
     [cluster] in its configuration, and the same services with the same keys. With --listen, \
     `init` and `join` write that configuration.";
@@ -25,7 +25,7 @@ const WITHOUT_FILE: [&str; 2] = ["socket", "onionbalance"];
 
 /// The keys that a ticket grants to the joining node.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Grant {
+pub(crate) enum Grant {
     /// No keys: the node has them already
     None,
     /// Credentials, which renew themselves: a thief of the node can publish for 30 days at most
@@ -36,7 +36,7 @@ pub enum Grant {
 
 /// The actions of `cluster roulette`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum RouletteSubcommand {
+pub(crate) enum RouletteSubcommand {
     /// Publish all nodes
     Off,
     /// Publish other nodes after each epoch (`epoch_s` in [cluster.roulette])
@@ -82,58 +82,58 @@ pub(crate) struct NodeArgs {
     /// Write the configuration, with this address for the other nodes. The file is that of
     /// --config, or else /etc/rustbalance/rustbalance.toml
     #[arg(long, value_name = "IP:PORT", conflicts_with_all = WITHOUT_FILE)]
-    pub listen: Option<SocketAddr>,
+    pub(crate) listen: Option<SocketAddr>,
 
     /// The address that the other nodes dial, if it differs from --listen, as behind NAT
     #[arg(long, value_name = "IP:PORT")]
     #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub advertise: Option<SocketAddr>,
+    pub(crate) advertise: Option<SocketAddr>,
 
     /// This node's name [default: the host's name]
     #[arg(long, requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
 }
 
 // The flags with which `cluster init` writes the configuration.
 #[derive(Debug, Default, Args)]
 pub(crate) struct InitArgs {
     #[command(flatten)]
-    pub node: NodeArgs,
+    pub(crate) node: NodeArgs,
 
     /// Whether a standby replaces a flooded node by itself [default: auto]
     #[arg(long, value_name = "MODE", value_parser = ["auto", "manual", "off"])]
     #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub hydra: Option<String>,
+    pub(crate) hydra: Option<String>,
 
     /// The number of standby nodes while Roulette is off [default: 1]
     #[arg(long, value_name = "N")]
     #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub standby: Option<u8>,
+    pub(crate) standby: Option<u8>,
 
     /// The number of nodes that Roulette publishes at a time [default: auto]
     #[arg(long, value_name = "N", value_parser = parse_draw)]
     #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub draw: Option<toml::Value>,
+    pub(crate) draw: Option<toml::Value>,
 
     /// The network between the nodes: wan for round trips above 50 ms [default: lan]
     #[arg(long, value_parser = ["lan", "wan"])]
     #[arg(requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub profile: Option<String>,
+    pub(crate) profile: Option<String>,
 }
 
 // The flags with which `cluster join` writes the configuration.
 #[derive(Debug, Default, Args)]
 pub(crate) struct JoinArgs {
     #[command(flatten)]
-    pub node: NodeArgs,
+    pub(crate) node: NodeArgs,
 
     /// Take the ticket's settings and backends without asking
     #[arg(long, requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub yes: bool,
+    pub(crate) yes: bool,
 
     /// Join a cluster in single onion mode, which reveals where this machine is
     #[arg(long, requires = "listen", conflicts_with_all = WITHOUT_FILE)]
-    pub location_is_public: bool,
+    pub(crate) location_is_public: bool,
 }
 
 /// Arguments of `cluster`.
@@ -152,7 +152,7 @@ pub(crate) struct JoinArgs {
 pub(crate) struct ClusterArgs {
     /// The subcommand.
     #[command(subcommand)]
-    pub command: ClusterSubcommand,
+    pub(crate) command: ClusterSubcommand,
 }
 
 /// The subcommands of `cluster`.
