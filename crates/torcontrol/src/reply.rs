@@ -7,6 +7,8 @@ use zeroize::Zeroizing;
 /// The lines of a reply, each with its CR LF. Wiped when dropped, since a reply may hold a key.
 pub(crate) struct ControlReply {
     pub(crate) text: Zeroizing<String>,
+    /// The code of the last line; `None` until that line is added.
+    pub(crate) code: Option<u16>,
     /// Whether the connection is closed after the reply.
     pub(crate) closes_connection: bool,
 }
@@ -16,7 +18,7 @@ impl ControlReply {
     /// leave a copy that is not wiped.
     pub(crate) fn with_capacity(capacity: usize) -> ControlReply {
         let text = Zeroizing::new(String::with_capacity(capacity));
-        ControlReply { text, closes_connection: false }
+        ControlReply { text, code: None, closes_connection: false }
     }
 
     pub(crate) fn empty() -> ControlReply {
@@ -59,6 +61,7 @@ impl ControlReply {
     /// Add the last line.
     pub(crate) fn end(mut self, code: u16, text: impl Display) -> ControlReply {
         self.push(code, ' ', text);
+        self.code = Some(code);
         self
     }
 

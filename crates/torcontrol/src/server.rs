@@ -286,7 +286,7 @@ impl<P: Controlled> ControlServer<P> {
             };
             // 515 is the code of a failed login.
             ending = reply.closes_connection.then(|| {
-                let has_failed = reply.text.starts_with("515");
+                let has_failed = reply.code == Some(515);
                 if has_failed { ConnectionEnd::FailedLogin } else { ConnectionEnd::Closed }
             });
             buffers.reply = Zeroizing::new(std::mem::take(&mut *reply.text).into_bytes());

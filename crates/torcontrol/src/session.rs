@@ -110,7 +110,7 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         }
         let reply = self.carry_out(&name, text).await.unwrap_or_else(|refusal| refusal);
         // The services may have been frozen after the check above, so that the command was refused.
-        if reply.text.starts_with("551") && must_wait() {
+        if reply.code == Some(551) && must_wait() {
             return None;
         }
         if name.starts_with('+') {
