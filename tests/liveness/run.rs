@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use rustbalance_admin::status::RouletteLevel;
 use rustbalance_admin::{ClusterCommand, ClusterGrant, SecretText};
 use rustbalance_onion::simulation::VisitOutcome;
+use rustbalance_status::RouletteLevel;
 use rustbalance_vault::MasterKey;
 use tempfile::TempDir;
 

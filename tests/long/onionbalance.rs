@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use rustbalance_admin::status::{HeldStatus, VerifiedStatus};
 use rustbalance_lab::client::{random_file, sha256};
 use rustbalance_lab::{Client, Frontend, Lab, LabOptions, OnionService, Size, wait_until};
+use rustbalance_status::hsdirs::{HeldStatus, VerifiedStatus};
 use rustbalance_types::clock;
 use serde_json::Value;
 use support::drop_in::{DropIn, told};

@@ -1,7 +1,7 @@
 //! A program locks, unlocks and wipes the sealed keys of its running services.
 
 use rustbalance::{Error, ErrorKind, FullConfig, Launch, MasterKey, Passphrase, Running};
-use rustbalance_admin::status::KeysState::{self, Locked, Open};
+use rustbalance_status::KeysState::{self, Locked, Open};
 use rustbalance_vault::file;
 use rustbalance_vault::sealed::{SealTo, seal_at_cost};
 use support::program::{NO_NETWORK, Place};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use rustbalance_admin::client;
-use rustbalance_admin::status::PublishedDescriptor;
+use rustbalance_status::hsdirs::PublishedDescriptor;
 
 /// Of how many instances each descriptor of the first service has points, as the process with this
 /// admin socket says; `None` while that differs, or some HSDir has an older descriptor. A

@@ -16,6 +16,8 @@ mod services;
 mod vault;
 
 use futures::future::BoxFuture;
+use rustbalance_status::hsdirs::{PublishedStatus, VerifiedStatus};
+use rustbalance_status::{EventStatus, FullStatus, TurboStatus};
 use rustbalance_types::probe_report::ProbeReport;
 use rustbalance_types::secret::SecretBytes;
 use serde::{Deserialize, Serialize};
@@ -29,7 +31,6 @@ pub use self::error::{AdminError, AdminErrorKind};
 pub use self::forwarded::{DrainCommand, Revocation};
 pub use self::services::{AddRequest, InheritedService, ListedService};
 pub use self::vault::{SealAnswer, VaultAnswer, VaultCommand};
-use crate::status::{EventStatus, FullStatus, PublishedStatus, TurboStatus, VerifiedStatus};
 use crate::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission};
 use crate::{BackendCommand, CircuitId, SecretText, Verdict};
 

@@ -9,18 +9,13 @@
 //! | OnionBalance's monitoring tools | the module `onionbalance`, which has its own socket |
 //!
 //! These modules need the Cargo feature `admin`. They reach the running process through the trait
-//! [`Administered`], which the crate `rustbalance-node` implements. The commands and the types in
-//! [`status`] are plain data, which the control port and the library use without the feature.
+//! [`Administered`], which the crate `rustbalance-node` implements. The commands are plain data,
+//! which the control port and the library use without the feature.
 
 mod command;
 pub mod limits;
 #[cfg(feature = "admin")]
 mod serving;
-/// The status.
-pub mod status {
-    pub use rustbalance_status::hsdirs::*;
-    pub use rustbalance_status::*;
-}
 pub mod traffic;
 
 pub use self::command::*;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-pub use rustbalance_status::AdmissionLimits;
+use rustbalance_status::AdmissionLimits;
 use serde::{Deserialize, Serialize};
 
 use crate::{CircuitId, Verdict};

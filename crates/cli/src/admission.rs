@@ -6,8 +6,9 @@ use clap::{Args, Subcommand, value_parser};
 use rustbalance_admin::limits::{
     TIGHTENING_EFFORT_MAX, TIGHTENING_RATE_MAX, TIGHTENING_SECONDS_MAX,
 };
-use rustbalance_admin::status::view::tightening_text;
-use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, ServiceAdmission};
+use rustbalance_admin::traffic::{AdmissionRequest, ServiceAdmission};
+use rustbalance_status::AdmissionLimits;
+use rustbalance_status::view::tightening_text;
 
 use crate::args::Target;
 use crate::output::show;

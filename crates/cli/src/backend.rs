@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use rustbalance_admin::status::FullStatus;
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
+use rustbalance_status::FullStatus;
 use serde_json::Value;
 
 use crate::args::Target;

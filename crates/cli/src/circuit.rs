@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use rustbalance_admin::limits::{LISTED_CIRCUITS_DEFAULT, LISTED_CIRCUITS_MAX};
-use rustbalance_admin::status::view::format_seconds;
 use rustbalance_admin::traffic::{BAN_TIME, BusyCircuit};
 use rustbalance_admin::{Verdict, VerdictRequest, client};
+use rustbalance_status::view::format_seconds;
 use rustbalance_types::stream::CircuitId;
 
 use crate::args::Target;

@@ -17,12 +17,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use rustbalance_admin::status::view::{node_flood_label, node_label};
-use rustbalance_admin::status::{
+use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
+use rustbalance_status::view::{node_flood_label, node_label};
+use rustbalance_status::{
     ClusterStatus, FullStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus,
     RouletteLevel, RouletteState, RouletteStatus,
 };
-use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 
 use self::args::{ClusterArgs, ClusterSubcommand, Grant, InitArgs, JoinArgs, RouletteSubcommand};
 use crate::args::{EXIT_FAILED, EXIT_USAGE, Target};

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::{
-    FullStatus, Position, PublishedDescriptor, PublishedStatus, Share, Verification, VerifiedStatus,
+use rustbalance_status::FullStatus;
+use rustbalance_status::hsdirs::{
+    Position, PublishedDescriptor, PublishedStatus, Share, Verification, VerifiedStatus,
 };
 
 use crate::args::{EXIT_FAILED, Target};
@@ -286,7 +287,8 @@ fn format_summary(service: &VerifiedStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_admin::status::{PublishedStatus, VerifiedStatus};
+
+    use rustbalance_status::hsdirs::{PublishedStatus, VerifiedStatus};
 
     use super::{format_published, format_summary, format_verified, is_good};
 

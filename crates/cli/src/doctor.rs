@@ -9,7 +9,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use rustbalance_admin::client;
-use rustbalance_admin::status::NodeStatus;
 use rustbalance_config::{ConfigError, FullConfig, ServiceConfig, from_backends, workload};
 use rustbalance_host::doctor::{Finding, Grade, capacity, finding, guards, machine};
 use rustbalance_host::{sizing, tune};
@@ -17,6 +16,7 @@ use rustbalance_node::capacity::configured_plan;
 use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
+use rustbalance_status::NodeStatus;
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_vault::Ending;
 use rustbalance_vault::unlock::{Found, Unlocker};

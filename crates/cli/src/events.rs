@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::EventStatus;
+use rustbalance_status::EventStatus;
 
 use crate::args::Target;
 use crate::limits;
@@ -163,7 +163,8 @@ fn format_event(event: &EventStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_admin::status::EventStatus;
+
+    use rustbalance_status::EventStatus;
 
     use super::{EventCursor, format_event};
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use rustbalance_admin::SwapRequest;
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::view::{flood_label, instance_label};
-use rustbalance_admin::status::{
+use rustbalance_status::view::{flood_label, instance_label};
+use rustbalance_status::{
     FullStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceStatus, ServiceStatus,
 };
 use rustbalance_types::clock;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::AskError;
-use rustbalance_admin::status::view::format_bytes;
-pub(crate) use rustbalance_admin::status::view::variant_name;
+use rustbalance_status::view::format_bytes;
+pub(crate) use rustbalance_status::view::variant_name;
 
 use crate::args::{EXIT_FAILED, Target};
 use crate::target::socket;

@@ -6,13 +6,11 @@ use std::time::SystemTime;
 
 use clap::Args;
 use rustbalance_admin::client;
-use rustbalance_admin::status::view::{
+use rustbalance_status::view::{
     ShownBackendState, addresses_text, age, engine_word, format_seconds, instance_label,
     service_label,
 };
-use rustbalance_admin::status::{
-    BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions,
-};
+use rustbalance_status::{BackendStatus, ClusterStatus, FullStatus, ServiceStatus, questions};
 use rustbalance_types::clock;
 
 use crate::args::Target;

@@ -16,8 +16,8 @@
 
 use std::time::Duration;
 
-use rustbalance_admin::status::{KeysState, ServiceStatus};
 use rustbalance_node::{Progress, Running, binary};
+use rustbalance_status::{KeysState, ServiceStatus};
 use rustbalance_types::redact::scrub;
 use sd_notify::NotifyState;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use rustbalance_admin::TurboCommand;
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::{ChosenBy, TurboStatus};
+use rustbalance_status::{ChosenBy, TurboStatus};
 use rustbalance_types::clock;
 
 use crate::args::Target;
@@ -266,7 +266,7 @@ mod tests {
     use std::time::Duration;
 
     use rustbalance_admin::client::AskError;
-    use rustbalance_admin::status::{ChosenBy, TurboStatus};
+    use rustbalance_status::{ChosenBy, TurboStatus};
     use rustbalance_types::clock;
 
     use super::{TurboWait, format_status};

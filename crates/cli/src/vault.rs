@@ -11,10 +11,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::{KeyOnDisk, VaultStatus};
 use rustbalance_admin::{
     ClusterVaultAnswer, ClusterVaultCommand, SecretText, VaultAnswer, VaultCommand,
 };
+use rustbalance_status::{KeyOnDisk, VaultStatus};
 
 use crate::args::{EXIT_FAILED, Target};
 use crate::output::{
@@ -266,7 +266,8 @@ fn format_table(services: &[KeysRow<'_>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use rustbalance_admin::status::VaultStatus;
+
+    use rustbalance_status::VaultStatus;
 
     use super::{KeysRow, format_table};
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustbalance_policy::roulette::RouletteLevel;
+use rustbalance_status::RouletteLevel;
 use rustbalance_types::clock;
 use tokio::sync::{mpsc, oneshot, watch};
 

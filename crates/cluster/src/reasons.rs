@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_policy::roulette::{Pool, RouletteLevel, Rules, Selection};
-use rustbalance_status::{SelectionEventKind, SelectionReason};
+use rustbalance_policy::roulette::{Pool, Rules, Selection};
+use rustbalance_status::{RouletteLevel, SelectionEventKind, SelectionReason};
 
 use crate::changes::SelectionChange;
 use crate::command::{MemberId, Name32};

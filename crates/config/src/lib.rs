@@ -45,7 +45,7 @@ mod workload;
 #[cfg(test)]
 mod tests;
 
-pub use rustbalance_policy::hydra::{HydraConfig, HydraMode};
+pub use rustbalance_policy::hydra::HydraConfig;
 pub use rustbalance_types::config_error as problem;
 
 pub use self::checked::{Overrides, check_added, from_backends, password_problems, with_overrides};

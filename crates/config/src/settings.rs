@@ -12,9 +12,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustbalance_policy::hydra::HydraMode;
 use rustbalance_proxy::config::{BackendAddress, OverLimit};
-use rustbalance_status::RouletteLevel;
+use rustbalance_status::{HydraMode, RouletteLevel};
 use rustbalance_torcontrol::HashedPassword;
 use rustbalance_vault::config::Unlock;
 

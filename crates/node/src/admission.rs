@@ -7,10 +7,11 @@ use std::time::Duration;
 use rustbalance_admin::limits::{
     TIGHTENING_EFFORT_MAX, TIGHTENING_RATE_MAX, TIGHTENING_SECONDS_MAX,
 };
-use rustbalance_admin::status::view::tightening_text;
-use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest, ServiceAdmission};
+use rustbalance_admin::traffic::{AdmissionRequest, ServiceAdmission};
 use rustbalance_admin::{AdminError, AdminErrorKind};
 use rustbalance_onion::Tightening;
+use rustbalance_status::AdmissionLimits;
+use rustbalance_status::view::tightening_text;
 use rustbalance_types::clock;
 
 use crate::change_lock::ChangeLock;

@@ -9,7 +9,7 @@ use rustbalance_admin::{
 };
 use rustbalance_config::{FullConfig, ServiceConfig};
 use rustbalance_onion::service::clients::{ClientList, ClientsError};
-use rustbalance_onion::status::Engine;
+use rustbalance_status::Engine;
 use rustbalance_vault::client_keys::{read_directory, read_private};
 
 use crate::change_lock::ChangeLock;

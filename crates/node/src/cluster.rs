@@ -23,7 +23,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
 use rustbalance_cluster::files::identity;
 use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
 use rustbalance_cluster::member::Host;
@@ -38,6 +37,7 @@ use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_runtime as runtime;
+use rustbalance_status::{ClusterStatus, RouletteStatus};
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use tokio::runtime::Builder;

@@ -17,11 +17,12 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_admin::status::{EventStatus, FullStatus, PublishedStatus};
 use rustbalance_admin::{
     AdminCommand, AdminError, AdminErrorKind, Administered, ClientsAnswer, ClientsCommand,
     ClusterAnswer, ClusterCommand,
 };
+use rustbalance_status::hsdirs::PublishedStatus;
+use rustbalance_status::{EventStatus, FullStatus};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused};
 

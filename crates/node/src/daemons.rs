@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use rustbalance_admin::status::DaemonStatus;
 use rustbalance_config::{CtorConfig, FullConfig, torrc_lines};
 use rustbalance_ctor::{
     self as ctor, Carried, DaemonReport, DaemonSettings, HiddenPort, HiddenService, daemon,
@@ -29,6 +28,7 @@ use rustbalance_onion::status::ExternalState;
 use rustbalance_onion::{ExternalInstance, ManagedError, ManagedPoints, ManagedReader};
 use rustbalance_proxy::config::{BackendAddress, ListenConfig, OverLimit};
 use rustbalance_proxy::listener::CloseCircuit;
+use rustbalance_status::DaemonStatus;
 use rustbalance_tor::TorStack;
 use rustbalance_types::bounded_file::read_text;
 use tokio::sync::watch;

@@ -14,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_admin::status::{FullStatus, RouletteLevel};
+use rustbalance_status::{FullStatus, RouletteLevel};
 use rustbalance_types::sync::Mutex;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
@@ -140,7 +140,7 @@ impl EventSource {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use rustbalance_admin::status::NodeState;
+    use rustbalance_status::NodeState;
 
     use super::{Arc, EVENTS_WAITING_MAX, Event, EventChannel, EventSource, EventStates, Events};
 

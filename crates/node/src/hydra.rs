@@ -13,9 +13,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-use rustbalance_admin::status::{HydraState, HydraStatus};
 use rustbalance_admin::{AdminError, AdminErrorKind, SwapAnswer, SwapRequest};
-use rustbalance_config::{HydraConfig, HydraMode};
+use rustbalance_config::HydraConfig;
 use rustbalance_onion::Instances;
 use rustbalance_onion::instance_table::LocalInstance;
 use rustbalance_onion::status::LiveDescriptor;
@@ -23,6 +22,7 @@ use rustbalance_policy::hydra::detector::{Counts, Detector};
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::hydra::swaps::{LocalSnapshot, Refused, Swaps, UpdatedHsDirs};
 use rustbalance_runtime::{self as runtime, CoreId};
+use rustbalance_status::{HydraMode, HydraState, HydraStatus};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::role::Role;

@@ -22,12 +22,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use rustbalance_admin::status::MemoryStatus;
 use rustbalance_onion::Service;
 use rustbalance_onion::service::eviction;
 use rustbalance_proxy::buffers;
 use rustbalance_runtime::socket_memory::SocketMemory;
 use rustbalance_runtime::{memory, sleep, sleep_aligned};
+use rustbalance_status::MemoryStatus;
 use rustbalance_tor::QueueQuota;
 use rustbalance_types::clock;
 use rustbalance_types::overload::{self, Overload, Shortage};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
 use rustbalance_admin::{AdminError, AdminErrorKind, ClusterAnswer, ClusterCommand};
 use rustbalance_config::ClusterConfig;
 use rustbalance_onion::intro_point::authentication::EstablishShared;
 use rustbalance_onion::publish::fence::Fence;
+use rustbalance_status::{ClusterStatus, RouletteStatus};
 
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;

@@ -2,7 +2,8 @@
 //! life cycle sets the fields about an upgrade.
 
 use futures::FutureExt as _;
-use rustbalance_onion::status::{PublisherStatus, ServiceState};
+use rustbalance_onion::status::PublisherStatus;
+use rustbalance_status::ServiceState;
 use tokio::sync::watch;
 
 use crate::wiring::Components;

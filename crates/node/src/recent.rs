@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_admin::status::failures::{instance_failures, service_failures, service_refusals};
-use rustbalance_admin::status::view::guard_links;
-use rustbalance_admin::status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
+use rustbalance_status::failures::{instance_failures, service_failures, service_refusals};
+use rustbalance_status::view::guard_links;
+use rustbalance_status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_types::clock;
 use rustbalance_types::histogram::Percentiles;
 use rustbalance_types::sync::Mutex;
@@ -234,7 +234,7 @@ fn summary(increase: &CounterSample) -> RecentStatus {
 mod tests {
     use std::time::Duration;
 
-    use rustbalance_admin::status::FullStatus;
+    use rustbalance_status::FullStatus;
     use rustbalance_types::clock;
     use serde_json::json;
 

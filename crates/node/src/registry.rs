@@ -21,7 +21,7 @@ use rustbalance_onion::config::RemoteConfig;
 pub use rustbalance_onion::publish::revision::revisions_file;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
 use rustbalance_onion::service::permit::Reason;
-use rustbalance_onion::status::{Engine, PublisherStatus};
+use rustbalance_onion::status::PublisherStatus;
 use rustbalance_onion::{
     ExternalConfig, ExternalInstance, FileMask, Instances, IntroInstances, Service, ServiceSettings,
 };
@@ -30,6 +30,7 @@ use rustbalance_policy::serving::ServingState;
 use rustbalance_proxy::ServiceProxy;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
+use rustbalance_status::Engine;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::stream::{CircuitId, OpenOnion};
 use rustbalance_types::sync::Mutex;

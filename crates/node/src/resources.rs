@@ -3,8 +3,8 @@
 use rustbalance_config::{FullConfig, workload};
 use rustbalance_host::cpus::Plan;
 use rustbalance_host::sizing::{self, TurboOptions};
-use rustbalance_onion::status::Engine;
 use rustbalance_runtime::{Io, IoChoice, driver, memory, pinning};
+use rustbalance_status::Engine;
 use rustbalance_tor::ArtiSettings;
 
 use crate::daemons::DaemonOptions;

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use crate::admission;
 use crate::circuits;
-use rustbalance_admin::status::{FullStatus, TurboStatus};
-use rustbalance_admin::traffic::{AdmissionLimits, AdmissionRequest};
+use rustbalance_admin::traffic::AdmissionRequest;
 use rustbalance_admin::{AdminCommand, Responder, TurboCommand};
 use rustbalance_config::{FullConfig, restart};
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;
+use rustbalance_status::{AdmissionLimits, FullStatus, TurboStatus};
 use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;

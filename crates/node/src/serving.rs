@@ -19,10 +19,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_onion::service::permit::Reason;
-use rustbalance_onion::status::{Engine, PublisherStatus, ServiceState};
+use rustbalance_onion::status::PublisherStatus;
 use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
 use rustbalance_proxy::BackendAvailability;
-use rustbalance_status::ServingStep;
+use rustbalance_status::{Engine, ServiceState, ServingStep};
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_types::clock;
 use rustbalance_types::overload::Overload;

@@ -15,18 +15,17 @@ use crate::bootstrap::Bootstrap;
 use crate::cores::Cores;
 use crate::registry::ServiceShared;
 use crate::stacks::Stacks;
-use rustbalance_admin::status::{
-    ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus, DiskStatus,
-    FullStatus, LookUpsStatus, ServiceStatus, ServingStatus, VaultStatus, VerificationStatus,
-};
 use rustbalance_link::group::SpawnKind;
 use rustbalance_link::trusted_time::{self, ClockError};
 use rustbalance_onion::service::clients::auth_lines;
-use rustbalance_onion::status::{
-    HeldState, KeysState, KeysStatus, LiveDescriptor, PublisherStatus, ServiceState,
-};
+use rustbalance_onion::status::{KeysStatus, LiveDescriptor, PublisherStatus};
 use rustbalance_runtime::{CoreHandle, LookUpCounts, net};
-use rustbalance_status::NetworkStatus;
+use rustbalance_status::hsdirs::HeldState;
+use rustbalance_status::{
+    ClientsStatus, ClusterStatus, ConsensusStatus, CoreStatus, DescriptorStatus, DiskStatus,
+    FullStatus, KeysState, LookUpsStatus, NetworkStatus, ServiceState, ServiceStatus,
+    ServingStatus, VaultStatus, VerificationStatus,
+};
 use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::ConsensusTimes;
 use rustbalance_tor::stack::native;

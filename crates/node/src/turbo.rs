@@ -16,15 +16,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustbalance_admin::status::{ChosenBy, TurboStatus};
 use rustbalance_admin::{AdminError, AdminErrorKind, TurboCommand};
 use rustbalance_host::sizing::TurboOptions;
 use rustbalance_host::sizing::choice::{self, TurboSetting};
 use rustbalance_onion::service::eviction::close_idle;
-use rustbalance_onion::status::{Engine, LiveDescriptor};
+use rustbalance_onion::status::LiveDescriptor;
 use rustbalance_onion::{ExternalInstance, InstanceEntry, Instances, InstancesError};
 use rustbalance_policy::turbo::{InstanceSnapshot, TurboStep};
 use rustbalance_runtime as runtime;
+use rustbalance_status::{ChosenBy, Engine, TurboStatus};
 use rustbalance_types::clock;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::role::Role;

@@ -18,7 +18,7 @@ pub mod swaps;
 
 use std::time::Duration;
 
-pub use rustbalance_status::{HydraMode, HydraState};
+use rustbalance_status::HydraMode;
 
 use crate::limits;
 

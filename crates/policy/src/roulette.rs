@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::{CryptoRng, RngExt as _};
-pub use rustbalance_status::RouletteLevel;
+use rustbalance_status::RouletteLevel;
 use rustbalance_types::allowance::Allowance;
 use rustbalance_types::name32::Name32;
 use serde::{Deserialize, Serialize};

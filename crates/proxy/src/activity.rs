@@ -18,13 +18,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime::time;
+use rustbalance_status::{AnswersStatus, BackendStatus};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::histogram::Histogram;
 use rustbalance_types::sync::Mutex;
 
 use crate::ending::Cut;
 use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS, CHECK_OVERDUE_MS_MAX};
-use crate::status::{AnswersStatus, BackendStatus};
 
 /// Counts the answers of all backends of one service, and of the built-in page. The counts remain
 /// when a reload removes a backend.

@@ -9,6 +9,7 @@ use std::sync::{Arc, RwLockReadGuard};
 use std::time::Duration;
 
 use rustbalance_runtime::{self as runtime, net, time};
+use rustbalance_status::{BackendState, BackendStatus};
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::stream::{Apart, CircuitId};
 use rustbalance_types::sync::RwLock;
@@ -21,7 +22,7 @@ use crate::limits::NAME_ADDRESSES_MAX;
 use crate::queue::Queue;
 use crate::reach::{BackendPath, Reach, SocketKind};
 use crate::select::stable_hash;
-use crate::status::{BackendCommand, BackendState, BackendStatus};
+use crate::status::BackendCommand;
 
 /// Why connecting to a backend failed.
 #[derive(Debug, thiserror::Error)]

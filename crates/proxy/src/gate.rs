@@ -26,12 +26,13 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use rustbalance_runtime::time;
+use rustbalance_status::CircuitsStatus;
 use rustbalance_types::stream::CircuitId;
 use rustbalance_types::sync::{Mutex, RwLock};
 
 use crate::config::{CircuitLimits, OverLimit, Rate};
 use crate::limits;
-use crate::status::{CircuitsStatus, Verdict};
+use crate::status::Verdict;
 
 /// Microseconds since the first call; never 0.
 fn now_us() -> u64 {

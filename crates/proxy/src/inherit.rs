@@ -1,10 +1,12 @@
 //! Gives a backend the state that it has in the old process of an upgrade. The source is that
 //! process's status.
 
+use rustbalance_status::{BackendState, BackendStatus};
+
 use crate::ServiceProxy;
 use crate::check_record::CheckVerdict;
 use crate::endpoint::CheckRule;
-use crate::status::{BackendCommand, BackendState, BackendStatus};
+use crate::status::BackendCommand;
 
 impl ServiceProxy {
     /// Takes over the operator's command to a backend, and the verdict of its checks. The addresses

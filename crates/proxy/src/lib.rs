@@ -79,6 +79,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use rustbalance_runtime::{net, time};
+use rustbalance_status::{AnswersStatus, BackendStatus, CircuitsStatus};
 use rustbalance_types::counters::{InstanceCounters, OpenGuard};
 use rustbalance_types::stream::{Apart, CircuitId, EndReason, IncomingStream, Party};
 use rustbalance_types::sync::RwLock;
@@ -99,7 +100,7 @@ use self::port::{Choice, Port, StreamNeeds};
 use self::queue::{QueueEntry, QueueLane};
 use self::reach::{Reach, SocketKind};
 pub use self::settings::ProxySettings;
-use self::status::{AnswersStatus, BackendCommand, BackendStatus, CircuitsStatus};
+use self::status::BackendCommand;
 use crate::buffers::Buffer;
 
 /// The proxy of one service: its ports, their backends, and the limits of its circuits.

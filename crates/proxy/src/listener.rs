@@ -34,6 +34,7 @@ use rustbalance_runtime::limits::SPLICED_UNSENT_BYTES_MAX;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_runtime::unsent::limit_unsent;
 use rustbalance_runtime::{self as runtime, ring};
+use rustbalance_status::ListenStatus;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::socket_file::{self, SocketFile};
@@ -53,7 +54,6 @@ use crate::delivery::reset_on_close;
 use crate::passed::PassedSockets;
 use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFields};
 use crate::reach::SocketKind;
-use crate::status::ListenStatus;
 use crate::{ServiceProxy, limits};
 
 /// Looks up the proxy of a service by name; a reload may replace the proxy. Returns `None` if new

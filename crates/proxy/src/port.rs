@@ -17,6 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rustbalance_status::BackendStatus;
 use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
@@ -29,7 +30,7 @@ use crate::limits::{BACKEND_RESERVE_DIVISOR, BACKENDS_PER_PORT_MAX};
 use crate::proxy_protocol;
 use crate::queue::{Queue, QueueLane};
 use crate::select::{BackendSet, Selector, stable_hash};
-use crate::status::{BackendCommand, BackendStatus};
+use crate::status::BackendCommand;
 
 /// A backend's shared state, and its settings at this port.
 #[derive(Debug)]

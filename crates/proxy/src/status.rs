@@ -1,8 +1,5 @@
 //! The types with which an operator steers backends and circuits.
 
-pub use rustbalance_status::{
-    AnswersStatus, BackendState, BackendStatus, CircuitsStatus, CutsStatus, ListenStatus,
-};
 use serde::{Deserialize, Serialize};
 
 /// What an operator wants of a backend.

@@ -20,8 +20,9 @@ mod process;
 use std::path::Path;
 
 use rustbalance_admin::metrics;
-use rustbalance_admin::status::{EventStatus, FullStatus, PublishedStatus, VerifiedStatus};
 use rustbalance_lab::repository;
+use rustbalance_status::hsdirs::{PublishedStatus, VerifiedStatus};
+use rustbalance_status::{EventStatus, FullStatus};
 use rustbalance_types::whole_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

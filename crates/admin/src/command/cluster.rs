@@ -1,8 +1,9 @@
 //! The commands about a cluster's members and about the keys of all its nodes, and their answers.
 
+use rustbalance_status::RouletteLevel;
 use serde::{Deserialize, Serialize};
 
-use crate::{SecretText, status};
+use crate::SecretText;
 
 /// A command about the cluster.
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,7 +48,7 @@ pub enum ClusterCommand {
     /// Set how often Roulette draws the published nodes.
     Roulette {
         /// The level.
-        level: status::RouletteLevel,
+        level: RouletteLevel,
     },
 }
 

@@ -8,6 +8,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustbalance_status::hsdirs::{PublishedStatus, VerifiedStatus};
+use rustbalance_status::{EventStatus, FullStatus, TurboStatus};
 use rustbalance_types::probe_report::ProbeReport;
 use rustbalance_types::secret::SecretBytes;
 use serde::Serialize;
@@ -16,7 +18,6 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::request_line::{RemoveRequest, RequestLine, encode};
-use crate::status::{EventStatus, FullStatus, PublishedStatus, TurboStatus, VerifiedStatus};
 use crate::traffic::BusyCircuit;
 use crate::{
     AddRequest, CircuitId, InheritedService, ListedService, ReloadAnswer, SealAnswer, SecretText,

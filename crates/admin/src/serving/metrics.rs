@@ -26,9 +26,9 @@ use std::fmt;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
 use prometheus_client::registry::Registry;
+use rustbalance_status::FullStatus;
 
 use self::family::Family;
-use crate::status::FullStatus;
 
 /// The prefix of every metric's name.
 const PREFIX: &str = "rustbalance";

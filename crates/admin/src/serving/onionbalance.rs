@@ -9,6 +9,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use rustbalance_status::{DescriptorStatus, FullStatus, InstanceStatus, ServiceStatus};
 use serde::Serialize;
 use serde_json::ser::Formatter;
 use tokio::io::AsyncWriteExt as _;
@@ -19,7 +20,6 @@ use super::server::{SocketRole, serve_socket};
 use super::{BindError, PathState};
 use crate::Administered;
 use crate::limits;
-use crate::status::{DescriptorStatus, FullStatus, InstanceStatus, ServiceStatus};
 
 /// The whole answer. The fields of this file's types are in alphabetical order, as OnionBalance
 /// sorts them.

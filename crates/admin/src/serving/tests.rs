@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_proxy::status::BackendCommand;
+use rustbalance_status::FullStatus;
 use rustbalance_types::clock;
 use serde_json::json;
 
@@ -18,7 +19,6 @@ pub(super) use self::process::SampleProcess;
 use super::client::{self, AskError};
 use super::upgrade::tests::Old;
 use super::{BindError, BindFailure, PathState};
-use crate::status::FullStatus;
 use crate::{
     BackendRequest, CircuitId, ClusterCommand, SecretText, TurboCommand, VaultCommand, Verdict,
     VerdictRequest, limits,

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::bail;
-use rustbalance_admin::status::FullStatus;
+use rustbalance_status::FullStatus;
 
 use crate::args::Target;
 use crate::cluster::args::{InitArgs, JoinArgs};

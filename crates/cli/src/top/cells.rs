@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use rustbalance_admin::BackendRequest;
-use rustbalance_admin::status::view::StateGrade;
+use rustbalance_status::view::StateGrade;
 
 /// The kind of state that a cell shows. It determines the cell's colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

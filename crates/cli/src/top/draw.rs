@@ -12,7 +12,7 @@ use std::time::Instant;
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
-use rustbalance_admin::status::EventStatus;
+use rustbalance_status::EventStatus;
 
 use super::cells::Tone;
 use super::palette::Palette;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::limits::LISTED_CIRCUITS_DEFAULT;
-use rustbalance_admin::status::EventStatus;
 use rustbalance_admin::traffic::BusyCircuit;
+use rustbalance_status::EventStatus;
 use rustbalance_types::clock;
 
 use super::command::TopCommand;

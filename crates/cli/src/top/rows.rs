@@ -3,12 +3,10 @@
 
 use std::time::SystemTime;
 
-use rustbalance_admin::status::view::{
-    ShownBackendState, engine_word, format_seconds, instance_label,
-};
-use rustbalance_admin::status::{BackendStatus, InstanceStatus, LinkStatus, ServiceStatus};
 use rustbalance_admin::traffic::BusyCircuit;
 use rustbalance_admin::{BackendCommand, BackendRequest};
+use rustbalance_status::view::{ShownBackendState, engine_word, format_seconds, instance_label};
+use rustbalance_status::{BackendStatus, InstanceStatus, LinkStatus, ServiceStatus};
 use rustbalance_types::clock;
 
 use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};

@@ -3,9 +3,9 @@
 
 use std::time::Instant;
 
-use rustbalance_admin::status::view::instances_of;
-use rustbalance_admin::status::{EventStatus, FullStatus, InstanceStatus, LinkStatus};
 use rustbalance_admin::traffic::BusyCircuit;
+use rustbalance_status::view::instances_of;
+use rustbalance_status::{EventStatus, FullStatus, InstanceStatus, LinkStatus};
 
 #[derive(Clone, Debug)]
 pub(super) struct StatusSample {

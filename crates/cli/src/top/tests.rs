@@ -7,8 +7,7 @@ use ratatui_core::style::Color;
 use ratatui_core::terminal::Terminal;
 use ratatui_crossterm::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use rustbalance_admin::BackendCommand;
-use rustbalance_admin::status::{EventStatus, FullStatus, InstanceRole};
-use rustbalance_status::testing;
+use rustbalance_status::{EventStatus, FullStatus, InstanceRole, testing};
 use rustbalance_types::clock;
 use serde_json::json;
 

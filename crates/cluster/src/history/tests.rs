@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use rustbalance_policy::roulette::{RouletteLevel, Rules, Scheduler, Selection};
-use rustbalance_status::{SelectionEvent, SelectionEventKind as Kind, SelectionReason as Reason};
+use rustbalance_policy::roulette::{Rules, Scheduler, Selection};
+use rustbalance_status::{
+    RouletteLevel, SelectionEvent, SelectionEventKind as Kind, SelectionReason as Reason,
+};
 
 use super::SelectionHistory;
 use crate::candidates::MachineSets;

@@ -13,8 +13,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use rustbalance_policy::roulette::{Kept, MEMBERS_MIN, RouletteLevel, Selection};
-use rustbalance_status::SelectionReason;
+use rustbalance_policy::roulette::{Kept, MEMBERS_MIN, Selection};
+use rustbalance_status::{RouletteLevel, SelectionReason};
 use rustbalance_types::clock;
 
 use super::{Node, POLL};

@@ -5,7 +5,8 @@ mod majority;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_policy::roulette::{Kept, RouletteLevel, Rules};
+use rustbalance_policy::roulette::{Kept, Rules};
+use rustbalance_status::RouletteLevel;
 use rustbalance_types::clock;
 use tokio::net::TcpSocket;
 use tokio::task::AbortHandle;

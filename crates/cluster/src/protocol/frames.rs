@@ -19,7 +19,8 @@ use openraft::raft::{
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
 use openraft::vote::RaftLeaderId as _;
 use openraft::{Entry, EntryPayload, Membership};
-use rustbalance_policy::roulette::{Kept, RouletteLevel, Selection};
+use rustbalance_policy::roulette::{Kept, Selection};
+use rustbalance_status::RouletteLevel;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json};

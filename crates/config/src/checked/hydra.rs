@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use rustbalance_policy::hydra::{HydraConfig, HydraMode};
+use rustbalance_policy::hydra::HydraConfig;
+use rustbalance_status::HydraMode;
 
 use super::checker::Checker;
 use crate::keys::{RawConfig, RawHydra};

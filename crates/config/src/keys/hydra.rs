@@ -5,7 +5,7 @@
 //! prints. The doc comments are copied into the example configuration and the reference
 //! documentation. [`crate::declaration::table`] describes the full syntax.
 
-use rustbalance_policy::hydra::HydraMode;
+use rustbalance_status::HydraMode;
 
 use crate::declaration::table;
 use crate::full::FullConfig;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_admin::status::RouletteLevel;
 use rustbalance_admin::{
     AdminError, AdminErrorKind, ClusterAnswer, ClusterCommand, ClusterVaultAnswer,
     ClusterVaultCommand,
@@ -17,6 +16,7 @@ use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::member::granted_keys::Granted;
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::ticket::{Grant, Ticket};
+use rustbalance_status::RouletteLevel;
 
 use super::Cluster;
 use super::local_node::{LocalNode, POLL};

@@ -17,8 +17,8 @@ use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::{Served, Unable};
 use rustbalance_cluster::state::State;
 use rustbalance_onion::descriptor::point_text;
-use rustbalance_onion::status::Engine;
 use rustbalance_onion::{ExternalConfig, ExternalInstance};
+use rustbalance_status::Engine;
 use rustbalance_types::clock;
 
 use super::local_node::LocalNode;

@@ -8,19 +8,19 @@
 
 use std::time::Duration;
 
-use rustbalance_admin::status::{
-    HydraState, NodeState, NodeStatus, NodesHydraStatus, RouletteLevel, RouletteState,
-    RouletteStatus,
-};
 use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::node::{Node, SeenSwap};
 use rustbalance_cluster::state::State;
-use rustbalance_config::{ClusterConfig, HydraMode};
+use rustbalance_config::ClusterConfig;
 use rustbalance_onion::status::LiveDescriptor;
 use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::roulette::grace::{Grace, Visibility};
 use rustbalance_policy::roulette::{Kept, Rules};
+use rustbalance_status::{
+    HydraMode, HydraState, NodeState, NodeStatus, NodesHydraStatus, RouletteLevel, RouletteState,
+    RouletteStatus,
+};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
 

@@ -8,9 +8,6 @@
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
-use rustbalance_admin::status::{
-    ClusterDescriptor, ClusterStatus, KeyOnDisk, KeysState, NodeRole, NodeState, NodeStatus,
-};
 use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::keys::vault::LocalKeys as _;
 use rustbalance_cluster::member::Serves;
@@ -19,6 +16,9 @@ use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::Unable;
 use rustbalance_cluster::protocol::vault::{StoredKeys, WriteState};
 use rustbalance_cluster::state::{MemberRecord, State};
+use rustbalance_status::{
+    ClusterDescriptor, ClusterStatus, KeyOnDisk, KeysState, NodeRole, NodeState, NodeStatus,
+};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;

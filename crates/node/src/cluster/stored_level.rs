@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustbalance_cluster::ticks;
-use rustbalance_policy::roulette::RouletteLevel;
+use rustbalance_status::RouletteLevel;
 use rustbalance_types::file_version;
 use rustbalance_types::repeats::Repeats;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustbalance_admin::status::{Engine, PublishedDescriptor, PublishedStatus, VerifiedStatus};
 use rustbalance_onion::status::LiveDescriptor;
+use rustbalance_status::Engine;
+use rustbalance_status::hsdirs::{PublishedDescriptor, PublishedStatus, VerifiedStatus};
 
 use crate::limits;
 use crate::registry::{ServiceRegistry, ServiceShared};

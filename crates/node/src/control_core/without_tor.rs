@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
+use rustbalance_status::ServiceState;
+
 use crate::command::RunCommand;
 use crate::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_onion::status::ServiceState;
 
 use crate::wiring::Components;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rustbalance_admin::status::{
+use rustbalance_status::{
     HydraState, KeysState, NodeState, RouletteLevel, SelectionEvent, ServingLevel, ServingStep,
 };
 

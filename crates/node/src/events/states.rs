@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rustbalance_admin::status::{FullStatus, RouletteLevel, ServiceStatus};
+use rustbalance_status::{FullStatus, RouletteLevel, ServiceStatus};
 
 use super::event::Event;
 

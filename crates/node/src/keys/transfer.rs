@@ -19,7 +19,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use rustbalance_admin::ClusterGrant;
-use rustbalance_admin::status::KeyOnDisk;
 use rustbalance_cluster::keys::join::HostServices;
 use rustbalance_cluster::keys::vault::record::VaultRecord;
 use rustbalance_cluster::keys::vault::{ClusterVault, LocalKeys, LocalService, LockOrWipe};
@@ -31,6 +30,7 @@ use rustbalance_cluster::services::Configured;
 use rustbalance_cluster::ticket::Grant;
 use rustbalance_onion::ServiceSettings;
 use rustbalance_onion::rendezvous::referral::Taken;
+use rustbalance_status::KeyOnDisk;
 use rustbalance_types::clock;
 use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;

@@ -20,7 +20,7 @@ use crate::registry::{
 };
 use rustbalance_config::{FullConfig, restart, workload};
 use rustbalance_host::sizing::turbo_options;
-use rustbalance_onion::status::Engine;
+use rustbalance_status::Engine;
 use rustbalance_vault::unlock::Found;
 
 use super::wanted_services::wanted_services;
@@ -236,7 +236,8 @@ mod tests {
     use rustbalance_config::ServiceConfig;
     use rustbalance_proxy::config::{BackendAddress, ListenConfig, PortConfig, PortTarget};
     use rustbalance_proxy::passed::PassedSockets;
-    use rustbalance_proxy::status::{BackendCommand, BackendState};
+    use rustbalance_proxy::status::BackendCommand;
+    use rustbalance_status::BackendState;
 
     use super::{
         ChangeError, ChangeLock, Changes, KeyedService, RunCommand, ServiceRegistry,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rustbalance_admin::status::RouletteLevel;
 use rustbalance_admin::{AdminCommand, ClusterCommand, ClusterGrant, SecretText, SwapRequest};
+use rustbalance_status::RouletteLevel;
 
 use super::Running;
 use crate::error::{Error, ErrorKind};

@@ -1,7 +1,7 @@
 //! The part of the status that says what the relays carry, whether they or the cores are the limit,
 //! and which keys raise that limit.
 
-use rustbalance_admin::status::{CapacityLimit, CapacityStatus, FullStatus, TurboStatus};
+use rustbalance_status::{CapacityLimit, CapacityStatus, FullStatus, TurboStatus};
 use rustbalance_tor::stack::native;
 use rustbalance_types::capacity::{BEYOND_GUARDS, CapacityPlan};
 

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use rustbalance_onion::status::{Engine, LiveDescriptor, PublisherStatus};
+use rustbalance_onion::status::{LiveDescriptor, PublisherStatus};
 use rustbalance_onion::{ExternalInstance, Service};
+use rustbalance_status::Engine;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
 

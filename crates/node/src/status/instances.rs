@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use crate::registry::ServiceShared;
-use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus, counted_instance};
 use rustbalance_link::group::SpawnKind;
 use rustbalance_onion::instance_table::LocalInstance;
-use rustbalance_onion::status::{Engine, ExternalState};
+use rustbalance_onion::status::ExternalState;
 use rustbalance_onion::{ExternalInstance, Service};
-use rustbalance_proxy::status::ListenStatus;
 use rustbalance_runtime::CoreId;
+use rustbalance_status::{
+    Engine, InstanceRole, InstanceState, InstanceStatus, ListenStatus, counted_instance,
+};
 use rustbalance_types::clock::{self, rfc3339};
 use rustbalance_types::role::Role;
 

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use crate::stacks::Stacks;
-use rustbalance_admin::status::{FullStatus, LinkStatus};
 use rustbalance_link::LinkRecord;
+use rustbalance_status::{FullStatus, LinkStatus};
 
 /// Lists the links in `status`. The direct links of single onion mode are only counted.
 pub(super) fn add_links(

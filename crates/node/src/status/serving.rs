@@ -4,10 +4,11 @@
 
 use std::cmp::Reverse;
 
+use rustbalance_status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
+
 use crate::registry::ServiceShared;
 use crate::serving;
 use crate::stacks::Stacks;
-use rustbalance_admin::status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
 
 use crate::wiring::Components;
 

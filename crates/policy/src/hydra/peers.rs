@@ -6,9 +6,9 @@
 
 use std::time::{Duration, Instant};
 
+use rustbalance_status::HydraMode;
 use rustbalance_types::sync::Mutex;
 
-use crate::hydra::HydraMode;
 use crate::limits::{
     HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_PEER_BASELINE_SECONDS, HYDRA_RATE_FLOOR_MAX,
 };

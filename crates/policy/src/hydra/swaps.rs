@@ -8,11 +8,12 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
+use rustbalance_status::{HydraMode, HydraState};
 use rustbalance_types::allowance::Allowance;
 use rustbalance_types::role::Role;
 
+use crate::hydra::HydraConfig;
 use crate::hydra::peers::NodeStanding;
-use crate::hydra::{HydraConfig, HydraMode, HydraState};
 use crate::limits;
 
 /// A snapshot of one in-process instance of a service.

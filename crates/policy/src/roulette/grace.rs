@@ -8,8 +8,10 @@
 
 use std::time::Duration;
 
+use rustbalance_status::RouletteLevel;
+
 use crate::limits;
-use crate::roulette::{RouletteLevel, Rules, Selection};
+use crate::roulette::{Rules, Selection};
 
 /// Whether clients that fetch a descriptor find this node in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

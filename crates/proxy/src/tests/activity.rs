@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
+use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -10,7 +11,6 @@ use super::serve::refused;
 use super::support::{begin, listen, port_80, serve, soon};
 use crate::ServiceProxy;
 use crate::config::{BackendAddress, PortConfig, PortTarget};
-use crate::status::BackendState;
 
 /// Sends a request of four bytes to a new backend, which sends `answer` and closes.
 async fn proxy_after(answer: &[u8]) -> Arc<ServiceProxy> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_status::BackendState;
 use rustbalance_types::clock;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::EndReason;
@@ -12,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::serve::refused;
 use super::support::{Begun, begin, closed_port, listen, port_80, serve, soon};
 use crate::config::{BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol};
-use crate::status::{BackendCommand, BackendState};
+use crate::status::BackendCommand;
 use crate::{ServiceProxy, StreamOutcome};
 
 /// A stream that is open: what the backend has of it, and what ends it when dropped.

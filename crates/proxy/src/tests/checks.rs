@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use rustbalance_status::{BackendState, BackendStatus};
 use rustbalance_types::stream::EndReason;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -12,7 +13,7 @@ use tokio::sync::oneshot;
 use super::serve::refused;
 use super::support::{closed_port, listen, port_80, soon};
 use crate::config::{BackendAddress, CheckConfig, CheckRequest, PortConfig, ProxyProtocol};
-use crate::status::{BackendCommand, BackendState, BackendStatus};
+use crate::status::BackendCommand;
 use crate::{ServiceProxy, health};
 
 /// A quick check.

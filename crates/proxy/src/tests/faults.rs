@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustbalance_runtime::testing::engines;
+use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -17,7 +18,6 @@ use super::support::{begin, listen, port_80, serve, soon};
 use crate::config::{
     BackendAddress, BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget,
 };
-use crate::status::BackendState;
 use crate::{ServiceProxy, health};
 
 /// More than the buffers between two ends, and quick.

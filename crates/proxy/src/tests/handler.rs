@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{CircuitId, EndReason};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -10,7 +11,6 @@ use super::serve::refused;
 use super::support::{begin, listen, port_80, serve, soon};
 use crate::config::{BackendAddress, CircuitLimits};
 use crate::handler::{Handlers, Inbox};
-use crate::status::BackendState;
 use crate::{ServiceProxy, StreamOutcome};
 
 /// A proxy whose port 80 is a handler.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rustbalance_runtime::testing::engines;
 use rustbalance_runtime::{Driver, Io, ring, spawn};
+use rustbalance_status::ListenStatus;
 use rustbalance_types::clock;
 use rustbalance_types::stream::CircuitId;
 use tokio::sync::watch;
@@ -21,7 +22,6 @@ use crate::listener::handoff::Handoff;
 use crate::listener::{ClientListener, Occupied, Prepared};
 use crate::passed::{PassedSocket, PassedSockets};
 use crate::proxy_protocol::header;
-use crate::status::ListenStatus;
 
 /// More than all buffers on the way together.
 const BODY_BYTES: usize = 24 << 20;

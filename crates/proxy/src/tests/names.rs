@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::EndReason;
 
 use super::serve::refused;
 use super::support::{begin, port_80, serve, soon};
 use crate::config::{BackendAddress, PortConfig};
-use crate::status::BackendState;
 use crate::{ServiceProxy, StreamOutcome, health};
 
 /// Port 80 with the backend of this name.

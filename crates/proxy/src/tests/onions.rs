@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{Apart, EndReason, OnionStream, OpenOnion};
 use rustbalance_types::sync::Mutex;
@@ -17,7 +18,6 @@ use crate::config::{
     BackendAddress, CheckConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol,
 };
 use crate::reach::Reach;
-use crate::status::BackendState;
 use crate::{ServiceProxy, StreamOutcome, health};
 
 /// Streams that were asked for: to where, shared with which others, and the service's end.

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_status::BackendState;
 use rustbalance_types::circuit_number;
 use rustbalance_types::stream::IncomingStream as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
@@ -18,7 +19,7 @@ use crate::config::{
     Verdict,
 };
 use crate::limits::NAME_OMISSIONS_MAX;
-use crate::status::{BackendCommand, BackendState};
+use crate::status::BackendCommand;
 use crate::{BackendAvailability, ServiceProxy, health};
 
 /// A server's status for checks, and the milliseconds until it sends that.

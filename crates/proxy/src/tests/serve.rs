@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_status::BackendState;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::EndReason;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::support::{begin, closed_port, listen, port_80, serve, soon};
 use crate::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget};
-use crate::status::BackendState;
 use crate::{ServiceProxy, StreamOutcome, limits};
 
 /// Serve a stream that is refused, and say why.

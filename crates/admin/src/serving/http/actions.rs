@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use rustbalance_status::{RouletteLevel, TurboStatus};
 use rustbalance_types::clock;
 
 use super::access::FormFields;
 use super::pages::{self, ActionNotice, Confirmation};
 use super::site::Site;
-use crate::status::{RouletteLevel, TurboStatus};
 use crate::traffic::{BAN_TIME, CircuitAction};
 use crate::{
     AdminCommand, AdminError, BackendCommand, BackendRequest, ClusterCommand, SwapRequest,

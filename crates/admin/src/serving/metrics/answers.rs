@@ -1,12 +1,12 @@
 //! Metrics of how clients fare: whether their streams get an answer, how fast the backends are, and
 //! how busy the links to guards are.
 
+use rustbalance_status::view::guard_links;
+use rustbalance_status::{ServingLevel, ServingStep};
 use rustbalance_types::clock::unix_seconds;
 
 use super::backends::{BACKEND_LABELS, add_per_backend};
 use super::family::{Family, counter, gauge, histogram};
-use crate::status::view::guard_links;
-use crate::status::{ServingLevel, ServingStep};
 
 pub(super) static FAMILIES: &[Family] = &[
     gauge(

@@ -3,10 +3,9 @@
 
 use std::borrow::Cow;
 
-use rustbalance_proxy::status::{BackendState, BackendStatus, ListenStatus};
+use rustbalance_status::{BackendState, BackendStatus, FullStatus, ListenStatus, ServiceStatus};
 
 use super::family::{Family, MetricValue, Samples, counter, gauge};
-use crate::status::{FullStatus, ServiceStatus};
 
 pub(super) const BACKEND_LABELS: &[&str] = &["service", "port", "backend"];
 const PORT_LABELS: &[&str] = &["service", "port"];

@@ -2,9 +2,10 @@
 //!
 //! A node's keys are *open* if the node can sign descriptors.
 
+use rustbalance_status::{ClusterStatus, FullStatus, KeysState, NodeState};
+
 use super::family::{Family, counter, gauge, seconds};
 use super::services::{HYDRA_MODES, HYDRA_STATES, coarse_timestamp};
-use crate::status::{ClusterStatus, FullStatus, KeysState, NodeState};
 
 pub(super) static FAMILIES: &[Family] = &[
     gauge(

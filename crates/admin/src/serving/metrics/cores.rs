@@ -4,8 +4,9 @@
 //! A *core* is a thread. The data cores carry the clients' traffic, and the control core does the
 //! other work. Every second each core gets an empty task, the *probe*, whose wait is measured.
 
+use rustbalance_status::{CoreStatus, FullStatus};
+
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram, info, seconds};
-use crate::status::{CoreStatus, FullStatus};
 
 pub(super) static FAMILIES: &[Family] = &[
     info(

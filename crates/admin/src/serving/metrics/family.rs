@@ -7,10 +7,9 @@ use std::fmt::{self, Display};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
+use rustbalance_status::view::instances_of;
+use rustbalance_status::{FullStatus, InstanceStatus, ServiceStatus};
 use rustbalance_types::histogram::Durations;
-
-use crate::status::view::instances_of;
-use crate::status::{FullStatus, InstanceStatus, ServiceStatus};
 
 /// The extra labels that `encode_info` takes: none, since `encode_family` has written all labels.
 const NO_LABELS: [(&str, &str); 0] = [];

@@ -3,9 +3,10 @@
 //! An instance's label is `instance_id`, not `instance`, because Prometheus itself adds the label
 //! `instance` to every sample that it scrapes.
 
+use rustbalance_status::view::{instances_of, variant_name};
+use rustbalance_status::{InstanceRole, InstanceState};
+
 use super::family::{Family, counter, gauge, histogram, info};
-use crate::status::view::{instances_of, variant_name};
-use crate::status::{InstanceRole, InstanceState};
 
 const INSTANCE_LABELS: &[&str] = &["service", "instance_id"];
 

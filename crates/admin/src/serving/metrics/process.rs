@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use rustbalance_status::{CapacityStatus, FullStatus, TurboStatus};
 use rustbalance_types::clock::unix_seconds;
 
 use super::family::{Family, counter, gauge, info};
-use crate::status::{CapacityStatus, FullStatus, TurboStatus};
 
 pub(super) static FAMILIES: &[Family] = &[
     info("build", &["version"], "Version of the running program.", |status, out| {

@@ -4,13 +4,13 @@
 //! Two defences have metrics here too. Hydra replaces a flooded instance with a standby instance.
 //! Roulette periodically draws which nodes of a cluster are published.
 
-use rustbalance_types::clock::unix_seconds;
-
-use super::family::{Family, MetricValue, Samples, counter, gauge};
-use crate::status::{
+use rustbalance_status::{
     DescriptorStatus, FullStatus, HydraMode, HydraState, KeysState, RouletteLevel, RouletteState,
     ServiceState,
 };
+use rustbalance_types::clock::unix_seconds;
+
+use super::family::{Family, MetricValue, Samples, counter, gauge};
 
 /// Each service state, with its label value. The three tables below have the same form.
 const STATES: &[(ServiceState, &str)] = &[

@@ -6,11 +6,11 @@ mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rustbalance_status::FullStatus;
 use serde_json::{Value, json};
 
 use super::{families, render};
 use crate::serving::tests::sample;
-use crate::status::FullStatus;
 
 /// What the configuration may contain and a label has to escape.
 const AWKWARD: &str = "unix:/run/a \"b\"\\c\nd{e=\"f\"} 1";

@@ -3,13 +3,12 @@
 use std::io::Read as _;
 use std::os::unix::net::UnixStream;
 
-use rustbalance_status::Engine;
+use rustbalance_status::{Engine, FullStatus};
 
 use super::{answer, serve};
 use crate::PathState;
 use crate::serving::tests::SampleProcess;
 use crate::serving::tests::sample;
-use crate::status::FullStatus;
 
 /// A service with a remote instance that was seen, one that was not, and one in this process.
 fn status() -> FullStatus {

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
+use rustbalance_status::hsdirs::{PublishedDescriptor, PublishedStatus, VerifiedStatus};
+use rustbalance_status::{EventStatus, FullStatus, TurboStatus};
 use rustbalance_types::sync::Mutex;
 
 use super::sample;
-use crate::status::{
-    EventStatus, FullStatus, PublishedDescriptor, PublishedStatus, TurboStatus, VerifiedStatus,
-};
 use crate::{
     AdminCommand, AdminError, AdminErrorKind, Administered, BackendRequest, CircuitId,
     LevelRefused, TurboCommand, VaultAnswer, VaultCommand, Verdict, VerdictRequest,

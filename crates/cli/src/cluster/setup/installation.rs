@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use rustbalance_admin::client;
-use rustbalance_admin::status::ClusterStatus;
 use rustbalance_config::place::SYSTEM_STATE_DIR;
 use rustbalance_config::{FullConfig, from_backends};
 use rustbalance_node::cluster;
+use rustbalance_status::ClusterStatus;
 use rustbalance_types::clock;
 
 use super::config_file::ConfigFile;

@@ -9,7 +9,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::{FullStatus, KeysState};
 use rustbalance_admin::{ClusterCommand, SecretText};
 use rustbalance_cluster::files::{self, StoredMembership};
 use rustbalance_cluster::ticket::{Grant, Ticket, TicketError};
@@ -17,6 +16,7 @@ use rustbalance_config::node_settings::NodeSettings;
 use rustbalance_config::{DASHBOARD_SERVICE, FullConfig};
 use rustbalance_node::preflight::{self, Lasts};
 use rustbalance_proxy::config::PortTarget;
+use rustbalance_status::{FullStatus, KeysState};
 use rustbalance_types::clock;
 
 use super::config_file::format_tables;

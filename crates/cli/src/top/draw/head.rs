@@ -8,10 +8,9 @@ use std::time::Instant;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
-use rustbalance_admin::status::questions;
-use rustbalance_admin::status::view::{StateLabel, service_label};
-use rustbalance_admin::status::{
-    ClusterStatus, FullStatus, NodeRole, NodeState, ServiceState, ServiceStatus,
+use rustbalance_status::view::{StateLabel, service_label};
+use rustbalance_status::{
+    ClusterStatus, FullStatus, NodeRole, NodeState, ServiceState, ServiceStatus, questions,
 };
 use rustbalance_types::clock;
 

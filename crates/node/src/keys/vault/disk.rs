@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use rustbalance_admin::status::KeyOnDisk;
+use rustbalance_status::KeyOnDisk;
 use rustbalance_vault::KeyError;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
 

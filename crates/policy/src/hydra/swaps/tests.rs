@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_status::{HydraMode, HydraState};
 use rustbalance_types::clock;
 use rustbalance_types::role::Role;
 
 use super::{LocalSnapshot, Refused, RoleChanges, Swaps, UpdatedHsDirs};
+use crate::hydra::HydraConfig;
 use crate::hydra::peers::NodeStanding;
-use crate::hydra::{HydraConfig, HydraMode, HydraState};
 use crate::limits;
 
 /// A service with instances, HSDirs and points that do what they are told.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use rustbalance_status::TurboStatus;
 use serde::Deserialize;
 
 use super::extract::{JsonBody, JsonResult, SiteState, bad_request};
@@ -14,7 +15,6 @@ use crate::client::{self, AskError};
 use crate::http::access::Operator;
 use crate::http::refusal::Refusal;
 use crate::http::site::Site;
-use crate::status::TurboStatus;
 use crate::{AdminCommand, SwapAnswer, SwapRequest, TurboCommand};
 
 #[derive(utoipa::OpenApi)]

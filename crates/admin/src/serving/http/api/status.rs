@@ -6,6 +6,8 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use rustbalance_status::hsdirs::{PublishedStatus, VerifiedStatus};
+use rustbalance_status::{EventStatus, FullStatus};
 use serde::Deserialize;
 
 use super::extract::{JsonBody, JsonResult, SiteState, bad_request, not_found};
@@ -14,7 +16,6 @@ use crate::AdminCommand;
 use crate::http::access::{LocalRequest, Operator};
 use crate::http::refusal::Refusal;
 use crate::http::site::Site;
-use crate::status::{EventStatus, FullStatus, PublishedStatus, VerifiedStatus};
 
 #[derive(utoipa::OpenApi)]
 #[openapi(paths(status, descriptors, verify, events, log_level, set_log_level))]

@@ -9,6 +9,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use rustbalance_status::AdmissionLimits;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ use crate::http::access::Operator;
 use crate::http::refusal::Refusal;
 use crate::http::site::Site;
 use crate::limits::{self, LISTED_CIRCUITS_DEFAULT, LISTED_CIRCUITS_MAX};
-use crate::traffic::{AdmissionLimits, AdmissionRequest, BusyCircuit, ServiceAdmission};
+use crate::traffic::{AdmissionRequest, BusyCircuit, ServiceAdmission};
 use crate::{AdminCommand, BackendRequest, CircuitId, Verdict, VerdictRequest};
 
 #[derive(utoipa::OpenApi)]

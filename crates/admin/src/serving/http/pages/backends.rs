@@ -3,12 +3,12 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
+use rustbalance_status::view::{ShownBackendState, addresses_text};
+use rustbalance_status::{BackendState, BackendStatus, ServiceStatus};
 use rustbalance_types::histogram::Percentiles;
 
 use super::parts::{csrf_field, table_head};
 use super::words::{UNKNOWN, ago, bytes, count, label, truncate};
-use crate::status::view::{ShownBackendState, addresses_text};
-use crate::status::{BackendState, BackendStatus, ServiceStatus};
 
 /// Renders the table: a row for each backend, with its command buttons.
 pub(super) fn section(service: &ServiceStatus, csrf: &str, now: SystemTime) -> Markup {

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use rustbalance_status::view::variant_name;
 
 use super::parts::{csrf_field, table_head};
 use super::words::{UNKNOWN, bytes, count, duration};
 use crate::Verdict;
-use crate::status::view::variant_name;
 use crate::traffic::BusyCircuit;
 
 pub(super) fn section(circuits: &[BusyCircuit], csrf: &str) -> Markup {

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use rustbalance_status::view::node_label;
+use rustbalance_status::{ClusterStatus, FullStatus, NodeState, NodeStatus};
 
 use super::parts::table_head;
 use super::service::key_on_disk;
 use super::words::{UNKNOWN, byte_rate, count, duration, label, truncate};
-use crate::status::view::node_label;
-use crate::status::{ClusterStatus, FullStatus, NodeState, NodeStatus};
 
 /// Renders the table; empty if this process is not a member of a cluster.
 pub(super) fn nodes(status: &FullStatus) -> Markup {

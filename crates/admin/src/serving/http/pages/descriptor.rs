@@ -4,13 +4,11 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
+use rustbalance_status::hsdirs::{PublishedDescriptor, Share, UploadState, UploadStatus};
+use rustbalance_status::{DescriptorStatus, ServiceStatus, VerificationStatus};
 
 use super::view::PageView;
 use super::words::{StateGrade, UNKNOWN, ago, bytes, count, state_label, time_until, truncate};
-use crate::status::{
-    DescriptorStatus, PublishedDescriptor, ServiceStatus, Share, UploadState, UploadStatus,
-    VerificationStatus,
-};
 
 /// A relay's identity is shortened to this many characters, enough to tell relays apart.
 const RELAY_CHARS: usize = 12;

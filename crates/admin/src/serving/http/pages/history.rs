@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
+use rustbalance_status::failures::{instance_failures, service_failures};
+use rustbalance_status::{CoreStatus, FullStatus, InstanceStatus, ServiceStatus};
+
 use super::node_history::{NodeCondition, NodeHistory, NodeRow};
 use crate::limits;
-use crate::status::failures::{instance_failures, service_failures};
-use crate::status::{CoreStatus, FullStatus, InstanceStatus, ServiceStatus};
 
 /// The quantities that the history counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use rustbalance_status::{ClusterStatus, NodeState, NodeStatus};
+
 use crate::limits::{PAGES_HISTORY_MINUTES, PAGES_NODES_MAX};
-use crate::status::{ClusterStatus, NodeState, NodeStatus};
 
 /// A node's condition, as the first screen shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,17 +6,17 @@
 use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
+use rustbalance_status::view::{node_flood_label, variant_name};
+use rustbalance_status::{
+    ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, RouletteLevel, RouletteState,
+    RouletteStatus,
+};
 
 use super::node_history::{NodeCondition, NodeRow};
 use super::parts::csrf_field;
 use super::timeline;
 use super::view::PageView;
 use super::words::{StateGrade, duration, label, plural, state_label, truncate, within};
-use crate::status::view::{node_flood_label, variant_name};
-use crate::status::{
-    ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, RouletteLevel, RouletteState,
-    RouletteStatus,
-};
 
 /// Renders the section; empty if this process is not a cluster node.
 pub(super) fn section(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {

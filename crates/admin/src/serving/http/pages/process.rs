@@ -4,6 +4,8 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
+use rustbalance_status::view::{StateLabel, service_label};
+use rustbalance_status::{ClusterStatus, EventStatus, FullStatus, LinkStatus, ServiceState};
 
 use super::history::{Series, SeriesKind};
 use super::parts::table_head;
@@ -13,8 +15,6 @@ use super::words::{
     time_until, truncate,
 };
 use crate::limits;
-use crate::status::view::{StateLabel, service_label};
-use crate::status::{ClusterStatus, EventStatus, FullStatus, LinkStatus, ServiceState};
 
 /// Introductions count as a flood above this multiple of their usual number.
 const FLOOD_FACTOR: u64 = 4;

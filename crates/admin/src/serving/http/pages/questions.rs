@@ -3,10 +3,10 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
+use rustbalance_status::FullStatus;
+use rustbalance_status::questions::{self, QuestionReply};
 
 use super::words::{state_label, truncate};
-use crate::status::FullStatus;
-use crate::status::questions::{self, QuestionReply};
 
 /// Renders the three replies side by side.
 pub(super) fn section(status: &FullStatus, now: SystemTime) -> Markup {

@@ -3,6 +3,13 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
+use rustbalance_status::view::{
+    engine_word, flood_label, instance_label, keys_label, service_label, variant_name,
+};
+use rustbalance_status::{
+    AnswersStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
+    KeyOnDisk, KeysKind, PowStatus, Protection, ServiceState, ServiceStatus, VaultStatus,
+};
 
 use super::parts::{csrf_field, table_head};
 use super::view::PageView;
@@ -12,13 +19,6 @@ use super::words::{
 };
 use super::{backends, charts, descriptor};
 use crate::limits;
-use crate::status::view::{
-    engine_word, flood_label, instance_label, keys_label, service_label, variant_name,
-};
-use crate::status::{
-    AnswersStatus, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
-    KeyOnDisk, KeysKind, PowStatus, Protection, ServiceState, ServiceStatus, VaultStatus,
-};
 
 /// Renders all services. If there are many, only the services that are not ready are expanded.
 pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {

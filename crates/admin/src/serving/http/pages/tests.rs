@@ -6,7 +6,8 @@ mod failures;
 
 use std::time::{Duration, SystemTime};
 
-use rustbalance_status::testing;
+use rustbalance_status::hsdirs::PublishedStatus;
+use rustbalance_status::{EventStatus, FullStatus, testing};
 use serde_json::{Value, json};
 
 use super::view::PageView;
@@ -14,7 +15,6 @@ use super::{
     ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, live, login, watch,
 };
 use crate::limits;
-use crate::status::{EventStatus, FullStatus, PublishedStatus};
 
 /// Ends every context of HTML that it could stand in.
 const HOSTILE: &str = "\"'><script>alert(1)</script><!-- &amp; </title></textarea>";

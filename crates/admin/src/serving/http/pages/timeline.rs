@@ -4,14 +4,14 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
+use rustbalance_status::view::variant_name;
+use rustbalance_status::{SelectionEvent, SelectionEventKind};
 use rustbalance_types::clock;
 
 use super::history::unix_minute;
 use super::node_history::NodeCondition;
 use super::words::{ago, plural, truncate};
 use crate::limits::{PAGES_HISTORY_MINUTES, PAGES_SELECTION_EVENTS_OPEN_MAX};
-use crate::status::view::variant_name;
-use crate::status::{SelectionEvent, SelectionEventKind};
 
 /// The kinds of events that get a mark.
 const MARKED: [SelectionEventKind; 3] =

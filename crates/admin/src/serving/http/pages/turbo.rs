@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use rustbalance_status::view::{instance_label, severity};
+use rustbalance_status::{
+    CapacityStatus, ChosenBy, Engine, FullStatus, InstanceState, ServiceStatus, TurboStatus,
+};
 
 use super::parts::csrf_field;
 use super::words::{grade_class, plural};
 use crate::limits;
-use crate::status::view::{instance_label, severity};
-use crate::status::{
-    CapacityStatus, ChosenBy, Engine, FullStatus, InstanceState, ServiceStatus, TurboStatus,
-};
 
 /// With up to this many services, each has a status line of its own. With more, services with the
 /// same status text share a line, and their onion addresses appear only in their own sections.

@@ -1,7 +1,9 @@
 //! The data from which each part of the dashboard is rendered.
 
+use rustbalance_status::hsdirs::PublishedStatus;
+use rustbalance_status::{EventStatus, FullStatus};
+
 use super::history::History;
-use crate::status::{EventStatus, FullStatus, PublishedStatus};
 
 /// One snapshot of the process, for the dashboard.
 #[derive(Clone, Copy, Debug)]

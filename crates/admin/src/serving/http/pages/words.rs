@@ -4,11 +4,11 @@
 use std::time::{Duration, SystemTime};
 
 use maud::{Markup, PreEscaped, html};
+pub(super) use rustbalance_status::view::StateGrade;
+use rustbalance_status::view::{StateLabel, format_bytes, format_seconds};
 use rustbalance_types::clock;
 
 use crate::limits;
-pub(super) use crate::status::view::StateGrade;
-use crate::status::view::{StateLabel, format_bytes, format_seconds};
 
 /// The placeholder for an unknown value.
 pub(super) const UNKNOWN: &str = "–";

@@ -3,8 +3,9 @@
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 
+use rustbalance_status::FullStatus;
+
 use super::{AWKWARD, full, scrape, status};
-use crate::status::FullStatus;
 
 /// Run a program with this input. `None`, and counted as skipped, where it is missing.
 pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> Option<Output> {

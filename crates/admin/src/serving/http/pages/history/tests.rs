@@ -2,11 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use rustbalance_status::testing;
+use rustbalance_status::{FullStatus, testing};
 use serde_json::json;
 
 use super::{History, InstanceRates, MINUTES_MAX, SeriesCounts, SeriesKind};
-use crate::status::FullStatus;
 
 /// Services by name with their instances: number, introductions, bytes to clients, CPU time.
 type Services<'a> = &'a [(&'a str, &'a [(u16, u64, u64, u64)])];

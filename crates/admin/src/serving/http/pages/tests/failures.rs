@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rustbalance_status::hsdirs::PublishedStatus;
 use rustbalance_status::testing;
 use rustbalance_types::clock::{self, rfc3339};
 use serde_json::{Value, json};
 
 use crate::serving::http::pages::{History, ICON, PageView, STYLE, dashboard};
-use crate::status::PublishedStatus;
 
 /// The class of a state with a green mark.
 const GREEN: &str = "class=\"state good\"";

@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rustbalance_policy::limits::HYDRA_SWAPS_PER_HOUR_DEFAULT;
-use rustbalance_policy::roulette::{RouletteLevel, Rules};
+use rustbalance_policy::roulette::Rules;
+use rustbalance_status::RouletteLevel;
 use rustbalance_types::clock;
 
 use self::attacker::{Aim, SimulatedFlood};
